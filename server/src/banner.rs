@@ -216,8 +216,13 @@ mod tests {
     use crate::config::Output;
     use crate::start::seats;
 
-    const MEMORY: Budget =
-        Budget { bytes: 3 << 30, cores: 1, arena_bytes: 1 << 30, index_bytes: 512 << 20 };
+    const MEMORY: Budget = Budget {
+        bytes: 3 << 30,
+        cores: 1,
+        arena_bytes: 1 << 30,
+        index_bytes: 512 << 20,
+        shared_bytes: 768 << 20,
+    };
 
     fn config(origin: Origin) -> ServerConfig {
         config_of(origin, "/mnt/drive{1...16}")

@@ -43,6 +43,7 @@ use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::workers::upgrade;
 use basalt_config::error::CommandError;
+use basalt_config::memory::directory_cache_bytes;
 use basalt_engine::Error;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
@@ -58,6 +59,7 @@ use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
+use basalt_store::shared_memory::SharedMemory;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
@@ -118,6 +120,7 @@ pub struct NodeConfig {
     pub arena_bytes: u64,
     /// Of the index of each drive.
     pub index_bytes: u64,
+    pub shared_memory: SharedMemory,
     pub settings: server::ServerSettings,
     /// Metrics may be read by anybody.
     pub public_metrics: bool,
@@ -158,7 +161,7 @@ pub fn run(
     let signals = Arc::new(Signals::block().map_err(StartFailure::Signals)?);
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
-    let Some((config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
+    let Some((mut config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
     basalt_store::set_name::init_unlisted(plan.paths.unlisted().collect());
     for set in plan.sets_without_quorum() {
         tracing::warn!(
@@ -169,6 +172,9 @@ pub fn run(
         );
     }
     let takeover = NodeTakeover::of(&config, &plan)?;
+    if takeover.is_some() {
+        config.index_bytes -= directory_cache_bytes(config.index_bytes);
+    }
     let ending = ShutdownHandle::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
@@ -348,6 +354,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
+    store.set_shared_memory(shared.config.shared_memory.clone());
     store.sets().learn_stored_level(level);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));

@@ -21,6 +21,7 @@ use basalt_net::wire::handshake::Versions;
 use basalt_s3::auth::users;
 use basalt_s3::limits::{spool, throttle, timeouts};
 use basalt_settings::BaseConfig;
+use basalt_store::shared_memory::SharedMemory;
 use sha2::{Digest, Sha256};
 
 use crate::config::{ServerConfig, Settings};
@@ -149,6 +150,7 @@ pub(crate) fn memory_budget(config: &ServerConfig) -> Result<memory::Budget, Com
 }
 
 pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
+    let shared_memory = SharedMemory::new(memory.pool_bytes());
     let set_drives = config.sets.iter().map(Vec::len).collect();
     let basis = BaseConfig::new(set_drives, config.environment.clone());
     NodeConfig {
@@ -165,6 +167,7 @@ pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> Node
         connections_bytes: memory.connections_bytes(),
         arena_bytes: memory.arena_bytes,
         index_bytes: memory.index_bytes,
+        shared_memory: shared_memory.clone(),
         settings: server::ServerSettings {
             credentials: users::Credentials::new(
                 &config.credentials.user,
@@ -179,8 +182,8 @@ pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> Node
             host_id: host_id(),
             timeouts: timeouts::ConnectionTimeouts::default(),
             request_bytes: memory.request_bytes(),
-            import_memory: basalt_admin::api::ImportMemory::of_node(memory.bytes),
-            spool: spool::Spool::default(),
+            admin_memory: basalt_admin::api::AdminMemory::new(memory.import_bytes()),
+            spool: spool::Spool::in_temporary_directory(shared_memory),
             throttle: throttle::Throttle::new(
                 config.cluster.as_ref().map_or(1, |all| all.nodes.len()),
             ),

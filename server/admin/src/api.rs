@@ -6,7 +6,7 @@ mod buckets;
 mod errors;
 mod heal;
 mod identities;
-mod import_memory;
+mod memory;
 mod pool_commands;
 mod remotes;
 mod services;
@@ -30,6 +30,7 @@ use basalt_s3::events::Notifier;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::endpoint::Endpoint;
 use basalt_s3::protocol::incoming::Incoming;
+use basalt_s3::protocol::keep_alive::KeepAlive;
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
 use basalt_services::replication::scheduler::Replicator;
@@ -46,14 +47,14 @@ use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
 
 use crate::bench::Probes;
-use crate::calls::providers;
 use crate::calls::streams::StreamView;
+use crate::calls::{self, providers};
 use crate::route::AdminRoute;
 use crate::status::takeover::TakeoverCall;
 use crate::status::usage_cache::UsageCache;
 use crate::status::{NodeQueries, StatusQuery, degraded, pools};
 use bodies::AdminBody;
-pub use import_memory::ImportMemory;
+pub use memory::AdminMemory;
 use signed::SignedAdminRequest;
 
 /// The admin API of one core.
@@ -78,7 +79,7 @@ pub struct AdminApi {
     pub usage_cache: UsageCache,
     /// Held while a thread encrypts, decrypts or measures the body of an admin call.
     pub body_thread: Arc<Mutex<()>>,
-    pub import_memory: ImportMemory,
+    pub memory: AdminMemory,
 }
 
 impl AdminApi {
@@ -124,13 +125,20 @@ impl AdminApi {
             traced.is_signed_by(Some(administrator.signer()));
         }
         let form = authorize_body(&administrator, &asked, &target.query)?;
+        // Only these calls can report a late error: clients parse their response as JSON.
+        let keep_alive = match asked {
+            AdminRoute::OfBuckets(calls::buckets::Call::Import)
+            | AdminRoute::OfIdentities(calls::iam::Call::ImportAndTell) => {
+                std::mem::take(&mut body.keep_alive)
+            }
+            _ => KeepAlive::default(),
+        };
         let sent = AdminBody { headers, payload: administrator.payload.clone(), body, watch };
         let mut body = self.carried(form, sent, &administrator.secret).await?;
-        let _import = match form {
-            BodyFormat::Archive => Some(self.admit_import(&asked, &target.query, &mut body).await?),
-            _ => None,
-        };
-        if form != BodyFormat::Nothing {
+        let head = async || Some(response::json(""));
+        let turn =
+            keep_alive.during(Box::pin(self.admit(&asked, &target.query, &mut body)), head).await?;
+        if form != BodyFormat::Nothing || turn.is_some() {
             administrator = self.administrator(&signed).await?;
             authorize_body(&administrator, &asked, &target.query)?;
         }
@@ -218,7 +226,8 @@ impl AdminApi {
             }
             AdminRoute::OfBuckets(call) => {
                 let named = target.query.filled("bucket").map(str::to_owned);
-                self.move_settings((call, named, &body), secret).await
+                let work = Box::pin(self.move_settings((call, named, &body), secret));
+                keep_alive.during(work, head).await
             }
             AdminRoute::OfTargets(call) => {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
@@ -231,7 +240,9 @@ impl AdminApi {
             }
             AdminRoute::OfProviders(call) => self.provide((call, &body), secret).await,
             AdminRoute::OfIdentities(call) => {
-                self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
+                let call = (call, &target.query, body);
+                let work = Box::pin(self.manage(call, (&asking, secret), arrival.now_ms, turn));
+                keep_alive.during(work, head).await
             }
             AdminRoute::OfMasterKeys(call) => {
                 let (identities, parameters) = (&self.identities, parameters(&target.query));

@@ -1,8 +1,9 @@
 //! The process's memory budget and its division. The default is half of the available memory.
 //!
-//! Invariant: the shares never exceed the budget. The process, each drive and each core need a
-//! minimum. If the budget is too small for all cores, fewer are used; a budget too small for one
-//! core is rejected.
+//! The process, each drive and each core need a minimum. If the budget is too small for all cores,
+//! fewer are used; a budget too small for one core is rejected.
+//!
+//! Invariant: the shares add up to the budget, unless it has no room for the minimum of shared memory.
 
 use crate::environment::{Environment, Variable};
 use crate::error::CommandError;
@@ -25,8 +26,13 @@ const CORE_QUARTERS: u64 = 9;
 const REQUESTS_QUARTERS: u64 = 2;
 const CONNECTIONS_QUARTERS: u64 = 2;
 const CORE_BYTES_MIN: u64 = ARENA_BYTES_MIN / 4 * CORE_QUARTERS;
-/// Share of what is there beyond the least that goes to cores; the rest is for indexes.
+/// Share of what is there beyond the least that goes to cores; the rest is for shared memory and indexes.
 const CORES_OF_SPARE: u64 = 2;
+/// Argon2 needs this much for an encrypted admin body. A node derives one key at a time.
+const KEY_DERIVATION_BYTES: u64 = 64 << 20;
+const SHARED_BYTES_MIN: u64 = KEY_DERIVATION_BYTES + (32 << 20);
+const SHARED_BYTES_MAX: u64 = 8 << 30;
+const DIRECTORY_CACHE_BYTES_MAX: u64 = 16 << 20;
 
 /// The memory budget of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +44,8 @@ pub struct Budget {
     pub arena_bytes: u64,
     /// Of the index of each drive.
     pub index_bytes: u64,
+    /// For the workers, queues and large admin calls of all cores.
+    pub shared_bytes: u64,
 }
 
 impl Budget {
@@ -68,9 +76,25 @@ impl Budget {
         let spare = bytes - least_bytes(cores, drives);
         let quarter = (CORE_BYTES_MIN + spare / CORES_OF_SPARE / cores) / CORE_QUARTERS;
         let quarter = quarter.min(ARENA_BYTES_MAX / 4);
-        let index_bytes =
-            (bytes - PROCESS_BYTES - cores * CORE_QUARTERS * quarter) / drives - DRIVE_BYTES;
-        Some(Self { bytes, cores: cores as u16, arena_bytes: 4 * quarter, index_bytes })
+        let rest = bytes - PROCESS_BYTES - cores * CORE_QUARTERS * quarter - drives * DRIVE_BYTES;
+        let shared = wanted_shared_bytes(bytes).min(rest - drives * INDEX_BYTES_MIN);
+        Some(Self {
+            bytes,
+            cores: cores as u16,
+            arena_bytes: 4 * quarter,
+            index_bytes: (rest - shared) / drives,
+            shared_bytes: shared.max(SHARED_BYTES_MIN),
+        })
+    }
+
+    /// The shared memory that workers and queues may fill.
+    pub fn pool_bytes(&self) -> u64 {
+        self.shared_bytes - KEY_DERIVATION_BYTES
+    }
+
+    /// The most that one import may take of the shared memory.
+    pub fn import_bytes(&self) -> u64 {
+        self.shared_bytes.min(self.bytes / 4)
     }
 
     /// The total budget of one core.
@@ -87,6 +111,16 @@ impl Budget {
     pub fn connections_bytes(&self) -> u64 {
         self.arena_bytes / 4 * CONNECTIONS_QUARTERS
     }
+}
+
+/// A quarter of a small budget, and an eighth of a large one.
+fn wanted_shared_bytes(budget: u64) -> u64 {
+    (budget / 4).min(1 << 30).max(budget / 8).clamp(SHARED_BYTES_MIN, SHARED_BYTES_MAX)
+}
+
+/// The part of a drive's index memory that caches MinIO's directories after a takeover.
+pub fn directory_cache_bytes(index_bytes: u64) -> u64 {
+    (index_bytes / 4).min(DIRECTORY_CACHE_BYTES_MAX)
 }
 
 fn least_bytes(cores: u64, drives: u64) -> u64 {
@@ -136,7 +170,9 @@ mod tests {
                 let budget = Budget::within(bytes, cores, drives).expect("it is enough");
                 let of_cores = u64::from(budget.cores) * budget.core_bytes();
                 let sum = PROCESS_BYTES + of_cores + drives * (DRIVE_BYTES + budget.index_bytes);
-                assert!(sum <= bytes && bytes - sum < drives, "{budget:?}");
+                assert!(sum <= bytes && bytes - sum < budget.shared_bytes + drives, "{budget:?}");
+                let has_room = bytes >= least_bytes(cores, drives) + 2 * SHARED_BYTES_MIN;
+                assert!(!has_room || sum + budget.shared_bytes <= bytes, "{budget:?}");
                 assert!(budget.index_bytes >= INDEX_BYTES_MIN, "{budget:?}");
                 assert!((ARENA_BYTES_MIN..=ARENA_BYTES_MAX).contains(&budget.arena_bytes));
             }

@@ -35,7 +35,7 @@ pub use replication::resync::{
     RESYNC_DELAY_MS, Resync, ResyncProgress, ResyncRequest, ResyncState,
 };
 pub use replication::scan::{BacklogCursor, BacklogEntry, PendingItem, PendingSubject};
-pub use replication::sender_state::{TransferBudget, UploadCheckpoint};
+pub use replication::sender_state::UploadCheckpoint;
 pub use tiering::Tiering;
 pub use tiering::events::{TierEvent, TierEventKind, TierEventSink};
 pub use tiering::restore::RestoreOutcome;

@@ -27,7 +27,12 @@ pub struct Drive<F> {
 
 impl<F: FileSystem> Drive<F> {
     pub fn new(files: F) -> Self {
-        Self { files, names: NameCache::default(), is_healing: OnceLock::new() }
+        Self::with_cache(files, names::CACHE_BYTES)
+    }
+
+    /// A drive that caches up to `cache_bytes` of directory entries.
+    pub fn with_cache(files: F, cache_bytes: usize) -> Self {
+        Self { files, names: NameCache::new(cache_bytes), is_healing: OnceLock::new() }
     }
 
     pub fn files(&self) -> &F {

@@ -20,6 +20,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_store::LastError;
+use basalt_store::shared_memory::SharedMemory;
 use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;
 
@@ -93,6 +94,7 @@ pub struct Webhooks {
     transport: Rc<dyn Transport>,
     client: OutboundClient,
     part: CoreShare,
+    memory: SharedMemory,
     /// By name.
     workers: RefCell<BTreeMap<String, DeliveryQueue>>,
     exit_delay: ExitDelay,
@@ -103,13 +105,19 @@ pub struct Webhooks {
 pub(crate) struct ExitDelay(Rc<()>);
 
 impl Webhooks {
-    pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: CoreShare) -> Self {
+    pub fn new(
+        runtime: RuntimeHandle,
+        transport: Rc<dyn Transport>,
+        part: CoreShare,
+        memory: SharedMemory,
+    ) -> Self {
         let client = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
         Self {
             runtime,
             transport,
             client,
             part,
+            memory,
             workers: RefCell::default(),
             exit_delay: ExitDelay::default(),
         }
@@ -121,7 +129,13 @@ impl Webhooks {
         let workers = targets.iter().map(|target| {
             let worker = match former.remove(&target.name) {
                 Some(worker) if worker.can_retarget(target) => worker,
-                _ => DeliveryQueue::new(&self.runtime, &self.client, &self.part, target),
+                _ => DeliveryQueue::new(
+                    &self.runtime,
+                    &self.client,
+                    &self.part,
+                    &self.memory,
+                    target,
+                ),
             };
             worker.retarget(target);
             (target.name.clone(), worker)

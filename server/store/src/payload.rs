@@ -7,9 +7,11 @@ use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Moment;
+use basalt_engine::units::SetIndex;
 
 use crate::handle::Handle;
 use crate::sets::ErasureSets;
+use crate::shared_memory::{Account, SharedMemory};
 use admission::Admission;
 use pace::Pace;
 use read::WindowCounts;
@@ -46,6 +48,9 @@ pub struct PayloadState {
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
     tier_stats: RefCell<BTreeMap<String, TierStats>>,
+    pub(crate) shared_memory: RefCell<SharedMemory>,
+    /// By set, so that a hung drive delays no other set.
+    healing_memory: RefCell<BTreeMap<SetIndex, Account>>,
 }
 
 impl PayloadState {
@@ -59,6 +64,8 @@ impl PayloadState {
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
             tier_stats: RefCell::default(),
+            shared_memory: RefCell::new(SharedMemory::unlimited()),
+            healing_memory: RefCell::default(),
             read_budget,
         })
     }
@@ -90,6 +97,16 @@ impl PayloadIo {
     /// Tracks the rate of the downloads on one connection.
     pub fn download_pace(&self) -> Pace {
         Pace::new(&self.state.read_budget, 2 * read::NARROW_BYTES)
+    }
+
+    /// Opens an account in the node's shared memory.
+    pub fn memory_account(&self, limit_bytes: u64) -> Account {
+        self.state.shared_memory.borrow().account(limit_bytes, self.runtime())
+    }
+
+    fn healing_memory(&self, set: SetIndex) -> Account {
+        let mut accounts = self.state.healing_memory.borrow_mut();
+        accounts.entry(set).or_insert_with(|| self.memory_account(u64::MAX)).clone()
     }
 
     /// This core's read window counters.

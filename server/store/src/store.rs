@@ -22,6 +22,7 @@ use crate::repair::{Repair, RepairState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::removed::or_placeholder;
 use crate::sets::{Deployment, ErasureSets};
+use crate::shared_memory::SharedMemory;
 use crate::staging::{Stager, StagerState};
 use crate::upload::{Uploads, UploadsState};
 use crate::value::{SystemValues, ValuesState};
@@ -151,6 +152,15 @@ impl Store {
     /// Bytes of payload that this core has in memory.
     pub fn admitted_bytes(&self) -> u64 {
         self.stager().admitted_bytes() + self.payload_io().admitted_bytes()
+    }
+
+    /// Sets the node's pool, which is unlimited otherwise. Call it before any worker starts.
+    pub fn set_shared_memory(&self, pool: SharedMemory) {
+        self.state.payload_io.shared_memory.replace(pool);
+    }
+
+    pub fn shared_memory(&self) -> SharedMemory {
+        self.state.payload_io.shared_memory.borrow().clone()
     }
 
     /// The state that `basalt-jobs` keeps on this core. Every call must name the same type.

@@ -37,6 +37,7 @@ impl AdminApi {
             parameters,
             is_reserved,
             now_ms,
+            turn: None,
         };
         let policy = context.own_policy().await?;
         let backend = match asking.may(Action::ServerInfo) {

@@ -1,5 +1,7 @@
 //! Handles admin API calls for users, groups, policies and service accounts.
 
+use std::sync::Arc;
+
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::S3Response;
@@ -7,6 +9,7 @@ use basalt_s3::protocol::target::Query;
 use basalt_wire::secret::Secret;
 use http::StatusCode;
 
+use super::memory::Turn;
 use super::{AdminApi, parameters};
 use crate::calls::iam::{Call, Context};
 
@@ -17,6 +20,7 @@ impl AdminApi {
         (call, query, body): (Call, &Query, Vec<u8>),
         (asking, secret): (&AdminCaller<'_>, &Secret),
         now_ms: u64,
+        turn: Option<Arc<Turn>>,
     ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
         let (runtime, identities, authenticator) =
@@ -32,6 +36,7 @@ impl AdminApi {
             parameters,
             is_reserved,
             now_ms,
+            turn: turn.map(|turn| turn as _),
         };
         let told = context.run(call, body).await?;
         let mut answer = self.document_response(call.answers(), told, secret).await?;

@@ -13,6 +13,7 @@ pub(crate) mod service_accounts;
 pub(crate) mod users;
 
 use std::io;
+use std::sync::Arc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::SpawnBlocking;
@@ -235,6 +236,8 @@ pub struct Context<'a> {
     /// Names that are root's, or of users whom a file declares.
     pub is_reserved: &'a dyn Fn(&str) -> bool,
     pub now_ms: u64,
+    /// Keeps the next large call waiting. Threads hold it too, because they outlive a cancelled request.
+    pub turn: Option<Arc<dyn Send + Sync>>,
 }
 
 impl Context<'_> {
@@ -326,7 +329,9 @@ impl Context<'_> {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        self.runtime.spawn_blocking(work).await.map_err(Error::Aside)
+        let turn = self.turn.clone();
+        let done = self.runtime.spawn_blocking(move || (work(), turn)).await;
+        done.map(|(result, _turn)| result).map_err(Error::Aside)
     }
 
     /// Returns when what was changed binds everywhere.

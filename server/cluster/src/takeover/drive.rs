@@ -57,10 +57,13 @@ impl Identified {
 }
 
 impl LocalDrive {
-    pub(super) fn new(slot: Slot, location: Drive) -> Self {
+    pub(super) fn new(slot: Slot, location: Drive, cache_bytes: usize) -> Self {
         Self {
             slot,
-            files: basalt_minio::Drive::new(LocalFiles::new(location.path.clone())),
+            files: basalt_minio::Drive::with_cache(
+                LocalFiles::new(location.path.clone()),
+                cache_bytes,
+            ),
             location,
             readers: ThreadPool::new("minio-read", READING_THREADS),
             writers: ThreadPool::new("minio-write", WRITING_THREADS),

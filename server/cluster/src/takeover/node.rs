@@ -60,10 +60,13 @@ impl Node {
         mode: Mode,
         drives: impl Iterator<Item = (Slot, Drive)>,
         master_keys: Vec<KeyFingerprint>,
+        cache_bytes: usize,
     ) -> Arc<Self> {
         Arc::new(Self {
             mode,
-            drives: drives.map(|(slot, it)| (slot, Arc::new(LocalDrive::new(slot, it)))).collect(),
+            drives: drives
+                .map(|(slot, it)| (slot, Arc::new(LocalDrive::new(slot, it, cache_bytes))))
+                .collect(),
             master_keys,
             takeover: OnceLock::new(),
             conclusion: OnceLock::new(),

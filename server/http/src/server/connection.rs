@@ -59,8 +59,7 @@ impl Server {
             // Now, and not when the future is first polled: hyper may read on before that.
             watch.request_begins();
             let watch = &watch;
-            let (parts, mut body) = request.into_parts();
-            async move { Ok::<_, Infallible>(self.respond(parts, &mut body, peer, watch).await) }
+            async move { Ok::<_, Infallible>(self.respond_to_client(request, peer, watch).await) }
         });
         let observers = self.stream_observers(&watch);
         serve(stream, &self.inner.runtime, observers, buffer_bytes, service, stop).await;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_admin::api::{AdminApi, ImportMemory};
+use basalt_admin::api::{AdminApi, AdminMemory};
 use basalt_admin::bench::Probes;
 use basalt_admin::monitoring::{Metrics, Monitoring};
 use basalt_admin::status::usage_cache::UsageCache;
@@ -67,7 +67,7 @@ pub struct ServerSettings {
     pub timeouts: ConnectionTimeouts,
     /// What the requests of one core may hold in memory, apart from object data.
     pub request_bytes: u64,
-    pub import_memory: ImportMemory,
+    pub admin_memory: AdminMemory,
     pub spool: Spool,
     pub throttle: Throttle,
     /// The domains of virtual-hosted buckets.
@@ -102,7 +102,9 @@ impl Server {
             identities.clone(),
             Arc::clone(&configured.base_config),
         );
-        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.transport), part);
+        let shared = store.shared_memory();
+        let webhooks =
+            |part| Webhooks::new(runtime.clone(), Rc::clone(&node.transport), part, shared.clone());
         let audits = Rc::new(webhooks(node.part.clone()));
         let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
@@ -142,7 +144,7 @@ impl Server {
             console: configured.console,
             spool: configured.spool,
             timeouts: configured.timeouts,
-            request_memory: memory::RequestMemory::new(configured.request_bytes),
+            request_memory: memory::RequestMemory::new(configured.request_bytes, &shared),
             origins: RefCell::new(configured.origins),
             counters: Rc::default(),
             trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
@@ -188,7 +190,12 @@ fn s3_api(
         Rc::clone(&endpoint),
         settings.clone(),
         Rc::clone(&node.poll_nodes),
-        Webhooks::new(store.runtime().clone(), Rc::clone(&node.transport), node.part.clone()),
+        Webhooks::new(
+            store.runtime().clone(),
+            Rc::clone(&node.transport),
+            node.part.clone(),
+            store.shared_memory(),
+        ),
         node.part.node.clone(),
     ));
     let replication = Rc::new(ReplicationConfig {
@@ -267,6 +274,6 @@ fn admin_api(
         endpoints: RefCell::default(),
         usage_cache: UsageCache::default(),
         body_thread: Arc::default(),
-        import_memory: configured.import_memory.clone(),
+        memory: configured.admin_memory.clone(),
     }
 }

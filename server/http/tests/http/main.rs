@@ -2,8 +2,10 @@
 #![cfg(test)]
 
 mod federated;
+mod keep_alive;
 mod limits;
 mod memory;
+mod shared_memory;
 mod sign_out;
 mod sts;
 mod throttle;

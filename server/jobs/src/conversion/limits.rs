@@ -14,9 +14,9 @@ use basalt_store::api::StorageClass;
 use basalt_store::error::{Error, Result};
 use basalt_store::minio::Takeover;
 use basalt_store::minio::usage::usage_of;
-use basalt_store::payload::admission::{Admission, Permit};
 use basalt_store::set_name;
 use basalt_store::sets::query::STEP_DEADLINE;
+use basalt_store::shared_memory::{Account, Lease};
 use futures_util::future::join_all;
 
 use super::Converter;
@@ -57,7 +57,7 @@ impl Converter {
 
 /// Paces the copies of one erasure set, and counts what they import.
 pub(super) struct Throttle {
-    memory: Admission,
+    memory: Account,
     takeover: Cell<Option<(Moment, Takeover)>>,
     /// When the last piece started, and its size.
     last: Cell<(Moment, u64)>,
@@ -67,7 +67,10 @@ pub(super) struct Throttle {
 impl Throttle {
     pub(super) fn new(converter: &Converter) -> Self {
         Self {
-            memory: Admission::new(converter.store.stager().write_budget().limit_bytes()),
+            memory: converter
+                .store
+                .payload_io()
+                .memory_account(converter.store.stager().write_budget().limit_bytes()),
             takeover: Cell::default(),
             last: Cell::new((converter.store.runtime().now(), 0)),
             imported: Cell::default(),
@@ -93,13 +96,13 @@ impl Throttle {
         Ok(self.takeover(converter).await?.bytes_per_second.map(|limit| limit.div_ceil(sets)))
     }
 
-    pub(super) async fn reserve(&self, bytes: u64) -> Permit {
-        self.memory.admit_at_last(bytes.min(READ_BYTES_MAX)).await
+    pub(super) async fn reserve(&self, bytes: u64) -> Lease {
+        self.memory.reserve(bytes.min(READ_BYTES_MAX)).await
     }
 
     /// Waits until a piece may be read. A started piece runs at full speed, since it holds memory
     /// that clients' writes share.
-    pub(super) async fn admit(&self, converter: &Converter, bytes: u64) -> Result<Permit> {
+    pub(super) async fn admit(&self, converter: &Converter, bytes: u64) -> Result<Lease> {
         let permit = self.reserve(bytes).await;
         loop {
             let limit = self.bytes_per_second(converter).await?;

@@ -1,5 +1,4 @@
-//! The sender's own state: memory budgets, stored statistics, and checkpoints of multipart
-//! replicas. No replica is lost if any of it is.
+//! The sender's own state: stored statistics, and checkpoints of multipart transfers.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,6 @@ use basalt_engine::units::{Key, SetIndex};
 use basalt_store::api::{Bucket, Condition};
 use basalt_store::error::Result;
 use basalt_store::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
-use basalt_store::payload::admission::Admission;
 use basalt_store::register::head::KeyRead;
 use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
@@ -20,21 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Replication;
 use super::backlog::PendingVersion;
-
-/// A memory budget that is separate from the budgets of clients. It is granted first come, first
-/// served.
-pub struct TransferBudget(Admission);
-
-impl TransferBudget {
-    pub fn new(limit_bytes: u64) -> Self {
-        Self(Admission::new(limit_bytes))
-    }
-
-    /// Waits for `bytes`, which are released when the result is dropped.
-    pub async fn reserve(&self, bytes: u64) -> impl Sized + use<> {
-        self.0.admit_at_last(bytes).await
-    }
-}
 
 /// The progress of a multipart replica.
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,11 +56,6 @@ fn checkpoint_setting(target: TargetId, alias: &str) -> String {
 }
 
 impl Replication {
-    /// The size of this core's memory budget for the reads of clients.
-    pub fn read_budget_bytes(&self) -> u64 {
-        self.store.payload_io().read_budget().limit_bytes()
-    }
-
     /// The statistics that the sender of `set` has stored for a target.
     pub async fn statistics(
         &self,

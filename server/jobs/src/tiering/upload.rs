@@ -10,9 +10,9 @@ use basalt_store::Span;
 use basalt_store::encryption::chunks::ChunkEncryptor;
 use basalt_store::error::Result;
 use basalt_store::format::tier_stub::Stub;
-use basalt_store::payload::admission::Permit;
 use basalt_store::payload::read::{PayloadReader, ReadAdmission};
 use basalt_store::payload::tier::{TierRequest, Transfer};
+use basalt_store::shared_memory::Lease;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -50,7 +50,7 @@ struct TierChunkWriter<'a> {
     encryptor: ChunkEncryptor,
     /// The number of the tier chunk in `buffer`.
     number: u64,
-    buffer: Option<(BytesMut, Permit)>,
+    buffer: Option<(BytesMut, Lease)>,
     uploads: FuturesUnordered<Transfer<()>>,
 }
 
@@ -58,7 +58,7 @@ impl TierChunkWriter<'_> {
     async fn write_all(&mut self, key: &Key, payloads: Vec<Layout>, manifest: Bytes) -> Result<()> {
         let payload_io = self.tiering.store.payload_io();
         let budget = payload_io.tier_budget(&self.stub.tier);
-        let _permit = budget.sources.admit_at_last(self.chunk_bytes()).await;
+        let _permit = budget.sources.reserve(self.chunk_bytes()).await;
         for layout in payloads {
             let (span, turn) = (Span { start: 0, end: layout.bytes }, ReadAdmission::default());
             let mut reader =
@@ -97,16 +97,16 @@ impl TierChunkWriter<'_> {
     }
 
     /// Waits for the memory of the next tier chunk. Fails if an earlier upload has failed.
-    async fn allocate(&mut self) -> Result<(BytesMut, Permit)> {
+    async fn allocate(&mut self) -> Result<(BytesMut, Lease)> {
         let budget = self.tiering.store.payload_io().tier_budget(&self.stub.tier);
-        let permit = budget.uploads.admit_at_last(self.chunk_bytes()).await;
+        let permit = budget.uploads.reserve(self.chunk_bytes()).await;
         while let Some(uploaded) = self.uploads.next().now_or_never().flatten() {
             uploaded?;
         }
         Ok((BytesMut::with_capacity(self.chunk_bytes() as usize), permit))
     }
 
-    fn start_upload(&mut self, bytes: Bytes, permit: Permit) {
+    fn start_upload(&mut self, bytes: Bytes, permit: Lease) {
         let (tiering, tier) = (self.tiering.clone(), self.stub.tier.clone());
         let name = self.stub.tier_chunk_name(tiering.store.sets().deployment(), self.number);
         self.number += 1;

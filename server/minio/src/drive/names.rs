@@ -10,9 +10,8 @@ use crate::message::Style;
 use crate::path::{self, FOLDER_SUFFIX};
 use crate::{FileKind, FileSystem};
 
-/// Some 200,000 names of 30 bytes. Unit tests use small windows, to cross their ends.
-const WINDOW_BYTES: usize = if cfg!(test) { 16 << 10 } else { 8 << 20 };
-const CACHE_BYTES: usize = 2 * WINDOW_BYTES;
+/// Two windows of some 200,000 names of 30 bytes. Unit tests use small windows, to cross their ends.
+pub(super) const CACHE_BYTES: usize = if cfg!(test) { 32 << 10 } else { 16 << 20 };
 const CACHED_WINDOWS: usize = 64;
 /// Smaller directories are scanned each time.
 const CACHED_NAMES_MIN: usize = 256;
@@ -54,11 +53,11 @@ impl Window {
         self.end.as_deref().is_none_or(|end| name < end)
     }
 
-    fn add(&mut self, name: &[u8], is_directory: bool) {
+    fn add(&mut self, name: &[u8], is_directory: bool, bytes_max: usize) {
         let (start, length) = (self.text.len() as u32, name.len() as u16);
         self.names.push(Name { start, length, is_directory });
         self.text.extend_from_slice(name);
-        if self.bytes() > WINDOW_BYTES {
+        if self.bytes() > bytes_max {
             self.drop_last_quarter();
         }
     }
@@ -90,12 +89,18 @@ struct Cached {
 }
 
 /// The least recently used window comes first. The lock is never held during I/O.
-#[derive(Default)]
-pub(super) struct NameCache(Mutex<Vec<Cached>>);
+pub(super) struct NameCache {
+    windows: Mutex<Vec<Cached>>,
+    bytes_max: usize,
+}
 
 impl NameCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { windows: Mutex::default(), bytes_max }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<Cached>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.windows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes sure that a listing that starts now sees all files that exist now.
@@ -126,14 +131,15 @@ impl NameCache {
         if let Some(window) = self.find(|cached| fits(cached) && !cached.must_validate) {
             return Ok(window);
         }
-        if let Some(small) = scan(files, style, path, prefix, from, CACHED_NAMES_MIN)? {
+        let scan = |limit| scan(files, style, path, prefix, from, limit, self.bytes_max / 2);
+        if let Some(small) = scan(CACHED_NAMES_MIN)? {
             return Ok(small);
         }
         let Some(revision) = revision()? else { return Ok(Arc::default()) };
         if let Some(window) = self.find(|cached| fits(cached) && cached.revision == revision) {
             return Ok(window);
         }
-        let window = scan(files, style, path, prefix, from, usize::MAX)?.unwrap_or_default();
+        let window = scan(usize::MAX)?.unwrap_or_default();
         let mut all = self.lock();
         all.retain(|cached| !fits(cached));
         all.push(Cached {
@@ -145,7 +151,7 @@ impl NameCache {
             window: window.clone(),
         });
         while all.len() > CACHED_WINDOWS
-            || all.iter().map(|cached| cached.window.bytes()).sum::<usize>() > CACHE_BYTES
+            || all.iter().map(|cached| cached.window.bytes()).sum::<usize>() > self.bytes_max
         {
             all.remove(0);
         }
@@ -169,11 +175,12 @@ fn scan(
     prefix: &[u8],
     from: &[u8],
     limit: usize,
+    window_bytes: usize,
 ) -> io::Result<Option<Arc<Window>>> {
     let (mut window, mut seen) = (Window::default(), 0);
     let mut add = |name: &[u8], is_directory| {
         if name >= from && name.starts_with(prefix) && window.reaches(name) {
-            window.add(name, is_directory);
+            window.add(name, is_directory, window_bytes);
         }
     };
     files.read_dir(path, &mut |name, kind| {

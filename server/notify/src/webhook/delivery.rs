@@ -12,6 +12,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
 use basalt_engine::units::SetIndex;
 use basalt_store::LastError;
+use basalt_store::shared_memory::{Account, Lease, SharedMemory};
 use basalt_transport::outbound::{OutboundClient, OutboundRequest, retry_after};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -21,7 +22,7 @@ use http::{HeaderMap, HeaderValue, Method};
 
 use super::queue_dir::{self, QueueFile};
 use super::status::FailureState;
-use super::target::Target;
+use super::target::{QUEUE_BYTES_MIN, Target};
 use super::{CoreShare, DeliveryStats, WebhookStatus};
 
 /// Documents that are packed together at most.
@@ -37,13 +38,15 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct DeliveryQueue {
     way: Rc<DeliveryState>,
-    documents: UnboundedSender<Bytes>,
+    documents: UnboundedSender<(Bytes, Lease)>,
 }
 
 struct DeliveryState {
     runtime: RuntimeHandle,
     client: OutboundClient,
     part: CoreShare,
+    /// Of the documents that wait in memory.
+    memory: Account,
     target: RefCell<Target>,
     /// Where files are, if there are any.
     folder: Option<PathBuf>,
@@ -104,14 +107,14 @@ impl Webhook {
 
 /// A batch of entries that is delivered before the next one is started.
 enum DeliveryBatch {
-    Held(Vec<Bytes>),
+    Held(Vec<Bytes>, Vec<Lease>),
     Kept(QueueFile),
 }
 
 impl DeliveryBatch {
     fn bytes(&self) -> usize {
         match self {
-            Self::Held(documents) => documents.iter().map(Bytes::len).sum(),
+            Self::Held(documents, _) => documents.iter().map(Bytes::len).sum(),
             Self::Kept(kept) => kept.bytes,
         }
     }
@@ -128,6 +131,7 @@ impl DeliveryQueue {
         runtime: &RuntimeHandle,
         client: &OutboundClient,
         part: &CoreShare,
+        memory: &SharedMemory,
         target: &Target,
     ) -> Self {
         let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
@@ -135,6 +139,7 @@ impl DeliveryQueue {
             runtime: runtime.clone(),
             client: Rc::clone(client),
             part: part.clone(),
+            memory: memory.account(u64::MAX, runtime),
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
             is_dismissed: Cell::new(false),
@@ -164,7 +169,10 @@ impl DeliveryQueue {
 
     pub(super) fn send(&self, document: Bytes) {
         let (way, bytes) = (&self.way, document.len());
-        let is_left = way.has_room() && self.documents.unbounded_send(document).is_ok();
+        let is_left = way.has_room()
+            && way
+                .reserve(bytes)
+                .is_some_and(|lease| self.documents.unbounded_send((document, lease)).is_ok());
         way.bytes.update(|all| all + if is_left { bytes } else { 0 });
         way.unsettled.set(way.unsettled.get() + usize::from(is_left));
         way.count(|sent| {
@@ -206,6 +214,15 @@ impl DeliveryState {
             && self.bytes.get() < target.queue_bytes().div_ceil(cores)
     }
 
+    /// A short queue always gets memory, so that busy workers cannot cause the loss of audit entries.
+    fn reserve(&self, bytes: usize) -> Option<Lease> {
+        let guaranteed = QUEUE_BYTES_MIN.div_ceil(self.part.cores.into());
+        match self.memory.held_bytes() < guaranteed as u64 {
+            true => Some(self.memory.take(bytes as u64)),
+            false => self.memory.try_reserve(bytes as u64),
+        }
+    }
+
     fn count(&self, change: impl FnOnce(&mut DeliveryStats)) {
         let mut sent = self.sent.get();
         change(&mut sent);
@@ -214,19 +231,20 @@ impl DeliveryState {
 
     async fn pack(
         self: Rc<Self>,
-        documents: UnboundedReceiver<Bytes>,
+        documents: UnboundedReceiver<(Bytes, Lease)>,
         packs: UnboundedSender<DeliveryBatch>,
     ) {
         let mut number = self.look_for_left(&packs).await;
         let mut documents = documents.ready_chunks(PACK_DOCUMENTS_MAX);
         while let Some(documents) = documents.next().await {
+            let (documents, leases): (Vec<_>, Vec<_>) = documents.into_iter().unzip();
             let pack = match self.keep(number, &documents).await {
                 Some(kept) => {
                     number = kept.next_number();
                     self.unsettled.set(self.unsettled.get() - documents.len());
                     DeliveryBatch::Kept(kept)
                 }
-                None => DeliveryBatch::Held(documents),
+                None => DeliveryBatch::Held(documents, leases),
             };
             if packs.unbounded_send(pack).is_err() {
                 return;
@@ -284,7 +302,7 @@ impl DeliveryState {
         while let Some(pack) = packs.next().await {
             let bytes = pack.bytes();
             match pack {
-                DeliveryBatch::Held(documents) => {
+                DeliveryBatch::Held(documents, _leases) => {
                     let count = documents.len();
                     self.send_each(&documents).await;
                     self.unsettled.set(self.unsettled.get() - count);

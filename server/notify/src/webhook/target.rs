@@ -16,7 +16,7 @@ use http::{HeaderValue, Uri};
 const QUEUE_DOCUMENTS: usize = 100_000;
 /// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
 const QUEUE_BYTES_EACH: usize = 2 << 10;
-const QUEUE_BYTES_MIN: usize = 16 << 20;
+pub(super) const QUEUE_BYTES_MIN: usize = 16 << 20;
 const PAUSE: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -56,7 +56,7 @@ fn target(more: &[(&str, &str)]) -> Target {
 
 fn core(runtime: &SimRuntime, endpoint: &Rc<Endpoint>, core: u16, cores: u16) -> Webhooks {
     let part = CoreShare { node: "node:9000".to_owned(), core, cores };
-    Webhooks::new(runtime.clone().into(), endpoint.transport(), part)
+    Webhooks::new(runtime.clone().into(), endpoint.transport(), part, SharedMemory::unlimited())
 }
 
 fn send(webhooks: &Webhooks, documents: impl IntoIterator<Item = u32>) {

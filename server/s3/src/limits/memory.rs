@@ -5,6 +5,7 @@
 //! one anonymous client address, gets only a share of a pool. A request reserves before it allocates, and waits if it has to.
 //!
 //! Invariant: reservations exceed a pool by at most one oversized request, that is, one that needs more than a share.
+//! The excess counts against the node's shared memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use ahash::RandomState;
 use basalt_engine::seam::Clock;
+use basalt_store::shared_memory::{Charge, SharedMemory};
 use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -34,12 +36,16 @@ pub struct RequestMemory {
 }
 
 impl RequestMemory {
-    pub fn new(bytes: u64) -> Self {
+    pub fn new(bytes: u64, shared: &SharedMemory) -> Self {
         let anonymous = bytes / 4;
         let authenticated = bytes - anonymous;
         Self {
-            authenticated: Rc::new(RefCell::new(Pool::new(authenticated, authenticated / 2))),
-            anonymous: Rc::new(RefCell::new(Pool::new(anonymous, anonymous / 4))),
+            authenticated: Rc::new(RefCell::new(Pool::new(
+                authenticated,
+                authenticated / 2,
+                shared,
+            ))),
+            anonymous: Rc::new(RefCell::new(Pool::new(anonymous, anonymous / 4, shared))),
         }
     }
 
@@ -220,14 +226,16 @@ pub struct Pool {
     pub used: u64,
     used_by: BTreeMap<Client, u64>,
     oversized: usize,
+    /// What oversized requests hold beyond their shares.
+    excess: Charge,
     /// Oldest first.
     waiting: Vec<Waiter>,
 }
 
 impl Pool {
-    fn new(capacity: u64, share: u64) -> Self {
+    fn new(capacity: u64, share: u64, shared: &SharedMemory) -> Self {
         let (used_by, waiting) = Default::default();
-        Self { capacity, share, used: 0, used_by, oversized: 0, waiting }
+        Self { capacity, share, used: 0, used_by, oversized: 0, excess: shared.charge(0), waiting }
     }
 
     fn claim(&self, client: Client, bytes: u64) -> Claim {
@@ -271,12 +279,14 @@ impl Pool {
 
     fn take(&mut self, claim: Claim) {
         self.used += claim.counted;
+        self.excess.resize(self.excess.bytes() + (claim.bytes - claim.counted));
         self.oversized += usize::from(claim.is_oversized());
         *self.used_by.entry(claim.client).or_default() += claim.counted;
     }
 
     fn give_back(&mut self, claim: Claim) {
         self.used -= claim.counted;
+        self.excess.resize(self.excess.bytes() - (claim.bytes - claim.counted));
         self.oversized -= usize::from(claim.is_oversized());
         match self.used_by(claim.client) - claim.counted {
             0 => self.used_by.remove(&claim.client),

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Spawn, SpawnBlocking};
+use basalt_store::shared_memory::{Charge, SharedMemory};
 use basalt_wire::client_address::ClientAddress;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
@@ -40,28 +41,29 @@ pub struct Spool(Arc<Shared>);
 struct Shared {
     directory: PathBuf,
     bytes_max: u64,
+    /// Counts the files if they are in memory.
+    memory: SharedMemory,
     /// The client of each body that waits.
     bodies: Mutex<Vec<ClientAddress>>,
     bytes: AtomicU64,
     failures: AtomicU64,
 }
 
-impl Default for Spool {
+impl Spool {
     /// `/var/tmp` comes before `/tmp`, which often is memory.
-    fn default() -> Self {
+    pub fn in_temporary_directory(memory: SharedMemory) -> Self {
         let lasting = Path::new("/var/tmp");
         match std::env::var_os("TMPDIR") {
-            None if lasting.is_dir() => Self::new(lasting.to_owned(), BYTES_MAX),
-            _ => Self::new(std::env::temp_dir(), BYTES_MAX),
+            None if lasting.is_dir() => Self::new(lasting.to_owned(), BYTES_MAX, memory),
+            _ => Self::new(std::env::temp_dir(), BYTES_MAX, memory),
         }
     }
-}
 
-impl Spool {
-    pub fn new(directory: PathBuf, bytes_max: u64) -> Self {
+    pub fn new(directory: PathBuf, bytes_max: u64, memory: SharedMemory) -> Self {
         Self(Arc::new(Shared {
             directory,
             bytes_max,
+            memory,
             bodies: Mutex::default(),
             bytes: 0.into(),
             failures: 0.into(),
@@ -88,7 +90,12 @@ impl Spool {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
         bodies.push(client);
-        Ok(SpoolReservation { spool: self.clone(), client, bytes: 0 })
+        Ok(SpoolReservation {
+            spool: self.clone(),
+            client,
+            bytes: 0,
+            memory: self.0.memory.charge(0),
+        })
     }
 
     fn bodies(&self) -> MutexGuard<'_, Vec<ClientAddress>> {
@@ -132,6 +139,7 @@ struct SpoolReservation {
     spool: Spool,
     client: ClientAddress,
     bytes: u64,
+    memory: Charge,
 }
 
 impl Drop for SpoolReservation {
@@ -156,12 +164,16 @@ impl SpoolFile {
         let space = rustix::fs::fstatvfs(&self.file)?;
         let free = space.f_bavail.saturating_mul(space.f_frsize);
         let mut limit = shared.bytes_max.min(free.midpoint(shared.bytes.load(Relaxed)));
-        if rustix::fs::fstatfs(&self.file)?.f_type == TMPFS {
+        let is_in_memory = rustix::fs::fstatfs(&self.file)?.f_type == TMPFS;
+        if is_in_memory {
             limit = limit.min(MEMORY_BYTES_MAX);
         }
         take(&shared.bytes, piece.len() as u64, limit)?;
         let end = self.room.bytes;
         self.room.bytes += piece.len() as u64;
+        if is_in_memory {
+            self.room.memory.resize(self.room.bytes);
+        }
         self.file.write_all_at(piece, end)
     }
 

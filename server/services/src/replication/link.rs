@@ -125,7 +125,7 @@ impl Link {
         if let Some(resync) = store.replication().ongoing_resync(&bucket, self.target).await? {
             rules = Rc::new(resync.apply_to(&rules));
         }
-        let budget = replicator.state.budgets.of(&target, store.replication().read_budget_bytes());
+        let budget = replicator.state.budgets.of(&target, &store.payload_io());
         Ok(TargetConfig { target, rules, budget, read_at })
     }
 

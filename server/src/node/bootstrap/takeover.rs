@@ -19,6 +19,7 @@ use basalt_cluster::takeover::router::{MinioDrives, Router};
 use basalt_cluster::takeover::survey::{self, CommandLine, Survey, refused};
 use basalt_cluster::takeover::tagged;
 use basalt_config::error::CommandError;
+use basalt_config::memory::directory_cache_bytes;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
@@ -45,7 +46,8 @@ pub(crate) enum Obstacle {
 pub(crate) fn node(config: &NodeConfig, mode: Mode) -> Arc<Node> {
     let drives = distributed::local_drive_slots(config).into_iter();
     let drives = drives.map(|(set, at, drive)| (Slot { set: set.0, position: at.0 }, drive));
-    Node::new(mode, drives, config.minio.fingerprints())
+    let cache_bytes = directory_cache_bytes(config.index_bytes) as usize;
+    Node::new(mode, drives, config.minio.fingerprints(), cache_bytes)
 }
 
 pub(crate) fn router(

@@ -17,6 +17,7 @@ use super::PayloadIo;
 use super::layout::checksum_shard;
 use super::window::{ShardFault, Window, rebuild};
 use crate::error::{Error, Result};
+use crate::shared_memory::Lease;
 
 /// How long the drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -89,8 +90,16 @@ impl Rebuild<'_> {
         self.wanted.into_iter().map(became).collect()
     }
 
+    /// Waits for the memory of the shards that are read, and of two copies of each rebuilt one.
+    async fn reserve(&self, window: Window) -> Lease {
+        let shards = usize::from(self.layout.data_shards) + 2 * self.wanted.len();
+        let account = self.payload_io.healing_memory(SetIndex(self.layout.set));
+        account.reserve((window.shard_bytes() * shards) as u64).await
+    }
+
     async fn whole(&mut self, record: &Record) {
         let layout = self.layout;
+        let _memory = self.reserve(Window::whole_shard(layout)).await;
         let shards = self.read(Window::whole_shard(layout)).await;
         self.have_done(|shard| {
             let bytes = shards[shard].clone().expect("it was read for this");
@@ -121,6 +130,7 @@ impl Rebuild<'_> {
             if self.open().next().is_none() {
                 return;
             }
+            let _memory = self.reserve(Window::run(layout, run)).await;
             self.one_run(run).await;
         }
         self.have_done(|_| Request::StageSeal { payload }).await;

@@ -50,7 +50,7 @@ pub type Transfer<T> = LocalBoxFuture<'static, Result<T>>;
 
 impl PayloadIo {
     pub fn tier_budget(&self, tier: &str) -> Rc<TierBudget> {
-        self.state.tier_budgets.of(tier)
+        self.state.tier_budgets.of(tier, self)
     }
 
     /// Starts `request`, which then makes progress while the caller waits for drives or a client.

@@ -158,6 +158,9 @@ impl Download<'_> {
             let payload = PayloadId(self.home.runtime().random_u128());
             layout = adopt(&version.key, Layout { payload, ..layout });
         }
+        let budget = self.home.payload_io().tier_budget(&self.reference.stub.tier);
+        let buffer_bytes = bytes.min(self.stager.write_budget().limit_bytes());
+        let _memory = budget.restores.reserve(buffer_bytes).await;
         Box::pin(stage(self.stager, &version.key, operation, layout, source)).await
     }
 }

@@ -6,12 +6,13 @@ use basalt_fixture::requests::begin;
 use basalt_fixture::world::{World, etag, payloads, refused};
 use basalt_s3::limits::spool::{PIECE_BYTES, Spool};
 use basalt_s3::testing::{ACCESS, ALICE, Pipe, TestRequest, bytes};
+use basalt_store::shared_memory::SharedMemory;
 
 const ROOM: usize = 3 * PIECE_BYTES;
 const LONG: usize = (64 << 10) + 1;
 
 fn world() -> World {
-    let spool = Spool::new(std::env::temp_dir(), ROOM as u64);
+    let spool = Spool::new(std::env::temp_dir(), ROOM as u64, SharedMemory::unlimited());
     let world = World::set_up(1, false, |settings| settings.spool = spool);
     assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
     world

@@ -11,7 +11,8 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
-use basalt_jobs::TransferBudget;
+use basalt_store::payload::PayloadIo;
+use basalt_store::shared_memory::Account;
 use bytes::Bytes;
 
 use super::WINDOW_MAX;
@@ -34,17 +35,17 @@ const SLICES_PER_SECOND: u64 = 64;
 pub(crate) struct Budgets(RefCell<BTreeMap<String, Weak<ServerBudget>>>);
 
 impl Budgets {
-    /// `client_bytes` is the core's read budget for clients.
-    pub(super) fn of(&self, target: &RemoteTarget, client_bytes: u64) -> Rc<ServerBudget> {
+    pub(super) fn of(&self, target: &RemoteTarget, payload_io: &PayloadIo) -> Rc<ServerBudget> {
         let name = if target.bandwidth.is_some() { &target.arn } else { &target.endpoint };
         let mut budgets = self.0.borrow_mut();
         if let Some(budget) = budgets.get(name).and_then(Weak::upgrade) {
             return budget;
         }
+        let client_bytes = payload_io.read_budget().limit_bytes();
         let budget = Rc::new(ServerBudget {
-            small: TransferBudget::new(WINDOW_MAX as u64 * REQUEST_BYTES),
-            large: TransferBudget::new(LARGE_TRANSFERS_MAX * REQUEST_BYTES),
-            bodies: TransferBudget::new(client_bytes.min(16 * BODY_BYTES_MAX)),
+            small: payload_io.memory_account(WINDOW_MAX as u64 * REQUEST_BYTES),
+            large: payload_io.memory_account(LARGE_TRANSFERS_MAX * REQUEST_BYTES),
+            bodies: payload_io.memory_account(client_bytes.min(16 * BODY_BYTES_MAX)),
         });
         budgets.retain(|_, budget| budget.strong_count() > 0);
         budgets.insert(name.clone(), Rc::downgrade(&budget));
@@ -53,10 +54,10 @@ impl Budgets {
 }
 
 pub(crate) struct ServerBudget {
-    small: TransferBudget,
+    small: Account,
     /// For large transfers without their bodies.
-    large: TransferBudget,
-    bodies: TransferBudget,
+    large: Account,
+    bodies: Account,
 }
 
 impl ServerBudget {

@@ -5,7 +5,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::payload::PayloadIo;
 use crate::payload::admission::Admission;
+use crate::shared_memory::Account;
 
 /// The limit for each direction. It covers 1.6 GB/s at a round-trip time of 80 ms.
 const BYTES_MAX: u64 = 128 << 20;
@@ -14,9 +16,13 @@ pub struct TierBudget {
     pub downloads: Admission,
     /// Half of `downloads`.
     pub anonymous_downloads: Admission,
-    pub uploads: Admission,
+    /// Counts downloads in the node's shared memory, and limits their read-ahead.
+    pub fetches: Account,
+    /// The buffers in which restores write to the drives.
+    pub restores: Account,
+    pub uploads: Account,
     /// Limits the versions that are read from the drives for upload.
-    pub sources: Admission,
+    pub sources: Account,
 }
 
 pub(crate) struct TierBudgets {
@@ -29,12 +35,15 @@ impl TierBudgets {
         Self { bytes: local_budget_bytes.min(BYTES_MAX), by_tier: RefCell::default() }
     }
 
-    pub(crate) fn of(&self, tier: &str) -> Rc<TierBudget> {
+    pub(crate) fn of(&self, tier: &str, payload_io: &PayloadIo) -> Rc<TierBudget> {
         let create = || {
-            let [downloads, uploads, sources] = [self.bytes; 3].map(Admission::new);
+            let downloads = Admission::new(self.bytes);
+            let [uploads, sources] = [self.bytes; 2].map(|limit| payload_io.memory_account(limit));
             Rc::new(TierBudget {
                 anonymous_downloads: downloads.half(),
                 downloads,
+                fetches: payload_io.memory_account(u64::MAX),
+                restores: payload_io.memory_account(u64::MAX),
                 uploads,
                 sources,
             })

@@ -14,11 +14,15 @@ use crate::format::tier_stub::Stub;
 use crate::payload::PayloadIo;
 use crate::payload::admission::Permit;
 use crate::payload::read::ReadAdmission;
+use crate::shared_memory::Lease;
 use crate::span::Span;
 
 /// The plaintext of one request.
 const FETCH_BYTES: u64 = 2 << 20;
 const FETCHES_IN_FLIGHT: usize = 32;
+
+/// What one fetch holds of the tier's limit and of the node's shared memory.
+type Memory = (Option<Permit>, Lease);
 
 /// Reads bytes of a version's payloads, as they were stored.
 pub struct TierReader {
@@ -26,9 +30,9 @@ pub struct TierReader {
     decryptor: ChunkDecryptor,
     /// The range that is not requested yet, in bytes of all tier chunks.
     remaining: Span,
-    fetches: VecDeque<(Transfer<Bytes>, Option<Permit>)>,
+    fetches: VecDeque<(Transfer<Bytes>, Memory)>,
     /// Covers the bytes in the decryptor.
-    permit: Option<Permit>,
+    permit: Option<Memory>,
 }
 
 impl TierReader {
@@ -52,7 +56,7 @@ impl TierReader {
             self.start_fetches(payload_io, turn).await?;
             let Some((fetch, _)) = self.fetches.front_mut() else { return Ok(None) };
             let fetched = fetch.await;
-            self.permit = self.fetches.pop_front().and_then(|(_, permit)| permit);
+            self.permit = self.fetches.pop_front().map(|(_, permit)| permit);
             self.decryptor.push(fetched?);
         }
     }
@@ -60,6 +64,7 @@ impl TierReader {
     /// Starts the next fetch if none is in flight, and more while the tier has spare memory.
     async fn start_fetches(&mut self, payload_io: &PayloadIo, turn: &ReadAdmission) -> Result<()> {
         let budget = payload_io.tier_budget(&self.stub.tier);
+        let memory = &budget.fetches;
         let budget =
             if payload_io.is_anonymous() { &budget.anonymous_downloads } else { &budget.downloads };
         let turn =
@@ -70,10 +75,11 @@ impl TierReader {
             let (number, offset) = (start / chunk_bytes, start % chunk_bytes);
             let length = (end - start).min(chunk_bytes - offset).min(stored_bytes(FETCH_BYTES));
             let permit = if self.fetches.is_empty() {
-                turn.wait(length, payload_io.runtime()).await?
+                (turn.wait(length, payload_io.runtime()).await?, memory.take(length))
             } else {
                 let Some(permit) = budget.try_admit_spare(length) else { break };
-                Some(permit)
+                let Some(lease) = memory.try_reserve(length) else { break };
+                (Some(permit), lease)
             };
             let span = Span { start: offset, end: offset + length };
             let fetch = fetch(payload_io.clone(), self.stub.clone(), number, span);

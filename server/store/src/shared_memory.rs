@@ -1,0 +1,209 @@
+//! The part of a node's memory budget that workers, queues and large admin calls share, across cores.
+//!
+//! Each consumer, such as one core's uploads to one tier, has an [`Account`]. An account grows only
+//! to half of the memory that the others leave, so consumers slow down as the pool fills.
+//!
+//! Invariant: an account that holds nothing gets its next lease at once. A stalled consumer therefore
+//! cannot stop another, and a task may wait on one account while it holds a lease of another.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Clock;
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
+
+/// How soon a waiting task notices memory that another account has released.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// A node's pool. Clones share it.
+#[derive(Clone, Debug)]
+pub struct SharedMemory {
+    capacity: u64,
+    used: Arc<AtomicU64>,
+}
+
+impl SharedMemory {
+    pub fn new(capacity: u64) -> Self {
+        Self { capacity, used: Arc::default() }
+    }
+
+    pub fn unlimited() -> Self {
+        Self::new(u64::MAX)
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        self.used.load(Relaxed)
+    }
+
+    pub fn free_bytes(&self) -> u64 {
+        self.capacity.saturating_sub(self.used_bytes())
+    }
+
+    /// Counts memory that has a limit of its own and cannot wait. Accounts shrink to make room.
+    pub fn charge(&self, bytes: u64) -> Charge {
+        self.used.fetch_add(bytes, Relaxed);
+        Charge { used: Arc::clone(&self.used), bytes }
+    }
+
+    /// Opens an account that grows to at most `limit_bytes`.
+    pub fn account(&self, limit_bytes: u64, runtime: &RuntimeHandle) -> Account {
+        Account(Rc::new(AccountState {
+            pool: self.clone(),
+            runtime: runtime.clone(),
+            limit_bytes,
+            held_bytes: Cell::new(0),
+            waiting: RefCell::default(),
+        }))
+    }
+}
+
+/// Memory that counts against the pool until this is dropped, on any thread.
+pub struct Charge {
+    used: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl Charge {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn resize(&mut self, bytes: u64) {
+        if bytes != self.bytes {
+            self.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// One consumer on one core. It grants leases first come, first served. Clones share it.
+#[derive(Clone)]
+pub struct Account(Rc<AccountState>);
+
+struct AccountState {
+    pool: SharedMemory,
+    runtime: RuntimeHandle,
+    limit_bytes: u64,
+    held_bytes: Cell<u64>,
+    waiting: RefCell<VecDeque<(u64, oneshot::Sender<Lease>)>>,
+}
+
+impl Account {
+    pub fn held_bytes(&self) -> u64 {
+        self.0.held_bytes.get()
+    }
+
+    /// Waits for `bytes`. The caller must not hold a lease of this account.
+    pub async fn reserve(&self, bytes: u64) -> Lease {
+        if let Some(lease) = self.try_reserve(bytes) {
+            return lease;
+        }
+        let (grant, mut granted) = oneshot::channel();
+        self.0.waiting.borrow_mut().push_back((bytes, grant));
+        loop {
+            self.grant_waiting();
+            let recheck = pin!(self.0.runtime.sleep(RECHECK));
+            if let Either::Left((lease, _)) = select(&mut granted, recheck).await {
+                return lease.expect("a waiter leaves the queue only with a lease");
+            }
+        }
+    }
+
+    pub fn try_reserve(&self, bytes: u64) -> Option<Lease> {
+        (self.0.waiting.borrow().is_empty() && self.has_room(bytes)).then(|| self.take(bytes))
+    }
+
+    /// Takes `bytes` even if there is no room, for memory that has a limit of its own.
+    pub fn take(&self, bytes: u64) -> Lease {
+        self.0.held_bytes.update(|held| held + bytes);
+        Lease { account: self.clone(), charge: self.0.pool.charge(bytes) }
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        let (held, left) = (self.held_bytes(), self.0.pool.free_bytes().saturating_sub(bytes));
+        held == 0 || held + bytes <= self.0.limit_bytes.min(left)
+    }
+
+    fn grant_waiting(&self) {
+        while let Some((bytes, grant)) = self.next_with_room() {
+            drop(grant.send(self.take(bytes)));
+        }
+    }
+
+    fn next_with_room(&self) -> Option<(u64, oneshot::Sender<Lease>)> {
+        let mut waiting = self.0.waiting.borrow_mut();
+        while waiting.front()?.1.is_canceled() {
+            waiting.pop_front();
+        }
+        self.has_room(waiting.front()?.0).then(|| waiting.pop_front())?
+    }
+}
+
+/// Memory of an account, released on drop.
+pub struct Lease {
+    account: Account,
+    charge: Charge,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.account.0.held_bytes.update(|held| held - self.charge.bytes);
+        self.charge.resize(0);
+        self.account.grant_waiting();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::sim::Simulation;
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn stalled_accounts_stay_within_the_pool_and_stop_no_other() {
+        let simulation = Simulation::new(1);
+        let (pool, runtime) = (SharedMemory::new(64), simulation.group().into());
+        let fill = |limit| {
+            let account = pool.account(limit, &runtime);
+            std::iter::from_fn(|| account.try_reserve(1)).collect::<Vec<_>>()
+        };
+        let held = [64, 64, 64, 2].map(fill);
+        assert_eq!(held.each_ref().map(Vec::len), [32, 16, 8, 2]);
+        let import = pool.charge(64);
+        assert_eq!(fill(64).len(), 1);
+        drop((held, import));
+        assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_waiter_gets_what_its_own_account_or_another_releases() {
+        let simulation = Simulation::new(1);
+        let (pool, runtime) = (SharedMemory::new(64), simulation.group().into());
+        let (account, import) = (pool.account(64, &runtime), pool.charge(64));
+        let first = account.take(1);
+        let mut waiters = [1; 3].map(|bytes| Box::pin(account.reserve(bytes)));
+        assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        let [cancelled, second, mut third] = waiters;
+        drop((cancelled, first));
+        let _second = second.now_or_never().expect("the account was empty");
+        assert!((&mut third).now_or_never().is_none());
+        drop(import);
+        simulation.run_for(RECHECK);
+        assert!(third.now_or_never().is_some());
+    }
+}
