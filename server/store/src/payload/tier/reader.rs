@@ -1,10 +1,13 @@
-//! Reads from a tier. It fetches the encrypted chunks that a range needs, with several requests in
-//! flight, and verifies each chunk.
+//! Reads from a tier. It fetches the encrypted chunks that a range needs, as far ahead as
+//! [`read_ahead`] allows, and verifies each chunk.
 //!
 //! Invariant: a reader waits for the tier's memory only while it holds none of it.
 
+mod read_ahead;
+
 use std::collections::VecDeque;
 
+use basalt_engine::seam::{Clock, Moment};
 use bytes::Bytes;
 
 use super::{TierRequest, Transfer};
@@ -16,10 +19,14 @@ use crate::payload::admission::Permit;
 use crate::payload::read::ReadAdmission;
 use crate::shared_memory::Lease;
 use crate::span::Span;
+use read_ahead::ReadAhead;
 
-/// The plaintext of one request.
-const FETCH_BYTES: u64 = 2 << 20;
-const FETCHES_IN_FLIGHT: usize = 32;
+/// A requested range, until it is consumed.
+struct Fetch {
+    bytes: u64,
+    began: Moment,
+    _memory: Memory,
+}
 
 /// What one fetch holds of the tier's limit and of the node's shared memory.
 type Memory = (Option<Permit>, Lease);
@@ -30,16 +37,24 @@ pub struct TierReader {
     decryptor: ChunkDecryptor,
     /// The range that is not requested yet, in bytes of all tier chunks.
     remaining: Span,
-    fetches: VecDeque<(Transfer<Bytes>, Memory)>,
-    /// Covers the bytes in the decryptor.
-    permit: Option<Memory>,
+    read_ahead: ReadAhead,
+    fetches: VecDeque<(Transfer<Bytes>, Fetch)>,
+    /// The fetch whose bytes are in the decryptor, and since when.
+    current: Option<(Fetch, Moment)>,
 }
 
 impl TierReader {
     pub fn new(stub: Stub, span: Span) -> Self {
         let mut decryptor = ChunkDecryptor::new(stub.cipher());
         let remaining = decryptor.expect(stub.chunks(), span);
-        Self { stub, decryptor, remaining, fetches: VecDeque::new(), permit: None }
+        Self {
+            stub,
+            decryptor,
+            remaining,
+            read_ahead: ReadAhead::new(),
+            fetches: VecDeque::new(),
+            current: None,
+        }
     }
 
     /// The next bytes; `None` at the end.
@@ -52,11 +67,14 @@ impl TierReader {
             if let Some(bytes) = self.decryptor.next().map_err(|_| altered(&self.stub))? {
                 return Ok(Some(bytes));
             }
-            self.permit = None;
+            let now = || payload_io.runtime().now();
+            if let Some((Fetch { bytes, began, .. }, arrived)) = self.current.take() {
+                self.read_ahead.record(bytes, arrived.since(began), now().since(began));
+            }
             self.start_fetches(payload_io, turn).await?;
             let Some((fetch, _)) = self.fetches.front_mut() else { return Ok(None) };
             let fetched = fetch.await;
-            self.permit = self.fetches.pop_front().map(|(_, permit)| permit);
+            self.current = self.fetches.pop_front().map(|(_, fetch)| (fetch, now()));
             self.decryptor.push(fetched?);
         }
     }
@@ -70,10 +88,13 @@ impl TierReader {
         let turn =
             ReadAdmission { admission: turn.admission.as_ref().map(|_| budget.clone()), ..*turn };
         let chunk_bytes = self.stub.tier_chunk_bytes();
-        while self.remaining.start < self.remaining.end && self.fetches.len() < FETCHES_IN_FLIGHT {
+        let fetch_bytes = stored_bytes(self.read_ahead.fetch_bytes());
+        while self.remaining.start < self.remaining.end
+            && self.fetches.len() < self.read_ahead.fetches()
+        {
             let Span { start, end } = self.remaining;
             let (number, offset) = (start / chunk_bytes, start % chunk_bytes);
-            let length = (end - start).min(chunk_bytes - offset).min(stored_bytes(FETCH_BYTES));
+            let length = (end - start).min(chunk_bytes - offset).min(fetch_bytes);
             let permit = if self.fetches.is_empty() {
                 (turn.wait(length, payload_io.runtime()).await?, memory.take(length))
             } else {
@@ -83,7 +104,9 @@ impl TierReader {
             };
             let span = Span { start: offset, end: offset + length };
             let fetch = fetch(payload_io.clone(), self.stub.clone(), number, span);
-            self.fetches.push_back((payload_io.start_transfer(fetch), permit));
+            let requested =
+                Fetch { bytes: length, began: payload_io.runtime().now(), _memory: permit };
+            self.fetches.push_back((payload_io.start_transfer(fetch), requested));
             self.remaining.start += length;
         }
         Ok(())
