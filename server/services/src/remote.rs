@@ -1,7 +1,7 @@
 //! Signs, sends and retries requests to a replication target or tier, and classifies the responses.
 //! Redirects are not followed, because a signature is valid for one host.
 //!
-//! Invariant: a request that carries data times out when it stalls, and not because it is slow.
+//! Invariant: a request times out when it stalls, and not because it is slow.
 
 mod addressing;
 
@@ -43,7 +43,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bounds a transfer that never stops making progress.
-const BODY_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A body up to this length does not count as long.
 const SHORT_BODY_BYTES: u64 = 64 << 10;
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -70,6 +70,8 @@ pub(crate) struct RemoteCall {
     /// Whether the request may arrive twice.
     pub(crate) is_idempotent: bool,
     pub(crate) retries: Retries,
+    /// Replaces the usual limit on the time without progress.
+    pub(crate) stall_timeout: Option<Duration>,
 }
 
 impl RemoteCall {
@@ -82,6 +84,7 @@ impl RemoteCall {
         Self {
             is_idempotent: method.is_idempotent(),
             retries: RETRIES,
+            stall_timeout: None,
             method,
             key: key.clone(),
             query,
@@ -251,11 +254,13 @@ impl Remote<'_> {
     ) -> Result<Response, Fault> {
         let (flow, progress) = (outbound_request.flow.clone(), outbound_request.progress.clone());
         let is_short = flow.as_ref().is_some_and(|flow| flow.left() <= SHORT_BODY_BYTES);
-        let timeout = || match &flow {
+        let usual_timeout = || match &flow {
             Some(flow) if flow.left() > 0 => TIMEOUT,
             _ if is_short => 2 * TIMEOUT,
-            _ => LONG_TIMEOUT,
+            _ if call.carries_data() => LONG_TIMEOUT,
+            _ => TIMEOUT,
         };
+        let timeout = || call.stall_timeout.unwrap_or_else(usual_timeout);
         let stalled = pin!(progress.stalled(&self.client.runtime, flow.as_ref(), timeout));
         let route = Route { scope: outbound::Scope::Any, is_idempotent: call.is_idempotent };
         match select(self.client.transport.send(outbound_request, route), stalled).await {
@@ -309,8 +314,7 @@ impl Remote<'_> {
         let key = SigningKey::derive(target.secret.reveal(), &scope);
         hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
         call.set(AUTHORIZATION.as_str(), &authorization)?;
-        let timeout = if call.carries_data() { BODY_TIMEOUT } else { TIMEOUT };
-        let (writes, progress) = (call.writes(), Progress::default());
+        let (writes, timeout, progress) = (call.writes(), TOTAL_TIMEOUT, Progress::default());
         let RemoteCall { method, mut headers, body, answer_bytes_max, .. } = call;
         if writes {
             headers.insert(

@@ -4,12 +4,10 @@
 //! for its request. An intermediary can neither read a user's secret nor create an identity.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
-use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::Amount;
@@ -19,7 +17,6 @@ use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::admin::paths;
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
 use super::merge::{Item, State, Summary};
@@ -28,8 +25,8 @@ use super::{SiteGroup, SiteReplicator, calls};
 use crate::remote::{Remote, RemoteCall, RemoteError};
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// The longest that an unresponsive site delays the others.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// A site counts as offline after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 struct SyncRequest {
@@ -81,11 +78,9 @@ impl SiteReplicator {
         (call.body, call.answer_bytes_max) = (body, ANSWER_BYTES_MAX);
         // The periodic exchange, or the administrator, repeats a call that has failed.
         (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
+        call.stall_timeout = Some(STALL_TIMEOUT);
         let remote = Remote { client: &self.client, target: &target };
-        match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(TIMEOUT))).await {
-            Either::Left((answer, _)) => Ok(answer?.body),
-            Either::Right(_) => Err(RemoteError::of_target("the request timed out")),
-        }
+        Ok(remote.ask(call).await?.body)
     }
 
     pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, S3Error> {

@@ -1,10 +1,13 @@
 //! The site sync task, of which each site runs one. Each round records local changes in the site
-//! metadata and applies the other sites' changes.
+//! metadata and applies the other sites' changes, as [`fetches`] delivers them.
 //!
 //! Invariants: the task holds only caches, so it may stop at any time. While nothing changes, a
 //! round reads no identities and sends one request to each site.
 
+mod fetches;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,12 +20,14 @@ use basalt_s3::error::S3Error;
 use basalt_store::{Bucket, Feature};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, select};
 
+use super::exchange::SyncResponse;
 use super::merge::{Entry, Item, Kind, State, Summary, fingerprint};
 use super::metadata::SUMMARY;
 use super::{SiteGroup, SiteReplicator};
 use crate::remote::RemoteError;
+use fetches::{Announced, Fetch, Fetched, Fetches};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Changes to a bucket's policy or tags are not announced, so each round checks this many buckets in turn.
@@ -51,6 +56,7 @@ struct SiteSync {
     buckets: BTreeMap<String, Bucket>,
     turn: usize,
     links: BTreeMap<String, PeerSiteState>,
+    fetches: Fetches,
     logged: BTreeMap<String, Moment>,
 }
 
@@ -107,16 +113,46 @@ impl Worker for SiteSyncWorker {
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
-        if let Some(own) = self.membership.take()
-            && let Err(failure) =
-                Box::pin(self.sync.round(&self.sites, own, context.reporter())).await
-        {
+        let Some(own) = self.membership.take() else { return Ok(Next::Interval) };
+        let next = Box::pin(self.sync.round(&self.sites, own, context.reporter())).await;
+        next.map_err(|failure| {
             let text = format!("site replication is delayed: {}", failure.message);
             self.sync.warn_once(self.sites.store.runtime().now(), text.clone());
-            return Err(text.into());
-        }
-        Ok(Next::Interval)
+            text.into()
+        })
     }
+}
+
+impl PeerSiteState {
+    /// Records the result of an exchange.
+    fn finish(
+        &mut self,
+        server: &SiteReplicator,
+        site: &Site,
+        result: &Result<(), RemoteError>,
+        reporter: &Reporter,
+    ) {
+        if let Err(error) = result {
+            server.record_error(site, error.to_string());
+        }
+        let site = &site.address.name;
+        match (result, self.silent_since) {
+            (Err(remote_error), None) => {
+                tracing::warn!(site, "peer site is offline; retrying: {remote_error}")
+            }
+            (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
+            _ => {}
+        }
+        match result {
+            Ok(()) => reporter.add_processed(1),
+            Err(error) => reporter.error(&format_args!("site {site}: {error}")),
+        }
+        self.silent_since = result.is_err().then(|| server.store.runtime().now());
+    }
+}
+
+fn local_error(failure: S3Error) -> RemoteError {
+    RemoteError::own(failure.message)
 }
 
 impl SiteSync {
@@ -130,10 +166,10 @@ impl SiteSync {
 
     async fn round(
         &mut self,
-        server: &SiteReplicator,
+        server: &Rc<SiteReplicator>,
         own: Membership,
         reporter: &Reporter,
-    ) -> Result<(), S3Error> {
+    ) -> Result<Next, S3Error> {
         let mut site_group = server.site_group_of(own).await?;
         let sites = (site_group.own.ticket.clone(), site_group.others.clone());
         if sites != self.sites || site_group.own.has_left {
@@ -142,35 +178,54 @@ impl SiteSync {
         }
         // Without others it has left, or its invitation is being written.
         if site_group.others.is_empty() {
-            return Ok(());
+            return Ok(Next::Interval);
         }
         // Whatever fails here, what the others have taken away is heard.
         let noticed = self.notice(&mut site_group).await;
-        for (ticket, site) in &site_group.others {
-            let mut link = self.links.remove(ticket).unwrap_or_default();
-            let now = server.store.runtime().now();
-            if link.silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
-                let heard = self.take_from(&site_group, (ticket, site), &mut link).await;
-                if let Err(error) = &heard {
-                    server.record_error(site, error.to_string());
-                }
-                let site = &site.address.name;
-                match (&heard, link.silent_since) {
-                    (Err(remote_error), None) => {
-                        tracing::warn!(site, "peer site is offline; retrying: {remote_error}")
-                    }
-                    (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
-                    _ => {}
-                }
-                match &heard {
-                    Ok(()) => reporter.add_processed(1),
-                    Err(error) => reporter.error(&format_args!("site {site}: {error}")),
-                }
-                link.silent_since = heard.is_err().then(|| server.store.runtime().now());
+        let now = server.store.runtime().now();
+        for ticket in site_group.others.keys() {
+            let silent_since = self.links.get(ticket).and_then(|link| link.silent_since);
+            if silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
+                self.fetches.start(server, &site_group, ticket, Fetch::Summary);
             }
-            self.links.insert(ticket.clone(), link);
         }
-        noticed
+        let next = self.apply_fetches(server, &site_group, reporter).await;
+        noticed.map(|()| next)
+    }
+
+    /// Applies what arrives within one interval. Slower fetches continue during the next rounds.
+    async fn apply_fetches(
+        &mut self,
+        server: &Rc<SiteReplicator>,
+        site_group: &SiteGroup<'_>,
+        reporter: &Reporter,
+    ) -> Next {
+        let mut interval = pin!(server.store.runtime().sleep(INTERVAL));
+        loop {
+            let (ticket, fetched) = match select(pin!(self.fetches.next()), interval.as_mut()).await
+            {
+                Either::Left((Some(ended), _)) => ended,
+                Either::Left((None, _)) => return Next::Interval,
+                Either::Right(_) => return Next::Now,
+            };
+            let site = &site_group.others[&ticket];
+            let mut link = self.links.remove(&ticket).unwrap_or_default();
+            match fetched {
+                Ok(Fetched::Summary(response)) => {
+                    match self.apply_summary(site_group, &mut link, response).await {
+                        Ok(fetch) => self.fetches.start(server, site_group, &ticket, fetch),
+                        Err(error) => link.finish(server, site, &Err(local_error(error)), reporter),
+                    }
+                }
+                Ok(Fetched::Changes(announced, news)) => {
+                    let result =
+                        self.apply_changes(site_group, &ticket, &mut link, announced, &news).await;
+                    link.finish(server, site, &result, reporter);
+                }
+                Err(error) => link.finish(server, site, &Err(error), reporter),
+            }
+            self.links.insert(ticket, link);
+        }
     }
 
     async fn notice(&mut self, site_group: &mut SiteGroup<'_>) -> Result<(), S3Error> {
@@ -277,31 +332,40 @@ impl SiteSync {
         Ok(())
     }
 
-    async fn take_from(
-        &mut self,
+    /// Applies the changes to the site group, and returns what to fetch next.
+    async fn apply_summary(
+        &self,
         site_group: &SiteGroup<'_>,
-        (ticket, site): (&str, &Site),
         link: &mut PeerSiteState,
-    ) -> Result<(), RemoteError> {
-        let (server, own) =
-            (site_group.server, |failure: S3Error| RemoteError::own(failure.message));
-        let (account, now) = (site_group.ask(site, None).await?, server.store.runtime().now());
-        site_group.remove(&account.removed).await.map_err(own)?;
-        site_group.adopt_addresses(&account.addresses).await.map_err(own)?;
+        response: SyncResponse,
+    ) -> Result<Fetch, S3Error> {
+        let now = site_group.server.store.runtime().now();
+        site_group.remove(&response.removed).await?;
+        site_group.adopt_addresses(&response.addresses).await?;
         for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
             link.taken.remove(&page);
         }
-        let mut pages = account.summary;
+        let mut pages = response.summary;
         pages.retain(|page, sum| {
             ![&self.summary, &link.taken].iter().any(|one| one.get(page) == Some(sum))
         });
-        let is_news = |(item, [ours, theirs]): (Item, [Option<State>; 2])| {
-            let adds =
-                |theirs: &State| ours.as_ref().is_none_or(|ours| ours.merged(theirs) != *ours);
-            Some((item, theirs.filter(adds)?))
-        };
-        let differences = site_group.differences(site, pages.keys().copied()).await?;
-        let news: Vec<(Item, State)> = differences.into_iter().filter_map(is_news).collect();
+        let token_key = response.token_key.map(|key| SiteTokenKey {
+            secret: Secret::new(key),
+            revoked: response.revoked_sign_ins,
+        });
+        Ok(Fetch::Changes(Announced { pages, token_key }))
+    }
+
+    async fn apply_changes(
+        &mut self,
+        site_group: &SiteGroup<'_>,
+        ticket: &str,
+        link: &mut PeerSiteState,
+        Announced { mut pages, token_key }: Announced,
+        news: &[(Item, State)],
+    ) -> Result<(), RemoteError> {
+        let (server, site) = (site_group.server, &site_group.others[ticket]);
+        let now = server.store.runtime().now();
         let kinds = news.chunk_by(|one, next| one.0.kind == next.0.kind);
         let mut has_changed = false;
         for some in kinds.flat_map(|kind| kind.chunks(ITEMS_IN_FLIGHT)) {
@@ -337,16 +401,12 @@ impl SiteSync {
             self.compared = None;
             server.identities.publish().await.map_err(RemoteError::own)?;
         }
-        let token_key = account.token_key.map(|key| SiteTokenKey {
-            secret: Secret::new(key),
-            revoked: account.revoked_sign_ins,
-        });
         // A node of release 0.1.0 would not re-encrypt the record when it rotates the keyring.
         if token_key.is_some()
             && token_key != link.token_key
             && server.store.sets().supports(Feature::SITE_TOKENS)
         {
-            server.update_record(ticket, |_| Ok(token_key.clone())).await.map_err(own)?;
+            server.update_record(ticket, |_| Ok(token_key.clone())).await.map_err(local_error)?;
             server.identities.publish().await.map_err(RemoteError::own)?;
             link.token_key = token_key;
         }

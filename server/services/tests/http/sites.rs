@@ -6,6 +6,7 @@ mod faults;
 mod operations;
 mod recreation;
 mod sharing;
+mod slow_links;
 mod temporary;
 
 use std::cell::{Cell, RefCell};
@@ -38,6 +39,7 @@ struct Sent {
     host: String,
     request: TestRequest,
     body: Vec<u8>,
+    progress: outbound::Progress,
     answer: oneshot::Sender<outbound::Response>,
 }
 
@@ -54,6 +56,8 @@ struct Sites {
     moved: RefCell<BTreeSet<usize>>,
     /// The requests that arrive, and whose answers do not.
     loses: Cell<Option<Choice>>,
+    /// The requests that stay on their way.
+    holds: Cell<Option<Choice>>,
     /// Whether the keeper of each is not in charge.
     is_stopped: Rc<[Cell<bool>; 3]>,
     /// Bodies of all requests and their answers.
@@ -98,7 +102,8 @@ impl Sites {
                 headers.map(|(name, value)| (name.to_string(), text(value))).collect();
             let (host, body) = (errand.to.host().expect("a host").to_owned(), errand.body.to_vec());
             let (answer, answered) = oneshot::channel();
-            sent.borrow_mut().push(Sent { from, host, request, body, answer });
+            let progress = errand.progress.clone();
+            sent.borrow_mut().push(Sent { from, host, request, body, progress, answer });
             answered.map(Result::ok).boxed_local()
         });
         let runner = Runner::new(world.runtime.clone());
@@ -128,6 +133,10 @@ impl Sites {
     fn step(&self) {
         self.worlds.iter().for_each(|world| world.simulation.run_for(STEP));
         for sent in self.sent.take() {
+            if self.holds.get().is_some_and(|holds| holds(&sent)) {
+                self.sent.borrow_mut().push(sent);
+                continue;
+            }
             let Some(Response { status, headers, body }) = self.deliver(&sent) else { continue };
             if self.loses.get().is_some_and(|loses| loses(&sent)) {
                 continue;
