@@ -49,16 +49,28 @@ pub struct Settings {
     base_config: Arc<BaseConfig>,
     /// Set from the core's start until it has applied the stored settings.
     unread_since: Rc<Cell<Option<Moment>>>,
+    are_unusable: Rc<Cell<bool>>,
 }
 
 impl Settings {
     pub fn new(store: Store, identities: Identities, base_config: Arc<BaseConfig>) -> Self {
-        Self { store, identities, base_config, unread_since: Rc::default() }
+        Self {
+            store,
+            identities,
+            base_config,
+            unread_since: Rc::default(),
+            are_unusable: Rc::default(),
+        }
     }
 
     /// Whether this core has just started and has not yet applied the stored settings.
     pub fn are_unread(&self) -> bool {
         self.unread_since.get().is_some()
+    }
+
+    /// Whether this core has rejected the current stored settings, and runs with other values.
+    pub fn are_unusable(&self) -> bool {
+        self.are_unusable.get()
     }
 
     /// Waits until the stored settings are applied, or until a timeout.
@@ -285,7 +297,9 @@ fn follow<'a>(
                 // If the keyring could not be read, the next poll tries again.
                 if !matches!(opened, Err(Error::Store(_))) {
                     let opened = opened.map_err(|error| format!("{error:?}"));
-                    match opened.and_then(|stored| base_config.consider(&stored)) {
+                    let dynamic = opened.and_then(|stored| base_config.consider(&stored));
+                    settings.are_unusable.set(dynamic.is_err());
+                    match dynamic {
                         Ok(dynamic) => apply(dynamic),
                         Err(reason) => {
                             tracing::warn!("the stored settings have no effect: {reason}")

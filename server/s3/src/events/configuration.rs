@@ -69,14 +69,14 @@ impl Notifier {
         if !rules.is_empty() {
             self.require_targets().await?;
         }
-        rules.retain(|target| self.targets.have(target));
+        rules.retain(|target| self.may_exist(target));
         Ok(rules.document(self.auth.region().as_deref().unwrap_or_default()))
     }
 
     pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let before = self.store.buckets().setting(bucket, SETTING).await?;
         self.require_targets().await?;
-        let is_target = |target: &str| self.targets.have(target);
+        let is_target = |target: &str| self.may_exist(target);
         let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
         let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
         if kept.is_none() && before.is_none() {
@@ -92,6 +92,11 @@ impl Notifier {
         self.store.buckets().set_setting(bucket, SETTING, kept).await?;
         self.store.runtime().sleep(FRESH).await;
         Ok(())
+    }
+
+    /// A node that cannot use the stored settings does not know which targets they define.
+    fn may_exist(&self, target: &str) -> bool {
+        self.targets.have(target) || self.settings.are_unusable()
     }
 
     /// Fails while this core does not know the stored targets.

@@ -6,6 +6,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_fixture::admin::{ROOT, ask, put_sealed, put_text};
 use basalt_fixture::form::TestForm;
 use basalt_fixture::world::{Response, World, crc32, etag, refused, world};
+use basalt_iam::identity::stored_settings::CURRENT;
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{ACCESS, ALICE, NOW_MS, Pipe, TestRequest};
 use basalt_store::testing::TestStore;
@@ -306,6 +307,24 @@ fn rules_are_not_told_without_their_targets() {
     world.recover();
     world.delay_requests(Duration::ZERO);
     assert!(world.ask("GET", "/bucket?notification", &[], b"").text().contains(":hook:webhook"));
+}
+
+#[test]
+fn rules_survive_a_round_trip_through_a_node_that_cannot_use_the_settings() {
+    let world = world();
+    let _arrived = hook(&world);
+    restarted(&world, || {
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let before = store.values().get_for_update(CURRENT).await.unwrap();
+            store.values().update(before, Some(Bytes::from("not JSON"))).await.unwrap();
+        });
+    });
+    for _ in 0..2 {
+        let rules = done(&world, "GET", "/bucket?notification", "");
+        assert!(rules.text().contains(":hook:webhook"));
+        assert_eq!(world.ask("PUT", "/bucket?notification", &[], &rules.body).status, 200);
+    }
 }
 
 fn read(world: &World, pipe: &Pipe) -> String {
