@@ -120,6 +120,12 @@ impl MetricPages {
         scanned.unwrap_or_default().cycles
     }
 
+    /// The versions that this node's usage scanner has listed. Starts a scan if one is due.
+    pub(crate) async fn scanned_versions(&self) -> u64 {
+        let scanned = self.collector.background(true).await.and_then(|all| all.scanned);
+        scanned.unwrap_or_default().versions()
+    }
+
     /// The workers of this node; `None` if a core does not answer.
     pub(crate) async fn workers(&self) -> Option<Vec<WorkerStatus>> {
         self.collector.workers().await

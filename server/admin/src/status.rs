@@ -177,13 +177,14 @@ impl ClusterStatus {
                 Ok(self.overview.look(|sets| usage::message(sets, &known)).to_string())
             }
             StatusQuery::Healing => {
+                let scanned = self.metrics.scanned_versions().await;
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 let limit = pin!(self.store.runtime().sleep(USAGE_WAIT_MAX));
                 select(pin!(self.usage_cache.take(&self.store)), limit).await;
                 let by_set = self.usage_cache.by_set(self.store.sets().indexes());
                 Ok(self
                     .overview
-                    .look(|sets| healing::message(places, sets, &nodes, &by_set))
+                    .look(|sets| healing::message(places, sets, &nodes, &by_set, scanned))
                     .to_string())
             }
             StatusQuery::Degraded(query) => {
@@ -226,8 +227,12 @@ impl ClusterStatus {
             }
             StatusQuery::ScanningOf(bucket) => {
                 self.store.buckets().get(&bucket).await?;
+                let cycles = self.metrics.clone().cycles().await;
                 let now = self.store.runtime().wall();
-                Ok(self.overview.look(|sets| scanner::of_bucket(places, sets, now)).to_string())
+                Ok(self
+                    .overview
+                    .look(|sets| scanner::of_bucket(places, sets, &cycles, now))
+                    .to_string())
             }
             StatusQuery::Service { restarts, is_dry } => {
                 Ok(self.end(restarts, is_dry).await.to_string())

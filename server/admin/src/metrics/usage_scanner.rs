@@ -110,6 +110,12 @@ pub(super) struct UsageScanResult {
     last: Option<(Moment, Arc<BTreeMap<String, Distribution>>)>,
 }
 
+impl UsageScanResult {
+    pub(super) fn versions(&self) -> u64 {
+        self.passed.versions
+    }
+}
+
 /// The usage scanner, which runs on one core of the node.
 pub(super) struct UsageScanner {
     store: Store,

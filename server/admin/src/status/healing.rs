@@ -17,6 +17,7 @@ pub(crate) fn message(
     sets: &[SetState],
     nodes: &[NodeState],
     by_set: &BTreeMap<SetIndex, Usage>,
+    scanned_versions: u64,
 ) -> Value {
     let away = places.all_nodes().zip(nodes).filter(|(_, state)| **state == NodeState::Away);
     let away: Vec<&str> = away.map(|(node, _)| places.endpoint(node)).collect();
@@ -41,7 +42,7 @@ pub(crate) fn message(
     let told: Vec<Value> = told.collect();
     json!({
         "offline_nodes": away,
-        "ScannedItemsCount": 0,
+        "ScannedItemsCount": scanned_versions,
         "HealDisks": healing,
         "sets": told,
         "mrf": {},

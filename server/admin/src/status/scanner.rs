@@ -34,15 +34,14 @@ pub(crate) fn message(
     let active =
         active.map(|(seat, scrub)| format!("{}: {} % verified", seat.name, scrub.percent()));
     let cycles = if is_meant(places.this) { cycles } else { &Cycles::default() };
-    let ends: Vec<String> = cycles.ends.iter().map(|end| precise(end.0)).collect();
     json!({
         "hosts": hosts,
         "aggregated": {
             "scanner": {
                 "collected": precise(now.0),
                 "current_cycle": if cycles.is_under_way { cycles.count + 1 } else { 0 },
-                "current_started": cycles.began.map_or(NEVER.to_owned(), |began| precise(began.0)),
-                "cycle_complete_times": (!ends.is_empty()).then_some(ends),
+                "current_started": last_start(cycles),
+                "cycle_complete_times": end_times(cycles),
                 "ongoing_buckets": u8::from(cycles.is_under_way),
                 "last_minute": {},
                 "active": active.collect::<Vec<String>>(),
@@ -53,19 +52,32 @@ pub(crate) fn message(
 }
 
 /// The scan status of a bucket. It is the same for all buckets, because drives count usage as it
-/// changes and are scrubbed as a whole.
-pub(crate) fn of_bucket(places: &DeploymentInventory, sets: &[SetState], now: WallMs) -> Value {
+/// changes and are scrubbed as a whole. The cycles are those of this node's usage scanner.
+pub(crate) fn of_bucket(
+    places: &DeploymentInventory,
+    sets: &[SetState],
+    cycles: &Cycles,
+    now: WallMs,
+) -> Value {
     let told = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);
         json!({
             "Pool": pool,
             "Set": id,
-            "Cycle": 0,
+            "Cycle": cycles.count,
             "Ongoing": set.works.iter().any(|(_, work)| work.scrub.done < work.scrub.all),
             "LastUpdate": if set.voting() > 0 { precise(now.0) } else { NEVER.to_owned() },
-            "LastStarted": NEVER,
-            "Completed": null,
+            "LastStarted": last_start(cycles),
+            "Completed": end_times(cycles),
         })
     });
     told.collect()
+}
+
+fn last_start(cycles: &Cycles) -> String {
+    cycles.began.map_or(NEVER.to_owned(), |began| precise(began.0))
+}
+
+fn end_times(cycles: &Cycles) -> Option<Vec<String>> {
+    (!cycles.ends.is_empty()).then(|| cycles.ends.iter().map(|end| precise(end.0)).collect())
 }

@@ -62,7 +62,8 @@ fn each_set_reports_its_own_objects() {
     let fields = ["usage", "objectsCount", "versionsCount", "deleteMarkersCount"];
     assert_eq!(fields.map(|name| pool["0"][name].clone()), [0; 4]);
     assert_eq!(fields.map(|name| pool["1"][name].clone()), [700, 3, 7, 2]);
-    let healing = super::healing::message(&places(2), &sets(), &nodes, &by_set());
+    let healing = super::healing::message(&places(2), &sets(), &nodes, &by_set(), 9);
+    assert_eq!(healing["ScannedItemsCount"], 9);
     assert_eq!(healing["sets"][2]["total_objects"], 3);
 }
 
@@ -278,7 +279,16 @@ fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
     let asked = AdminRoute::of("GET", "/minio/admin/v3/scanner/status/lake");
     assert_eq!(asked, AdminRoute::Known(StatusQuery::ScanningOf("lake".to_owned())));
     let sets = [set(0, 4, &[0, 2], &[]), set(2, 4, &[], &[])];
-    let told = scanner::of_bucket(&places(2), &sets, WallMs(1000));
+    let cycles = Cycles {
+        count: 20,
+        ends: vec![WallMs(900)],
+        began: Some(WallMs(800)),
+        is_under_way: false,
+    };
+    let told = scanner::of_bucket(&places(2), &sets, &cycles, WallMs(1000));
+    assert_eq!(told[0]["Cycle"], 20);
+    assert_eq!(told[0]["LastStarted"], basalt_wire::date::precise(800));
+    assert_eq!(told[0]["Completed"][0], basalt_wire::date::precise(900));
     assert_eq!(told[0]["LastUpdate"], basalt_wire::date::precise(1000));
     assert_eq!(told[1]["LastUpdate"], usage::NEVER);
     assert_eq!((&told[1]["Pool"], &told[1]["Set"]), (&json!(1), &json!(1)));
