@@ -22,7 +22,7 @@ use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::{Arc, Barrier, Mutex, mpsc};
+use std::sync::{Arc, Barrier, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
 use basalt_admin::bench::Probes;
@@ -153,12 +153,22 @@ pub enum StartFailure {
     Takeover(#[from] CommandError),
 }
 
+/// Takes over the stop signals, once per process. Threads that start afterwards do not receive them.
+pub(crate) fn block_signals() -> Result<Arc<Signals>, StartFailure> {
+    static SIGNALS: OnceLock<Arc<Signals>> = OnceLock::new();
+    if let Some(signals) = SIGNALS.get() {
+        return Ok(Arc::clone(signals));
+    }
+    let signals = Signals::block().map_err(StartFailure::Signals)?;
+    Ok(Arc::clone(SIGNALS.get_or_init(|| Arc::new(signals))))
+}
+
 /// Runs a node until a stop is requested. `ready` is called once it serves.
 pub fn run(
     config: NodeConfig,
     ready: impl Fn(&Plan) + Send + Sync + 'static,
 ) -> Result<ExitAction, StartFailure> {
-    let signals = Arc::new(Signals::block().map_err(StartFailure::Signals)?);
+    let signals = block_signals()?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((mut config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };

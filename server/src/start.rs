@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use basalt_cluster::drives::{self, Drive, DriveRequirements, unmounted};
+use basalt_cluster::drives::{self, Drive, DriveRequirements, hung, unmounted};
 use basalt_cluster::format::{FormatReason, LayoutMismatch as FormationRefusal};
 use basalt_cluster::peers::config::{Cluster, peer_key, topology_hash};
 use basalt_cluster::shutdown::ExitAction;
@@ -37,8 +37,11 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     }
     let (this, paths) = local_paths(&settings)?;
     let file_max = drives::file_max(&settings.environment)?;
+    // A probe's thread may outlive the start, and must not receive the signal to stop.
+    node::block_signals().map_err(refusal_of)?;
+    let responding = hung::responding(&paths);
     let is_first_start = drives::is_first_start(&paths);
-    let accepts_minio = setup::may_take_over(&settings, &paths, is_first_start)?;
+    let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
     let mut doubts = settings.doubts.clone();
     if is_first_start {
         doubts.extend(unmounted::doubt(&paths));

@@ -12,6 +12,7 @@ mod delayed;
 mod durability;
 mod generation_changes;
 mod lost_set;
+mod hung_start;
 mod many_versions;
 mod missing_set;
 mod partitions;

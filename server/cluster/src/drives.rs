@@ -10,6 +10,7 @@
 
 mod contents;
 pub mod device;
+pub mod hung;
 mod label;
 pub mod location;
 mod marker;
@@ -212,8 +213,11 @@ pub fn examine_with(
         false if first_start => Directory::open_or_make(path).map(Place::Directory),
         false => Directory::open(path).map(Place::Directory),
     };
-    let there: Vec<bool> = paths.iter().map(|path| path.exists()).collect();
-    let opened: Vec<_> = paths.iter().map(|path| open(path)).collect();
+    let there: Vec<bool> = paths.iter().map(|path| hung::is_hung(path) || path.exists()).collect();
+    let opened: Vec<_> = paths
+        .iter()
+        .map(|path| if hung::is_hung(path) { Err(hung::fault()) } else { open(path) })
+        .collect();
     check_distinct(paths, &opened)?;
     let root_device = root_device();
 
@@ -255,7 +259,7 @@ pub fn examine_with(
 
 /// None of these places has a drive yet.
 pub fn is_first_start(paths: &[PathBuf]) -> bool {
-    !paths.iter().any(|path| holds_drive(path))
+    !paths.iter().any(|path| hung::is_hung(path) || holds_drive(path))
 }
 
 fn holds_drive(path: &Path) -> bool {

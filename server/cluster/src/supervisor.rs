@@ -19,6 +19,7 @@ pub mod replacement;
 mod rollback;
 mod scrub;
 mod set_replacement;
+mod start;
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -36,7 +37,7 @@ use basalt_store::Store;
 use basalt_store::membership::{is_treated_as_voting, map_key};
 use futures_util::future::{Either, LocalBoxFuture, select};
 
-use crate::format::{Identity, LocationContents, Plan, Step};
+use crate::format::{Identity, LocationContents};
 use liveness::{DRIVE_CHECK_INTERVAL, RESPONSE_POLL_STEP, StallDetector};
 use metrics::{Kind, Meter};
 use rollback::{Freshness, RollbackCheck, Screened};
@@ -96,6 +97,8 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     state: RefCell<State<R, B::Storage>>,
     /// The set has had no read quorum since the node started, or is being replaced.
     awaits_quorum: Cell<bool>,
+    /// The opening of the drive, if the node has started without waiting for its end.
+    late_open: Cell<Option<LocalBoxFuture<'static, ()>>>,
     /// A compare of this drive is under way.
     comparing: Cell<bool>,
     /// A drive was open here since the node started.
@@ -152,6 +155,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             sizes,
             state,
             awaits_quorum: Cell::new(false),
+            late_open: Cell::default(),
             comparing: Cell::new(false),
             was_open: Cell::new(false),
             has_warned: Cell::new(false),
@@ -174,21 +178,6 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Formats the drive as one of the first members of its set, still forming.
     pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
         self.format(drive, crate::format::first_level(self.sets, &map), map).await
-    }
-
-    /// Carries out this position's step of the node's start.
-    pub async fn start(&self, plan: &Plan) {
-        self.awaits_quorum.set(!plan.has_quorum(self.set));
-        match &plan.steps[usize::from(self.set.0)][usize::from(self.position.0)] {
-            Step::Open(_) | Step::Found(_) => {
-                if let Err(error) = self.open().await {
-                    self.note_down(error.to_string());
-                }
-            }
-            Step::Refuse(reason) => self.note_down(reason.clone()),
-            // `watch` examines the location.
-            Step::Join | Step::Leave => {}
-        }
     }
 
     /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash
@@ -377,6 +366,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         grace_period: Duration,
         stalls: StallDetector,
     ) {
+        if let Some(opening) = self.late_open.take() {
+            opening.await;
+        }
         if self.awaits_quorum.get() {
             Box::pin(self.await_quorum(&store, grace_period, &stalls)).await;
         }

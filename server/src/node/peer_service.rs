@@ -3,7 +3,6 @@
 use basalt_admin::status::activity::{self, ActivityReporter};
 use basalt_admin::status::{offline_drives, traffic};
 use basalt_cluster::format::command_line::Paths;
-use basalt_cluster::supervisor::DriveLocation;
 use basalt_store::Store;
 use serde_json::json;
 use std::rc::Rc;
@@ -137,7 +136,7 @@ impl RunningPeerService {
                     forming: false,
                     map: status.map,
                 },
-                _ => LocalDriveLocation::new(runtime, drive).look().await.into(),
+                _ => LocalDriveLocation::new(runtime, drive).look_with_timeout().await.into(),
             };
             PositionReport { set: listed.0, position: listed.1, state }
         }

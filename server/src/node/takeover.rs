@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use basalt_admin::minio_import;
+use basalt_cluster::drives::hung::is_hung;
 use basalt_cluster::format::{BOOTSTRAP_COORDINATOR, Plan};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::takeover::calls::Call;
@@ -64,7 +65,8 @@ impl NodeTakeover {
             refusal: OnceLock::new(),
         };
         // Without a readable marker, the cluster record is used.
-        let markers = takeover.paths.iter().filter_map(|path| Marker::read(path).ok()?);
+        let responding = takeover.paths.iter().filter(|path| !is_hung(path));
+        let markers = responding.filter_map(|path| Marker::read(path).ok()?);
         let markers = markers.filter(|marker| marker.deployment == plan.deployment.to_string());
         if let Some(marker) = markers.max_by_key(|marker| marker.stage) {
             let stage = marker.stage;

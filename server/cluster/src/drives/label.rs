@@ -1,6 +1,7 @@
 //! Finds a drive by its superblock at the other paths of its node, while the node runs. Nothing is locked or written,
 //! because those paths may be in use.
 
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,12 +27,17 @@ pub struct Label {
 impl Label {
     /// Whether a drive with this label can be read at `path`. This call blocks.
     pub fn is_at(&self, path: &Path) -> bool {
-        let mut region = Buffer::zeroed(BlockCount(REGION_END.0));
-        let file = direct(OFlags::empty()).open(storage_of(path));
-        file.and_then(|file| file.read_exact_at(&mut region, 0)).is_ok()
-            && Copies::in_region(&region).chosen().is_some_and(|found| {
-                (found.deployment, found.set, found.position)
-                    == (self.deployment, self.set, self.position.0)
-            })
+        let Ok(region) = read_superblocks(path) else { return false };
+        Copies::in_region(&region).chosen().is_some_and(|found| {
+            (found.deployment, found.set, found.position)
+                == (self.deployment, self.set, self.position.0)
+        })
     }
+}
+
+/// Reads from the device, and not from the page cache. This call blocks.
+pub(super) fn read_superblocks(path: &Path) -> io::Result<Buffer> {
+    let mut region = Buffer::zeroed(BlockCount(REGION_END.0));
+    direct(OFlags::empty()).open(storage_of(path))?.read_exact_at(&mut region, 0)?;
+    Ok(region)
 }

@@ -18,7 +18,7 @@ use basalt_engine::units::{BlockCount, DriveIndex};
 use futures_util::future::{Either, join_all, select};
 
 use super::device::{self, Device};
-use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, mounts, notice};
+use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice};
 use crate::drives;
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
@@ -30,6 +30,8 @@ pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A path that does not answer within this has no drive that could be used.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a start waits for the contents of a location.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct LocalDriveLocation {
     runtime: GlommioRuntime,
@@ -51,6 +53,16 @@ impl LocalDriveLocation {
             was_mounted: Cell::new(false),
             moved_to: RefCell::new(None),
         }
+    }
+
+    /// As [`DriveLocation::look`], but a location that hangs is unusable.
+    pub async fn look_with_timeout(&self) -> LocationContents {
+        let timeout = std::pin::pin!(self.runtime.sleep(LOOK_TIMEOUT));
+        if let Either::Left((contents, _)) = select(Box::pin(self.look()), timeout).await {
+            return contents;
+        }
+        hung::probe(&self.place.path, drop);
+        LocationContents::Unusable(hung::fault().to_string())
     }
 
     fn growth(&self) -> Growth {
@@ -189,6 +201,9 @@ impl DriveLocation for LocalDriveLocation {
     }
 
     async fn look(&self) -> LocationContents {
+        if hung::is_hung(&self.place.path) {
+            return LocationContents::Unusable(hung::fault().to_string());
+        }
         let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
         let look = move |path: &Path| {
             let state = drives::current_state(path, terms);

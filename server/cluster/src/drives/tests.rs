@@ -242,3 +242,24 @@ fn drives_on_the_root_file_system_are_named() {
     assert!(warning.contains("/d1") && !warning.contains("/d2"), "{warning}");
     assert_eq!(root_warning(&on_root, 3), None);
 }
+
+#[test]
+fn a_hung_drive_is_left_out_until_its_read_returns() {
+    let place = tempfile::tempdir().unwrap();
+    let paths = ["hung", "sound"].map(|name| place.path().join(name));
+    for path in &paths {
+        fs::create_dir(path).unwrap();
+        fs::write(path.join(DATA_FILE), b"data").unwrap();
+    }
+    // A named pipe blocks its reader until there is a writer.
+    let pipe = paths[0].join(crate::takeover::marker::MARKER_FILE);
+    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
+    assert_eq!(hung::responding_within(&paths, std::time::Duration::ZERO), paths[1..]);
+    assert_eq!(states(&examined(&paths).unwrap()), [State::Refused(hung::fault()), State::Ours]);
+
+    fs::write(&pipe, b"").unwrap();
+    while hung::is_hung(&paths[0]) {
+        std::thread::yield_now();
+    }
+    assert_eq!(states(&examined(&paths).unwrap()), [State::Ours, State::Ours]);
+}

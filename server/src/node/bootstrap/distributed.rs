@@ -19,7 +19,7 @@ use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial};
-use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor, Sizes};
+use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, SetMap};
@@ -435,7 +435,7 @@ impl LocalBootstrap {
     async fn look(&self, first: SetIndex) -> Vec<LocationContents> {
         let _turn = self.turns.lock().await;
         let looks = self.seats_from(first).map(|(_, _, drive)| async move {
-            LocalDriveLocation::new(self.runtime.clone(), drive.clone()).look().await
+            LocalDriveLocation::new(self.runtime.clone(), drive.clone()).look_with_timeout().await
         });
         join_all(looks).await
     }

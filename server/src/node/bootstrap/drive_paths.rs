@@ -9,7 +9,6 @@ use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::LocationContents;
 use basalt_cluster::format::Plan;
 use basalt_cluster::format::arrangement::{self, Move};
-use basalt_cluster::supervisor::DriveLocation;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use futures_util::future::join_all;
@@ -20,7 +19,7 @@ use crate::node::{DriveSlot, NodeConfig};
 pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
     let look = async |seat: &DriveSlot| match seat {
         DriveSlot::Here(drive) => {
-            LocalDriveLocation::new(runtime.clone(), drive.clone()).look().await
+            LocalDriveLocation::new(runtime.clone(), drive.clone()).look_with_timeout().await
         }
         DriveSlot::There(_) => LocationContents::Unreached,
     };

@@ -5,7 +5,7 @@ use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::command_line::{Planner, Reports};
 use basalt_cluster::format::{Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
-use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
+use basalt_cluster::supervisor::DriveSupervisor;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::{Clock, Random};
@@ -25,7 +25,9 @@ pub(crate) async fn form(
         let looks = seats.iter().map(|seat| async move {
             match seat {
                 DriveSlot::Here(drive) => {
-                    LocalDriveLocation::new(runtime.clone(), drive.clone()).look().await
+                    LocalDriveLocation::new(runtime.clone(), drive.clone())
+                        .look_with_timeout()
+                        .await
                 }
                 DriveSlot::There(_) => unreachable!("a node alone has every seat"),
             }

@@ -1,0 +1,70 @@
+//! Finds drive paths whose reads hang, so that a start can leave them out.
+//!
+//! A blocked read cannot be cancelled. Each probe therefore has its own thread, and its path counts as hung until
+//! that thread's reads return. Like the threads, that list belongs to the process.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use super::{DriveRequirements, Fault, State, current_state, label};
+use crate::takeover::marker::Marker;
+
+/// How long a start waits for a drive after the others have responded.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+fn probing() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    PATHS.lock().expect("no thread panics with this lock")
+}
+
+pub fn is_hung(path: &Path) -> bool {
+    probing().contains(path)
+}
+
+pub(super) fn fault() -> Fault {
+    Fault::new("its reads hang", "it is opened when they complete. Check dmesg for device errors")
+}
+
+/// Probes all `paths`, and returns those that respond. The timeout applies only once one of them has shown a drive,
+/// so a hung drive never makes a restart look like a first start.
+pub fn responding(paths: &[PathBuf]) -> Vec<PathBuf> {
+    responding_within(paths, TIMEOUT)
+}
+
+pub(super) fn responding_within(paths: &[PathBuf], timeout: Duration) -> Vec<PathBuf> {
+    let (sender, states) = mpsc::channel();
+    for path in paths {
+        let sender = sender.clone();
+        probe(path, move |state| drop(sender.send(state)));
+    }
+    drop(sender);
+    if states.iter().any(|state| state == State::Ours) {
+        while states.recv_timeout(timeout).is_ok() {}
+    }
+    paths.iter().filter(|path| !is_hung(path)).cloned().collect()
+}
+
+/// Reads what a start reads first, unless an earlier probe is still blocked. The start itself reports any errors.
+pub(super) fn probe(path: &Path, report: impl FnOnce(State) + Send + 'static) {
+    if !probing().insert(path.to_owned()) {
+        return;
+    }
+    let probed = path.to_owned();
+    let read = move || {
+        let terms =
+            DriveRequirements { allow_buffered: true, may_be_on_root: true, accepts_minio: true };
+        let state = current_state(&probed, terms);
+        drop(Marker::read(&probed));
+        if state == State::Ours {
+            drop(label::read_superblocks(&probed));
+        }
+        probing().remove(&probed);
+        report(state);
+    };
+    if thread::Builder::new().name("drive-probe".to_owned()).spawn(read).is_err() {
+        probing().remove(path);
+    }
+}
