@@ -1,15 +1,17 @@
-//! Decides whether this node owns an erasure set's background work, given which nodes can reach which.
+//! Decides from the connections between nodes who owns an erasure set's background work, and whether this node is
+//! cut off.
 //!
-//! The owner is the first node that reaches a write quorum of the set's drives. A node that is partly cut off still
+//! The owner is the first of the nodes that reach most of what the work needs. A node that is partly cut off still
 //! serves its own drives, so only its own list of connections shows that it cannot do the work.
 //!
-//! Invariant: if any node with an online drive reaches a write quorum, one such node is an owner. Nodes that reach
-//! different quorums may both be owners.
+//! Invariant: a node leaves work only to one that is certain to be no worse. So if any node with an online drive
+//! reaches a write quorum, the best such node is an owner. During a partition there may be a second owner.
 
 use std::rc::Rc;
 
 use basalt_net::node::NodeIndex;
-use futures_util::future::LocalBoxFuture;
+use basalt_net::quorum::Quorums;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 type Connections = Option<Vec<NodeIndex>>;
 
@@ -31,7 +33,88 @@ pub(crate) struct SetView {
     pub online: Vec<NodeIndex>,
     /// The node of each other drive.
     pub offline: Vec<NodeIndex>,
+    /// The drives needed to write object data as well as metadata.
     pub write_quorum: usize,
+}
+
+impl SetView {
+    fn nodes(&self) -> impl Iterator<Item = &NodeIndex> {
+        self.online.iter().chain(&self.offline)
+    }
+
+    fn metadata_quorums(&self) -> Quorums {
+        Quorums::of(self.nodes().count())
+    }
+}
+
+/// What a worker must reach.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Need {
+    /// A write quorum of each set: cluster records and moved object data are on other sets.
+    Quorums,
+    AllDrives,
+}
+
+/// The node of each drive of an erasure set.
+pub(crate) struct SetLayout {
+    pub nodes: Vec<NodeIndex>,
+    pub write_quorum: usize,
+}
+
+/// A kind of work in a deployment of `sets`.
+pub(crate) struct Work {
+    pub need: Need,
+    pub sets: Vec<SetLayout>,
+}
+
+/// How well a node can do some work. Earlier fields matter more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Fitness {
+    writes_metadata: bool,
+    writes_data: bool,
+    writable_sets: usize,
+    /// The drives that it reaches in the worker's set and in all sets, if the work needs all.
+    drives: Option<(usize, usize)>,
+}
+
+/// The nodes that one node reaches, including itself.
+enum Reach {
+    All,
+    Only(Vec<NodeIndex>),
+}
+
+impl Reach {
+    fn has(&self, node: NodeIndex) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(nodes) => nodes.contains(&node),
+        }
+    }
+
+    fn count<'a>(&self, drives: impl IntoIterator<Item = &'a NodeIndex>) -> usize {
+        drives.into_iter().filter(|node| self.has(**node)).count()
+    }
+
+    fn writable_sets(&self, work: &Work) -> usize {
+        work.sets.iter().filter(|set| self.count(&set.nodes) >= set.write_quorum).count()
+    }
+
+    /// A lower bound, because only drives that are online here count towards the quorums of `set`.
+    fn fitness(&self, set: &SetView, work: &Work) -> Fitness {
+        let (online, all) = (self.count(&set.online), work.sets.iter().flat_map(|set| &set.nodes));
+        Fitness {
+            writes_metadata: online >= set.metadata_quorums().accept,
+            writes_data: online >= set.write_quorum,
+            writable_sets: self.writable_sets(work),
+            drives: (work.need == Need::AllDrives)
+                .then(|| (self.count(set.nodes()), self.count(all))),
+        }
+    }
+
+    /// The drives of `set` that this node may be able to use, given what the viewer of the set reaches.
+    fn usable_drives(&self, set: &SetView, viewer: &Self) -> usize {
+        self.count(&set.online) + self.count(set.offline.iter().filter(|node| !viewer.has(**node)))
+    }
 }
 
 impl Connectivity {
@@ -42,36 +125,85 @@ impl Connectivity {
         Self(Rc::new(move |node| Box::pin(ask(node))))
     }
 
-    pub(crate) async fn is_owner(&self, set: &SetView) -> bool {
+    pub(crate) async fn is_owner(&self, set: &SetView, work: &Work) -> bool {
         let Some(rank) = set.online.iter().position(|node| *node == set.here) else { return false };
-        if set.online.len() < set.write_quorum {
-            return rank == 0 && !self.is_cut_off(set).await;
+        let (own, quorum) = (self.own_reach(set.here).await, set.metadata_quorums().accept);
+        if set.online.len() < quorum {
+            let can_write = |peer: &Reach| peer.usable_drives(set, &own) >= quorum;
+            return rank == 0 && !self.any(&set.online, can_write).await;
         }
+        let fitness = own.fitness(set, work);
         for node in distinct(&set.online[..rank]) {
-            let reached = self.drives_reached(node, &set.online).await;
-            if reached.is_none_or(|drives| drives >= set.write_quorum) {
+            if self.reach(node).await.is_none_or(|peer| peer.fitness(set, work) >= fitness) {
                 return false;
             }
         }
-        true
+        fitness == Reach::All.fitness(set, work)
+            || !self.any(&set.online[rank..], |peer| peer.fitness(set, work) > fitness).await
     }
 
-    /// Whether a peer reaches a write quorum through nodes that this one cannot reach.
-    async fn is_cut_off(&self, set: &SetView) -> bool {
-        let Some(own) = self.0(set.here).await else { return false };
-        let unreached = set.offline.iter().filter(|node| **node != set.here && !own.contains(node));
-        let drives = Vec::from_iter(set.online.iter().chain(unreached).copied());
-        for node in distinct(&set.online).filter(|node| *node != set.here) {
-            if self.drives_reached(node, &drives).await >= Some(set.write_quorum) {
+    /// Whether a node with an online drive of `set` can write to as many sets as this one.
+    pub(crate) async fn has_candidate(&self, set: &SetView, work: &Work) -> bool {
+        let own = self.own_reach(set.here).await.writable_sets(work);
+        for node in distinct(&set.online) {
+            if self.reach(node).await.is_none_or(|peer| peer.writable_sets(work) >= own) {
                 return true;
             }
         }
         false
     }
 
-    async fn drives_reached(&self, from: NodeIndex, drives: &[NodeIndex]) -> Option<usize> {
-        let connected = self.0(from).await?;
-        Some(drives.iter().filter(|node| **node == from || connected.contains(node)).count())
+    /// Whether the nodes of `set` may disagree about its owner. A node that seems offline may still be working.
+    pub(crate) async fn may_be_partitioned(&self, set: &SetView) -> bool {
+        set.offline.iter().any(|node| !set.online.contains(node))
+            || self.any(&set.online, |peer| peer.count(&set.online) < set.online.len()).await
+    }
+
+    /// The peers that reach fewer of the `drives` than the node `here` does.
+    pub(crate) async fn worse_connected(
+        &self,
+        here: NodeIndex,
+        drives: &[NodeIndex],
+    ) -> Vec<NodeIndex> {
+        let own = self.own_reach(here).await;
+        let if_worse = async |node| {
+            (self.reach(node).await?.count(drives) < own.count(drives)).then_some(node)
+        };
+        let peers = distinct(drives).filter(|node| own.has(*node));
+        join_all(peers.map(&if_worse)).await.into_iter().flatten().collect()
+    }
+
+    /// Whether clients should use another node: this one reaches no read quorum at all, or a better connected peer
+    /// can write to a set and this one cannot. The best connected node that can read is therefore never cut off.
+    pub(crate) async fn is_cut_off(&self, sets: &[SetView]) -> bool {
+        let unwritable = || sets.iter().filter(|set| set.online.len() < set.write_quorum);
+        let Some(first) = unwritable().next() else { return false };
+        let own = self.own_reach(first.here).await;
+        if sets.iter().all(|set| own.count(set.nodes()) < set.metadata_quorums().read) {
+            return true;
+        }
+        let drives = |reach: &Reach| reach.count(sets.iter().flat_map(SetView::nodes));
+        let is_better = |peer: &Reach| {
+            drives(peer) > drives(&own)
+                && unwritable().any(|set| peer.usable_drives(set, &own) >= set.write_quorum)
+        };
+        let peers = Vec::from_iter(sets.iter().flat_map(|set| &set.online).copied());
+        is_better(&Reach::All) && self.any(&peers, is_better).await
+    }
+
+    /// Whether one of the `nodes` responds and passes the `test`.
+    async fn any(&self, nodes: &[NodeIndex], test: impl Fn(&Reach) -> bool) -> bool {
+        join_all(distinct(nodes).map(|node| self.reach(node))).await.iter().flatten().any(test)
+    }
+
+    async fn own_reach(&self, here: NodeIndex) -> Reach {
+        self.reach(here).await.unwrap_or(Reach::All)
+    }
+
+    async fn reach(&self, from: NodeIndex) -> Option<Reach> {
+        let mut nodes = self.0(from).await?;
+        nodes.push(from);
+        Some(Reach::Only(nodes))
     }
 }
 
@@ -80,54 +212,4 @@ fn distinct(nodes: &[NodeIndex]) -> impl Iterator<Item = NodeIndex> {
 }
 
 #[cfg(test)]
-mod tests {
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    /// Four nodes have one drive each. Bit `4 * from + to` of `cuts` keeps `from` from connecting to `to`, and bit N of
-    /// `failed` is the drive of node N. Returns the owners, and the nodes with a drive that reach a write quorum.
-    fn owners_and_candidates(cuts: u16, failed: u16) -> [Vec<u16>; 2] {
-        let nodes = || (0..4).map(NodeIndex);
-        let reaches = move |from: NodeIndex, to: &NodeIndex| cuts >> (4 * from.0 + to.0) & 1 == 0;
-        let connectivity = Connectivity::new(move |from| async move {
-            Some(nodes().filter(|to| *to != from && reaches(from, to)).collect())
-        });
-        let view = |here| {
-            let (online, offline) =
-                nodes().partition(|to| reaches(here, to) && failed >> to.0 & 1 == 0);
-            SetView { here, online, offline, write_quorum: 3 }
-        };
-        let select = |test: &dyn Fn(&SetView) -> bool| {
-            nodes().map(view).filter(test).map(|set| set.here.0).collect()
-        };
-        [
-            select(&|set| connectivity.is_owner(set).now_or_never().unwrap()),
-            select(&|set| set.online.len() >= 3 && set.online.contains(&set.here)),
-        ]
-    }
-
-    #[test]
-    fn a_node_with_a_write_quorum_is_an_owner_under_every_partition() {
-        const LOOPBACK: u16 = 0x8421;
-        for cuts in (0..=u16::MAX).filter(|cuts| cuts & LOOPBACK == 0) {
-            for failed in [0, 1, 2, 4, 8] {
-                let [owners, candidates] = owners_and_candidates(cuts, failed);
-                let is_live = candidates.first().is_none_or(|first| owners.contains(first));
-                assert!(is_live, "cuts {cuts:#06x}, failed {failed}: owners {owners:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn without_a_partition_the_first_online_drive_decides() {
-        for failed in 0..15 {
-            assert_eq!(owners_and_candidates(0, failed)[0], [failed.trailing_ones() as u16]);
-        }
-    }
-
-    #[test]
-    fn a_first_node_that_reaches_only_the_second_leaves_the_work_to_it() {
-        assert_eq!(owners_and_candidates(0x110c, 0)[0], [1]);
-    }
-}
+mod tests;

@@ -9,6 +9,7 @@ mod capacity;
 mod maintenance;
 mod probe;
 pub mod progress;
+mod readiness;
 mod state;
 mod state_log;
 #[cfg(any(test, feature = "testing"))]
@@ -33,6 +34,7 @@ use backlog::Backlog;
 use capacity::LastReported;
 use maintenance::MaintenanceBlocker;
 use progress::SetProgress;
+use readiness::Readiness;
 use state_log::Redundancy;
 
 pub use capacity::Capacity;
@@ -94,6 +96,7 @@ impl Overview {
         cores: u16,
     ) {
         let mut redundancy = Redundancy::new(self.places.clone());
+        let mut readiness = Readiness::new(self.nodes.connectivity());
         let mut backlogs: Vec<Backlog> =
             (0..store.sets().count()).map(|_| Backlog::new()).collect();
         let mut capacities = vec![LastReported::default(); store.sets().count().into()];
@@ -106,6 +109,7 @@ impl Overview {
                 .filter(|(set, _)| !store.sets().removed().contains(*set));
             let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
             let mut fresh = join_all(fresh).await;
+            readiness.update(&self.places, &mut fresh).await;
             let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
             for set in &mut fresh {
                 let works = &mut works[usize::from(set.set.0)];
@@ -165,7 +169,7 @@ fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> 
     let state = State::of_all(sets);
     let is_good = match question {
         Health::Live => true,
-        Health::Ready => !sets.is_empty(),
+        Health::Ready => !sets.is_empty() && !sets.iter().any(|set| set.is_cut_off),
         Health::Cluster | Health::ClusterWithoutNode => state.can_write(),
         Health::ClusterRead => state.can_read(),
     };
@@ -205,7 +209,7 @@ mod tests;
 pub enum Health {
     /// The process serves.
     Live,
-    /// It can take requests.
+    /// It can take requests, and is not cut off from the other nodes.
     Ready,
     /// Every set can be written.
     Cluster,

@@ -5,10 +5,10 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
 use basalt_net::node::NodeIndex;
-use basalt_store::Store;
+use basalt_store::{StorageClass, Store};
 
-use crate::connectivity::SetView;
-use crate::runner::{Ownership, Runner};
+use crate::connectivity::{Connectivity, Need, SetLayout, SetView, Work};
+use crate::runner::{Ownership, Role, Runner};
 
 /// An odd multiplier that spreads the bits of a hash: 2^64 divided by the golden ratio.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -40,37 +40,58 @@ impl SetPositions {
 
     /// The drives of this node.
     pub fn drives(&self) -> DriveSet {
-        let drives = (0..).map(DriveIndex).zip(&self.nodes);
-        drives.filter(|(_, node)| **node == self.here).map(|(drive, _)| drive).collect()
+        self.drives_of(&[self.here])
     }
 
-    /// Gives work to the node that has the first online drive of `set`, unless that node is cut off.
+    /// The drives of the nodes that reach less of the set than this one.
+    pub(crate) async fn worse_connected_drives(&self, connectivity: &Connectivity) -> DriveSet {
+        self.drives_of(&connectivity.worse_connected(self.here, &self.nodes).await)
+    }
+
+    fn drives_of(&self, nodes: &[NodeIndex]) -> DriveSet {
+        let drives = (0..).map(DriveIndex).zip(&self.nodes);
+        drives.filter(|(_, node)| nodes.contains(node)).map(|(drive, _)| drive).collect()
+    }
+
+    /// Gives work to the node that has the first online drive of `set`, unless another reaches more quorums.
     pub fn ownership(&self, runner: &Runner, store: &Store, set: SetIndex) -> Ownership {
-        self.ownership_from(0, runner, store, set)
+        self.ownership_for(Need::Quorums, runner, store, set)
     }
 
     /// As [`Self::ownership`], but set N starts the search at its Nth drive, so that sets on the same
-    /// nodes have different owners.
+    /// nodes have different owners. An owner also learns whether it may be [`Role::Contested`].
     pub fn spread_ownership(&self, runner: &Runner, store: &Store, set: SetIndex) -> Ownership {
         if self.are_all_here() {
             return Ownership::Local;
         }
-        self.ownership_from(usize::from(set.0) % self.count(), runner, store, set)
+        let (store, own, connectivity) = (store.clone(), self.clone(), runner.connectivity());
+        let start = usize::from(set.0) % self.count();
+        Ownership::by_role(async move || {
+            let view = view(&store, set, &own.nodes, own.here, start).await;
+            if !connectivity.is_owner(&view, &work(&store, own.here, Need::Quorums)).await {
+                Role::Standby
+            } else if connectivity.may_be_partitioned(&view).await {
+                Role::Contested
+            } else {
+                Role::Owner
+            }
+        })
     }
 
-    fn ownership_from(
+    pub(crate) fn ownership_for(
         &self,
-        start: usize,
+        need: Need,
         runner: &Runner,
         store: &Store,
         set: SetIndex,
     ) -> Ownership {
         let (store, own, connectivity) = (store.clone(), self.clone(), runner.connectivity());
         Ownership::when(async move || {
-            own.are_all_here()
-                || connectivity
-                    .is_owner(&view(&store, set, &own.nodes, own.here, start).await)
-                    .await
+            if own.are_all_here() {
+                return true;
+            }
+            let view = view(&store, set, &own.nodes, own.here, 0).await;
+            connectivity.is_owner(&view, &work(&store, own.here, need)).await
         })
     }
 
@@ -103,12 +124,28 @@ async fn view(
         let matching = positions.filter(|at| drives.contains(DriveIndex(*at as u8)) == is_online);
         matching.map(|at| nodes[at]).collect()
     };
-    let write_quorum = store.sets().quorums(set).accept;
+    let write_quorum = write_quorum(store, set);
     SetView { here, online: nodes_where(true), offline: nodes_where(false), write_quorum }
 }
 
-/// Gives work for the whole deployment to the owner of the first set that has an online drive. `nodes` has the
-/// node of each drive, by set and then by position.
+fn write_quorum(store: &Store, set: SetIndex) -> usize {
+    let (quorums, parity) =
+        (store.sets().quorums(set), store.sets().parity(set, StorageClass::Standard));
+    quorums.accept.max(quorums.drives - usize::from(parity))
+}
+
+fn work(store: &Store, here: NodeIndex, need: Need) -> Work {
+    let mailbox = store.sets().mailbox();
+    let layout = |set| {
+        let drives = DriveSet::all(mailbox.drive_count(set)).iter();
+        let nodes = drives.map(|drive| mailbox.remote_node(set, drive).unwrap_or(here)).collect();
+        SetLayout { nodes, write_quorum: write_quorum(store, set) }
+    };
+    Work { need, sets: store.sets().indexes().map(layout).collect() }
+}
+
+/// Gives work for the whole deployment to the owner of the first set that has an online drive on a node that is not
+/// cut off. `nodes` has the node of each drive, by set and then by position.
 pub fn deployment_ownership(
     runner: &Runner,
     store: &Store,
@@ -120,10 +157,11 @@ pub fn deployment_ownership(
     }
     let (store, connectivity) = (store.clone(), runner.connectivity());
     Ownership::when(async move || {
+        let work = work(&store, here, Need::Quorums);
         for set in store.sets().indexes() {
             let view = view(&store, set, &nodes[usize::from(set.0)], here, 0).await;
-            if !view.online.is_empty() {
-                return connectivity.is_owner(&view).await;
+            if connectivity.has_candidate(&view, &work).await {
+                return connectivity.is_owner(&view, &work).await;
             }
         }
         false

@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
 use crate::connectivity::Connectivity;
-pub use context::{Context, Ownership, Reporter};
+pub use context::{Context, Ownership, Reporter, Role};
 pub use pacing::{Budget, Next, Schedule, Setting, SettingWatch};
 pub use status::{Progress, Scope, WorkerState, WorkerStatus};
 

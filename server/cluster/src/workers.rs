@@ -26,6 +26,7 @@ use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
+use crate::connectivity::Need;
 use crate::positions::SetPositions;
 use crate::runner::{Ownership, Runner, Scope, Setting, Worker, WorkerTask};
 use comparison::Comparison;
@@ -69,13 +70,16 @@ impl SetWorkers {
     }
 
     pub fn healing(&self) -> WorkerTask {
-        self.task(Ownership::Local, Healer::new)
+        let connectivity = self.runner.connectivity();
+        self.task(Ownership::Local, |store, set, positions| {
+            Healer::new(store, set, positions).with_connectivity(connectivity)
+        })
     }
 
     /// `None` if the set was not taken over from MinIO.
     pub fn conversion(&self) -> Option<WorkerTask> {
         let conversion = SetConversion::new(self.store.converter(), self.set)?;
-        Some(self.task(self.one_node(), |store, set, _| conversion::Conversion {
+        Some(self.task(self.one_node(Need::AllDrives), |store, set, _| conversion::Conversion {
             logged: store.runtime().now(),
             store,
             set,
@@ -94,22 +98,29 @@ impl SetWorkers {
     }
 
     pub fn upload_sweep(&self, expiry: Setting<UploadExpiry>) -> WorkerTask {
-        self.task(self.one_node(), |store, set, _| UploadSweep { store, set, expiry })
+        self.task(self.one_node(Need::Quorums), |store, set, _| UploadSweep { store, set, expiry })
     }
 
     pub fn purge(&self, pause: Duration, limits: Limits) -> WorkerTask {
-        self.task(self.one_node(), move |store, set, positions| {
+        self.task(self.one_node(Need::AllDrives), move |store, set, positions| {
             Purger::new(store, set, positions.count(), pause, limits)
         })
     }
 
     pub fn comparison(&self, period: Duration) -> WorkerTask {
-        self.task(self.one_node(), move |store, set, _| Comparison::new(store, set, period))
+        self.task(self.one_node(Need::AllDrives), move |store, set, _| {
+            Comparison::new(store, set, period)
+        })
     }
 
     pub fn rebalance(&self) -> WorkerTask {
-        rebalance::run(self.runner.clone(), self.store.clone(), self.set, self.one_node())
-            .boxed_local()
+        rebalance::run(
+            self.runner.clone(),
+            self.store.clone(),
+            self.set,
+            self.one_node(Need::AllDrives),
+        )
+        .boxed_local()
     }
 
     /// Runs until the set has a generation, and returns whether it lacked one.
@@ -118,12 +129,18 @@ impl SetWorkers {
         reach: Reachability,
         supported_level: upgrade::SupportedLevel,
     ) -> LocalBoxFuture<'static, bool> {
-        upgrade::finish(self.store.clone(), self.set, self.one_node(), reach, supported_level)
-            .boxed_local()
+        upgrade::finish(
+            self.store.clone(),
+            self.set,
+            self.one_node(Need::AllDrives),
+            reach,
+            supported_level,
+        )
+        .boxed_local()
     }
 
-    fn one_node(&self) -> Ownership {
-        self.positions.ownership(&self.runner, &self.store, self.set)
+    fn one_node(&self, need: Need) -> Ownership {
+        self.positions.ownership_for(need, &self.runner, &self.store, self.set)
     }
 
     fn task<W: Worker>(

@@ -112,6 +112,8 @@ pub struct SetState {
     pub drives: Vec<(DriveIndex, DriveStatus)>,
     /// Objects are pending heal, not counting writes in flight.
     pub(crate) has_backlog: bool,
+    /// This node cannot write to the set, and clients should use another node.
+    pub(crate) is_cut_off: bool,
     pub works: SetProgress,
     /// `None` if no drive has been online since this node started.
     pub capacity: Option<Capacity>,
@@ -149,6 +151,7 @@ impl SetState {
             read_only,
             drives: statuses,
             has_backlog: false,
+            is_cut_off: false,
             works: SetProgress::new(),
             capacity: None,
         }

@@ -176,3 +176,15 @@ fn a_node_stays_when_the_check_cannot_tell() {
         assert_eq!(may_stop(&store, 0).await, Err(MaintenanceBlocker::TooMany(SET)));
     });
 }
+
+#[test]
+fn an_isolated_node_is_not_ready_from_the_third_poll_until_it_can_write() {
+    let alone = crate::connectivity::Connectivity::new(|_| async { Some(Vec::new()) });
+    let (mut readiness, places) = (Readiness::new(alone), places(4));
+    let is_ready = ["v---", "v---", "v---", "vvv-"].map(|drives| {
+        let mut sets = [drawn(drives)];
+        readiness.update(&places, &mut sets).now_or_never().unwrap();
+        health(&sets, &places, Health::Ready).is_good
+    });
+    assert_eq!(is_ready, [true, true, false, true]);
+}

@@ -20,12 +20,25 @@ use super::status::{Progress, Scope, WorkerState, WorkerStatus};
 pub enum Ownership {
     /// Every node, for its own drives.
     Local,
-    /// The node on which this check returns `true`.
-    Checked(Rc<dyn Fn() -> LocalBoxFuture<'static, bool>>),
+    /// The node that this check selects.
+    Checked(Rc<dyn Fn() -> LocalBoxFuture<'static, Role>>),
+}
+
+/// The result of an ownership check.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    Standby,
+    Owner,
+    /// This node is an owner, but a network partition may hide a second one.
+    Contested,
 }
 
 impl Ownership {
     pub fn when(check: impl AsyncFn() -> bool + 'static) -> Self {
+        Self::by_role(async move || if check().await { Role::Owner } else { Role::Standby })
+    }
+
+    pub fn by_role(check: impl AsyncFn() -> Role + 'static) -> Self {
         let check = Rc::new(check);
         Self::Checked(Rc::new(move || {
             let check = Rc::clone(&check);
@@ -34,8 +47,12 @@ impl Ownership {
     }
 
     pub async fn is_owner(&self) -> bool {
+        self.role().await != Role::Standby
+    }
+
+    pub async fn role(&self) -> Role {
         match self {
-            Self::Local => true,
+            Self::Local => Role::Owner,
             Self::Checked(check) => check().await,
         }
     }
@@ -61,10 +78,15 @@ impl Context {
     /// Checks whether this node owns the work. If not, the worker is on standby until a later check
     /// succeeds.
     pub async fn is_owner(&self) -> bool {
-        let is_owner = self.ownership.is_owner().await;
-        self.is_standby.set(!is_owner);
+        self.role().await != Role::Standby
+    }
+
+    /// As [`Self::is_owner`], with the whole result.
+    pub async fn role(&self) -> Role {
+        let role = self.ownership.role().await;
+        self.is_standby.set(role == Role::Standby);
         self.enter(WorkerState::Running);
-        is_owner
+        role
     }
 
     /// Sleeps as [`Budget::rest_factor`] requires after work that took `worked`.

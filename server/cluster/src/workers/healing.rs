@@ -1,4 +1,5 @@
-//! Healing: each node settles the keys that its own drives of a set list as unsettled.
+//! Healing: each node settles the keys that its own drives of a set list as unsettled. During a network
+//! partition, it also settles those of worse connected nodes.
 //!
 //! A *cycle* goes over these keys once for each level of redundancy, lowest first. [`scan`] reads them page by
 //! page, [`triage`] decides which are due, [`jobs`] runs them, and [`report`] logs progress. No step waits for clients
@@ -16,6 +17,7 @@ use basalt_engine::units::{Key, SetIndex};
 use basalt_store::Store;
 use basalt_store::repair::settle::SettleOutcome;
 
+use crate::connectivity::Connectivity;
 use crate::positions::SetPositions;
 use crate::runner::{Budget, Context, Next, Reporter, Schedule, StepResult, Worker};
 use jobs::{Finished, Jobs};
@@ -56,6 +58,7 @@ impl Band {
 pub struct Healer {
     store: Store,
     set: SetIndex,
+    connectivity: Connectivity,
     scanner: Scanner,
     triage: Triage,
     jobs: Jobs,
@@ -80,6 +83,7 @@ impl Worker for Healer {
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
+        self.scanner.follow_partitions(&self.connectivity).await;
         let cycle = self.cycle(context).await;
         context.reporter().set_backlog(cycle.unsettled as u64);
         Ok(if self.triage.is_outdated() { Next::Now } else { Next::Interval })
@@ -90,6 +94,7 @@ impl Healer {
     pub fn new(store: Store, set: SetIndex, positions: SetPositions) -> Self {
         let now = store.runtime().now();
         Self {
+            connectivity: Connectivity::default(),
             scanner: Scanner::new(store.clone(), set, positions.clone()),
             triage: Triage::new(positions, now),
             jobs: Jobs::new(store.clone(), set),
@@ -98,6 +103,10 @@ impl Healer {
             store,
             set,
         }
+    }
+
+    pub(super) fn with_connectivity(self, connectivity: Connectivity) -> Self {
+        Self { connectivity, ..self }
     }
 
     /// Starts healing every key that is due. The last ones may still be running when it returns.

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::request::{Reply, Request, ScanEntry};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_store::repair::settle::LARGE_BYTES;
 use basalt_store::{StorageClass, Store};
 use futures_util::stream::{self, StreamExt};
 
+use crate::connectivity::Connectivity;
 use crate::positions::SetPositions;
 
 /// Keys that one page asks of a drive.
@@ -19,6 +21,7 @@ const PAGE_KEYS: u32 = 2_000;
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 /// Records that are read at the same time, for each key that may be healed at the same time.
 const READS_PER_JOB: usize = 8;
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The drives of a set, as a page found them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -82,18 +85,30 @@ pub(super) struct Scanner {
     store: Store,
     set: SetIndex,
     positions: SetPositions,
+    /// The drives whose keys this node heals: its own, and those of worse connected nodes.
+    covered: DriveSet,
+    covered_at: Moment,
     /// The drives of other nodes that answered when they were last asked.
     remote_online: DriveSet,
 }
 
 impl Scanner {
     pub(super) fn new(store: Store, set: SetIndex, positions: SetPositions) -> Self {
-        Self { store, set, positions, remote_online: DriveSet::EMPTY }
+        let (covered, covered_at) = (positions.drives(), store.runtime().now());
+        Self { store, set, positions, covered, covered_at, remote_online: DriveSet::EMPTY }
     }
 
-    /// Other nodes are asked only if this node's drives list anything.
+    pub(super) async fn follow_partitions(&mut self, connectivity: &Connectivity) {
+        let now = self.store.runtime().now();
+        if now.since(self.covered_at) >= PARTITION_CHECK_INTERVAL {
+            let others = self.positions.worse_connected_drives(connectivity).await;
+            (self.covered, self.covered_at) = (self.positions.drives() | others, now);
+        }
+    }
+
+    /// Other drives are asked only if the covered ones list anything.
     pub(super) async fn page(&mut self, after: Option<&Key>) -> Page {
-        let here = self.positions.drives();
+        let here = self.covered;
         let mut page = Page { entries: BTreeMap::new(), next: None, drives: Drives::default() };
         let local_online = self.ask(here, after, &mut page).await;
         if !page.entries.is_empty() {
@@ -124,7 +139,7 @@ impl Scanner {
         online
     }
 
-    /// Reads the record of each key from a drive of this node, for its size and its number of data shards.
+    /// Reads the record of each key from a covered drive, for its size and its number of data shards.
     pub(super) async fn assess(
         &self,
         due: Vec<(&Key, &Entry)>,
@@ -145,7 +160,7 @@ impl Scanner {
     }
 
     async fn record(&self, key: &Key, entry: &Entry) -> Option<Record> {
-        let local = entry.listed & self.positions.drives();
+        let local = entry.listed & self.covered;
         let drive = DriveSet::one((local & entry.holders).iter().chain(local.iter()).next()?);
         let request = || Request::Digest { key: key.clone(), payload: false };
         match self.store.sets().poll(self.set, drive, ANSWER_DEADLINE, request).await.pop()? {
