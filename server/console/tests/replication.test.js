@@ -156,6 +156,15 @@ test("a rule changes its target after confirmation", async () => {
   await seesIn(person, "Targets", "Unused");
 });
 
+test("a target that rejects transfers shows the error", async () => {
+  await beginRule("rejecting");
+  await person.submit("Save");
+  const quota = JSON.stringify({ size: 1, quotatype: "hard" });
+  await remote.put("/minio/admin/v3/set-bucket-quota?bucket=rejecting", quota);
+  await node.put("/rejecting/report.csv", "content");
+  for (const text of [/^Failing$/, /quota/i]) await seesIn(person, "Targets", text);
+});
+
 test("an offline target shows its backlog, which also blocks lifecycle deletions", async (t) => {
   const failing = await startNode();
   t.after(() => failing.stop());

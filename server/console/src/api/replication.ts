@@ -96,6 +96,8 @@ export interface Target extends TargetSettings {
   arn: string;
   isOnline: boolean;
   lastOnline: string;
+  /** Why the latest transfer failed, if it did. */
+  lastError?: string | null;
   totalDowntime: number;
   latency: { avg: number };
 }

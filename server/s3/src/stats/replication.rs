@@ -63,11 +63,13 @@ impl Gauge {
 }
 
 /// What a sender has measured for one target since its previous sample.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Sample {
     pub replicated: ReplicationCounts,
     /// The result of the last attempt, if there was one.
     pub is_down: Option<bool>,
+    /// Why that attempt failed.
+    pub error: Option<String>,
     /// Includes the bytes of unfinished transfers.
     pub streamed_bytes: u64,
     /// The part of them that belongs to large objects.
@@ -79,7 +81,7 @@ pub struct Sample {
     pub queued: Amount,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TargetStatistics {
     pub sent: Amount,
@@ -87,6 +89,8 @@ pub struct TargetStatistics {
     pub failed_in_minute: RecentAmount,
     pub failed_in_hour: RecentAmount,
     pub down_since_ms: Option<u64>,
+    /// Why the latest attempt failed. A target that rejects transfers is still online.
+    pub error: Option<String>,
     down_before_ms: u64,
     attempted_ms: u64,
     sampled_ms: u64,
@@ -114,12 +118,13 @@ impl TargetStatistics {
     }
 
     /// Adds a sample that covers the last `period`.
-    pub fn record(&mut self, sample: Sample, period: Duration, now_ms: u64) {
-        *self = Self { sampled_ms: now_ms, ..self.at(now_ms) };
+    pub fn record(&mut self, sample: &Sample, period: Duration, now_ms: u64) {
+        *self = Self { sampled_ms: now_ms, ..std::mem::take(self).at(now_ms) };
         let ReplicationCounts { sent, failed } = sample.replicated;
         self.add_amounts([sent, failed, failed, failed]);
         if let Some(is_down) = sample.is_down {
             self.attempted_ms = now_ms;
+            self.error.clone_from(&sample.error);
             match is_down {
                 true => self.down_since_ms = self.down_since_ms.or(Some(now_ms)),
                 false => (self.down_before_ms, self.down_since_ms) = (self.down_ms(now_ms), None),
@@ -173,6 +178,7 @@ impl TargetStatistics {
         ]);
         if self.attempted_ms <= other.attempted_ms {
             (self.attempted_ms, self.down_since_ms) = (other.attempted_ms, other.down_since_ms);
+            self.error.clone_from(&other.error);
         }
         self.down_before_ms = self.down_before_ms.max(other.down_before_ms);
         self.latency_us.pool(other.latency_us);

@@ -215,7 +215,9 @@ impl Link {
             }
             Ok(ReplicationOutcome::Void) => return false,
         }
-        self.sample.borrow_mut().is_down = Some(self.pause.get().is_some());
+        let mut sample = self.sample.borrow_mut();
+        sample.is_down = Some(self.pause.get().is_some());
+        sample.error = result.as_ref().err().map(RemoteError::to_string);
         has_resumed
     }
 
@@ -256,10 +258,10 @@ impl Link {
             metrics.bucket.clone_from(&bucket.name);
             metrics.arn.clone_from(&config.target.arn);
             metrics.endpoint.clone_from(&config.target.endpoint);
-            metrics.statistics.record(sample, period, replicator.store.runtime().wall().0);
+            metrics.statistics.record(&sample, period, replicator.store.runtime().wall().0);
         }
         if let Err(error) =
-            replicator.replication.save_sample((set, bucket, self.target), sample, period).await
+            replicator.replication.save_sample((set, bucket, self.target), &sample, period).await
         {
             tracing::debug!(bucket = bucket.name, %error, "replication statistics could not be saved");
         }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::runner::{
-    Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
+    Budget, Context, Next, Ownership, Reporter, Role, Runner, Schedule, Scope, StepResult, Worker,
 };
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Incarnation, SetIndex};
@@ -81,15 +81,17 @@ impl Replicator {
     /// Starts the worker of one set, which takes over from that of [`Self::start_until_upgraded`].
     pub fn start_for_set(self: Rc<Self>, runner: &Runner, set: SetIndex, ownership: Ownership) {
         let store = self.store.clone();
-        let is_owner = async move || is_upgraded(&store).await && ownership.is_owner().await;
-        self.start_worker(runner, Scope::Set(set), vec![set], Ownership::when(is_owner));
+        let role = async move || {
+            if is_upgraded(&store).await { ownership.role().await } else { Role::Standby }
+        };
+        self.start_worker(runner, Scope::Set(set), vec![set], Ownership::by_role(role));
     }
 
     /// This core's statistics, with one entry for each worker, bucket and target.
     pub fn metrics(&self) -> Vec<TargetMetrics> {
         let now_ms = self.store.runtime().wall().0;
         let current = |one: &TargetMetrics| TargetMetrics {
-            statistics: one.statistics.at(now_ms),
+            statistics: one.statistics.clone().at(now_ms),
             ..one.clone()
         };
         self.state.metrics.borrow().values().map(current).collect()
@@ -111,6 +113,7 @@ impl Replicator {
                 reporter: reporter.clone(),
                 sets,
                 deletes_from: Cell::default(),
+                contested_at: Cell::default(),
                 busy_until: Cell::default(),
             }),
             handover,
@@ -136,6 +139,8 @@ pub(super) struct Sender {
     pub sets: Vec<SetIndex>,
     /// The end of the [`HANDOVER`] from the previous owner.
     pub deletes_from: Cell<Moment>,
+    /// When another node may last have been sending the same keys.
+    contested_at: Cell<Moment>,
     busy_until: Cell<Moment>,
 }
 
@@ -153,10 +158,10 @@ impl Sender {
         Some(self.store().registers().place(bucket, key).set).filter(|set| !self.sets.contains(set))
     }
 
-    /// Whether a request that this sender or a previous one has given up on may still arrive.
+    /// Whether another sender's request, or one that this sender has given up on, may still arrive.
     pub(super) fn may_have_delayed_requests(&self) -> bool {
         let last = self.deletes_from.get().max(self.replicator.client.unknown_outcome_at.get());
-        self.now() < last.plus(REQUEST_LIFETIME)
+        self.now() < last.max(self.contested_at.get()).plus(REQUEST_LIFETIME)
     }
 
     pub(super) fn note_progress(&self) {
@@ -190,7 +195,11 @@ impl Worker for Scheduler {
         if self.owned_at.is_some_and(|at| self.sender.now().since(at) < INTERVAL) {
             return true;
         }
-        let is_owner = context.is_owner().await;
+        let role = context.role().await;
+        if role == Role::Contested {
+            self.sender.contested_at.set(self.sender.now());
+        }
+        let is_owner = role != Role::Standby;
         if is_owner && self.owned_at.replace(self.sender.now()).is_none() {
             self.sender.deletes_from.set(self.sender.now().plus(self.handover));
         }

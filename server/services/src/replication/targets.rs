@@ -207,6 +207,7 @@ impl Replicator {
                 "disableProxy": true,
                 "isOnline": figures.down_since_ms.is_none(),
                 "lastOnline": date::precise(figures.down_since_ms.unwrap_or(now_ms)),
+                "lastError": figures.error,
                 "totalDowntime": figures.down_ms(now_ms).saturating_mul(1_000_000),
             }));
         }

@@ -51,12 +51,10 @@ const targetFacts = (target: replication.Target): Fact[] => [
   ["ARN", <span class="mono">{target.arn}</span>],
 ];
 
-const Health = ({ isOnline, lastOnline }: replication.Target) =>
-  isOnline ? (
-    <Badge tone="good">Online</Badge>
-  ) : (
-    <Badge tone="bad">Offline since {moment(lastOnline)}</Badge>
-  );
+function Health({ isOnline, lastOnline, lastError }: replication.Target) {
+  if (!isOnline) return <Badge tone="bad">Offline since {moment(lastOnline)}</Badge>;
+  return lastError ? <Badge tone="bad">Failing</Badge> : <Badge tone="good">Online</Badge>;
+}
 
 export function Status(
   props: BucketProps & {
@@ -91,6 +89,7 @@ export function Status(
         name={name}
         badge={isUsed ? target && <Health {...target} /> : <Badge>Unused</Badge>}
         facts={[
+          ["Last error", target?.lastError ?? undefined],
           ...(transfers ? transferFacts(transfers) : []),
           ["Rate", transfers && `${bytes(transfers.currentBandwidth)}/s`],
           [
@@ -139,7 +138,7 @@ export function Status(
         title="Targets"
         about={
           can("admin:GetBucketTarget")
-            ? "A target is online if it responded to the last attempt."
+            ? "A target's state is the result of its latest transfer."
             : "Your policies do not allow reading the targets' addresses and health."
         }
       >

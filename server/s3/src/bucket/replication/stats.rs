@@ -86,12 +86,12 @@ impl ReplicationConfig {
     pub async fn save_sample(
         &self,
         (set, bucket, target): (SetIndex, &Bucket, TargetId),
-        sample: Sample,
+        sample: &Sample,
         period: Duration,
     ) -> Result<()> {
         let mut statistics = self.statistics_on(set, bucket, target).await?.unwrap_or_default();
         statistics.record(sample, period, self.store.runtime().wall().0);
-        let stored = serde_json::to_vec(&statistics).expect("numbers");
+        let stored = serde_json::to_vec(&statistics).expect("numbers and text");
         self.store.replication().set_statistics(set, bucket, target, stored.into()).await
     }
 

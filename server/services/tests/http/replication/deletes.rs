@@ -1,5 +1,6 @@
 //! The delete of a version outranks concurrent changes and delayed requests.
 
+use basalt_cluster::runner::Role;
 use basalt_jobs::{BacklogCursor, BacklogEntry, Jobs};
 
 use super::scale::remove;
@@ -166,4 +167,37 @@ fn the_release_that_allows_a_concurrent_delete_succeeds() {
         assert_eq!(world.end(releasing).status, 200, "attempt {attempt}");
     }
     assert!(deleted > 0);
+}
+
+#[test]
+fn a_delete_is_repeated_while_a_partition_may_hide_another_sender() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, REMOVALS);
+    let contested = Ownership::by_role(async || Role::Contested);
+    here.server().replicator().start(&Runner::new(here.runtime.clone()), contested);
+    here.simulation.run_for(Duration::from_secs(36 * 60));
+    set_clock(here, -36 * MINUTE_MS);
+    let duplicate = Rc::new(RefCell::new(None));
+    here.connect_to({
+        let (sites, duplicate) = (Rc::downgrade(&sites), Rc::clone(&duplicate));
+        move |request| {
+            if request.method == "PUT" {
+                duplicate.replace(Some(request.clone()));
+            }
+            sites.upgrade()?.answer(request)
+        }
+    });
+    let id = put(here, "key", &[], b"data");
+    sites.pass(5);
+    remove(here, "key", &id);
+    sites.pass(5);
+    // The other sender's transfer ends after the delete.
+    deliver(there, duplicate.borrow().as_ref().unwrap());
+    assert_eq!(status(there, "key"), "REPLICA");
+    set_clock(here, 0);
+    set_clock(there, 36 * MINUTE_MS);
+    sites.pass(5);
+    set_clock(there, 0);
+    assert_eq!(there.ask("GET", "/bucket/key", &[], b"").status, 404);
 }

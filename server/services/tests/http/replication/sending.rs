@@ -459,3 +459,22 @@ fn the_region_of_a_target_is_learned() {
         assert_eq!(listed[0]["region"], region);
     }
 }
+
+#[test]
+fn a_target_that_rejects_transfers_reports_the_error_until_one_succeeds() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    replicate(here, 1, "");
+    here.connect_to(|_| {
+        let (status, headers) = (http::StatusCode::FORBIDDEN, http::HeaderMap::new());
+        Some(basalt_transport::outbound::Response { status, headers, body: Vec::new().into() })
+    });
+    put(here, "key", &[], b"data");
+    start_sender(here);
+    sites.pass(10);
+    let listed = || ask(here, ROOT, "GET", "list-remote-targets?bucket=bucket").document;
+    assert!(listed()[0]["lastError"].as_str().unwrap().contains("403"));
+    sites.connect(here);
+    sites.pass(130);
+    assert_eq!(listed()[0]["lastError"], Value::Null);
+}
