@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_fixture::node::incoming;
 use basalt_fixture::world::Response;
-use basalt_s3::testing::TestRequest;
 use basalt_transport::outbound::testing::Mock;
 use basalt_transport::outbound::{self, OutboundRequest, Transport};
 
@@ -54,14 +54,7 @@ fn parse(request: &OutboundRequest) -> (Host, Call) {
         Some("webhook") => Host::Webhook,
         site => Host::Site(site.and_then(|site| site.parse().ok()).expect("a simulated host")),
     };
-    let mut methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
-    let method = methods.find(|method| request.method == **method).expect("a method of S3");
-    let mut head = TestRequest::new(method, request.to.path(), "");
-    head.query = request.to.query().unwrap_or_default().to_owned();
-    head.headers = (request.headers.iter())
-        .map(|(name, value)| (name.to_string(), value.to_str().expect("text").to_owned()))
-        .collect();
-    (to, Call { head, body: request.body.to_vec() })
+    (to, Call { head: incoming(request), body: request.body.to_vec() })
 }
 
 async fn exchange(world: Rc<World>, from: usize, to: Host, call: Call) -> Option<Response> {
