@@ -4,6 +4,8 @@
 //! `BASALT_SEED=n` runs one seed, `BASALT_SEEDS=n` sets the number of seeds, `BASALT_FIRST=n` sets
 //! the first seed; with `BASALT_GO_ON=1` a failing seed does not end the run.
 
+mod services;
+
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
@@ -41,6 +43,7 @@ const RESTORED: u64 = 30;
 const OUTAGES: u64 = 4;
 const LOSSES: u64 = 150;
 const SET_OUTAGES: u64 = 40;
+const SERVICES: u64 = 20;
 /// Seeds that have failed once, and in which test.
 const FOUND: &str = include_str!("seeds.txt");
 /// One seed of so many is run twice, to see that nothing but the seed decides.
@@ -322,6 +325,7 @@ fn seeds_that_were_found_stay_good() {
             "decommission" => decommission::run(seed),
             "churning" => churning(seed),
             "evicting" => evicting(seed),
+            "services" => services::run(seed),
             "late" => late_mounts::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),
@@ -389,6 +393,11 @@ fn forgotten_uploads_end() {
             options.faults.retain(|fault| *fault != Fault::Clocks);
         })
     });
+}
+
+#[test]
+fn lifecycle_and_replication_continue_without_one_node() {
+    hold("lifecycle_and_replication_continue_without_one_node", SERVICES, services::run);
 }
 
 /// A user's access is granted and revoked while nodes fail.

@@ -220,7 +220,7 @@ impl Node {
         Ok(node)
     }
 
-    fn runner(&self, machine: &Machine, core: &SimRuntime) -> Runner {
+    pub fn runner(&self, machine: &Machine, core: &SimRuntime) -> Runner {
         let (network, here) = (machine.wires.fleet.network.clone(), self.number);
         Runner::new(core.clone()).with_connectivity(Connectivity::new(move |node| {
             let others = network.connections_of(here, node.0.into());

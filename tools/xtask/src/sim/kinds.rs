@@ -44,6 +44,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("abandoned-uploads", 1, "forgotten_uploads_end"),
     store("revocation", 1, "rights_end_and_begin_everywhere_when_that_is_acknowledged"),
     store("set-outages", 2, "no_erasure_set_is_needed_for_the_keys_of_others"),
+    store("services", 3, "lifecycle_and_replication_continue_without_one_node"),
     store("bit-rot", 1, "what_nobody_reads_is_mended"),
     sites("deployments", 6, "simulation::deployments_converge"),
     sites("sites", 1, "sites::faults::sites_end_with_what_was_written_and_not_removed"),
