@@ -65,7 +65,7 @@ impl ClusterRecords {
             if self.sets().rank(members, set) >= members.count() {
                 return Ok(());
             }
-            let begun = self.sets().generations_learned();
+            let begun = self.sets().maps_learned();
             for bucket in self.restore_keys_of(Incarnation::default(), set, &from.sets).await? {
                 // Without this set, too few may be left for the write to read the bucket itself.
                 self.registers.state.bucket_confirmations.borrow_mut().note_bucket(&bucket, begun);
