@@ -18,7 +18,7 @@ use basalt_wire::xml::DECLARATION;
 use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, pending, select};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderName};
+use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use http::request::Parts;
 use http::{Method, Request};
 use http_body_util::BodyExt;
@@ -40,7 +40,7 @@ impl Server {
         watch: &Rc<ConnectionWatchdog>,
     ) -> S3Response {
         let (parts, mut body) = request.into_parts();
-        match may_take_long(&parts) {
+        match may_take_long(&parts) && !is_conditional(&parts) {
             true => Box::pin(self.respond_in_time(parts, body, peer, Rc::clone(watch))).await,
             false => self.respond(parts, &mut body, peer, watch).await,
         }
@@ -101,6 +101,11 @@ fn may_take_long(head: &Parts) -> bool {
     }
 }
 
+/// Clients recognise a failed condition by its status, so that must not be sent early.
+fn is_conditional(head: &Parts) -> bool {
+    head.headers.contains_key(IF_MATCH) || head.headers.contains_key(IF_NONE_MATCH)
+}
+
 fn is_xml(response: &S3Response) -> bool {
     response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/xml")
 }
@@ -119,13 +124,20 @@ fn spaces_then_result(
 }
 
 async fn late_document(response: S3Response) -> Bytes {
-    let (is_xml, is_success) = (is_xml(&response), response.status().is_success());
+    let (is_xml, status) = (is_xml(&response), response.status());
     let body = response.into_body().collect().await.expect("a document is in memory").to_bytes();
     let document = body.strip_prefix(DECLARATION.as_bytes()).unwrap_or(&body);
-    if is_success {
+    if status.is_success() {
         return body.slice_ref(document);
     }
-    let error = String::from_utf8_lossy(document);
+    let mut error = String::from_utf8_lossy(document).into_owned();
+    // After status 200, clients decide by the code alone whether to retry.
+    if is_xml
+        && status.is_server_error()
+        && let Some((start, end)) = error.find("<Code>").zip(error.find("</Code>"))
+    {
+        error.replace_range(start..end, "<Code>InternalError");
+    }
     // Admin clients take any JSON object for a result, but not an array.
     if is_xml { error.replace("</Error>", LATE_ERROR_END) } else { format!("[{error}]") }.into()
 }

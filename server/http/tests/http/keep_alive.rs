@@ -62,13 +62,25 @@ fn a_long_copy_gets_the_announced_version_id_although_another_write_overtakes_it
 #[test]
 fn a_late_error_does_not_parse_as_the_result_of_a_copy() {
     let world = versioned();
-    let pipe =
-        begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE, ("if-none-match", "*")], b""));
-    assert_eq!(world.ask("PUT", "/bucket/copy", &[], b"other").status, 200);
+    let pipe = begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE], b""));
+    assert!(pipe.peek(|sent| sent.starts_with(b"HTTP/1.1 200 ")));
+    (0..4).for_each(|drive| world.lose(drive));
     let failed = world.end(pipe);
-    refused(&failed, 500, "PreconditionFailed");
+    world.recover();
+    refused(&failed, 500, "InternalError");
     assert!(failed.element("LastModified").starts_with("never"));
-    assert_eq!(world.ask("GET", "/bucket/copy", &[], b"").body, b"other");
+    assert_eq!(world.ask("GET", "/bucket/copy", &[], b"").status, 404);
+}
+
+#[test]
+fn a_conditional_request_gets_no_early_response() {
+    let (world, etag) = (versioned(), etag(&bytes(SIZE)));
+    let absent = ("if-none-match", "*");
+    for (condition, status) in [(absent, 200), (("if-match", etag.as_str()), 200), (absent, 412)] {
+        let pipe = begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE, condition], b""));
+        let response = world.end(pipe);
+        assert!(!is_kept_alive(&response) && response.status == status, "{response:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Handles DeleteObject, DeleteObjects (up to 1,000 keys, one result per key) and force deletes of
 //! a whole bucket or prefix.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -139,8 +140,16 @@ impl ObjectApi {
             }
         }
         let work = Box::pin(self.delete_entries(request, &requester, &deletions.entries));
-        let head = async || Some(response::xml(String::new()));
-        let outcomes = request.keep_alive.during(work, head).await?;
+        let has_responded = Cell::new(false);
+        let head = async || {
+            has_responded.set(true);
+            Some(response::xml(String::new()))
+        };
+        let outcomes = match request.keep_alive.during(work, head).await {
+            // After status 200, minio-go takes an error document for a result without failures.
+            Err(error) if has_responded.get() => deletions.all_failed(&error),
+            outcomes => outcomes?,
+        };
         Ok(response::xml(deletions.answer(&outcomes)))
     }
 
@@ -210,6 +219,11 @@ impl Deletions {
             return Err(malformed("it must hold 1 to 1000 objects"));
         }
         Ok(Self { quiet, entries })
+    }
+
+    fn all_failed(&self, error: &S3Error) -> Vec<Result<Deleted, S3Error>> {
+        let outcome = |entry: &Entry| Err(entry.deletion.as_ref().err().unwrap_or(error).clone());
+        self.entries.iter().map(outcome).collect()
     }
 
     fn answer(&self, outcomes: &[Result<Deleted, S3Error>]) -> String {
@@ -303,6 +317,10 @@ mod tests {
         assert_eq!(condition(&deletion.entries[1]), Ok(Condition::Matches("e".to_owned())));
         assert!(deletion.entries[2].deletion.is_err());
         let no_key = S3Error::new(Code::AccessDenied, "No.");
+        assert_eq!(
+            deletion.answer(&deletion.all_failed(&no_key)).matches("<Error><Key>").count(),
+            3
+        );
         let answer =
             deletion.answer(&[Ok(Deleted::default()), Err(no_key), Ok(Deleted::default())]);
         assert!(!answer.contains("<Deleted>"), "{answer}");
