@@ -141,6 +141,14 @@ pub(crate) struct ChunkDecryptor {
 }
 
 impl ChunkDecryptor {
+    /// Keeps a copy of at most `bytes` of the input. Returns how many bytes must be pushed again.
+    pub(crate) fn truncate_input(&mut self, bytes: usize) -> usize {
+        let dropped = self.pending.len().saturating_sub(bytes);
+        self.pending.truncate(bytes);
+        self.detach_input();
+        dropped
+    }
+
     /// Copies the input that is not decrypted yet, which may be a slice of a much larger buffer.
     pub(crate) fn detach_input(&mut self) {
         self.pending = Bytes::copy_from_slice(&self.pending);

@@ -276,6 +276,10 @@ impl Body for ObjectBody {
         if let Some(minio) = &mut self.minio {
             return minio.release().await;
         }
+        if let Some(fetching) = &mut self.fetching {
+            fetching.release();
+            return true;
+        }
         let now = self.payload_io.runtime().now();
         if self.confirmed.is_none_or(|confirmed| now.since(confirmed) >= KEEP_AGAIN) {
             // Drives do not keep a payload that was read to its end, so memory may have the last copy.

@@ -252,7 +252,7 @@ fn the_chunks_of_one_object_are_transferred_concurrently() {
     pass(&world);
     assert_eq!(peak.take(), 3);
     assert!(world.ask("GET", "/bucket/key", &[], b"").body == body);
-    assert_eq!(peak.take(), 7, "one fetch, then two, then the rest");
+    assert_eq!(peak.take(), 9);
 }
 
 #[test]

@@ -104,6 +104,16 @@ impl TieredDataReader {
         self.remote.get_or_insert_with(open).next(payload_io, turn).await
     }
 
+    /// Drops what was read ahead. If the restored copy expires meanwhile, the tier supplies the rest.
+    pub(crate) fn release(&mut self) {
+        if let Some(local) = &mut self.local {
+            local.release();
+        }
+        if let Some(remote) = &mut self.remote {
+            remote.release();
+        }
+    }
+
     async fn next_local(
         &mut self,
         payload_io: &PayloadIo,

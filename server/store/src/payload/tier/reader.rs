@@ -79,6 +79,16 @@ impl TierReader {
         }
     }
 
+    /// Drops what was read ahead, to fetch it again later. It keeps up to the smallest window, so
+    /// that a client that stays slow causes no further repeated fetches.
+    pub(crate) fn release(&mut self) {
+        self.read_ahead.shrink_to_minimum();
+        let kept = stored_bytes(self.read_ahead.fetch_bytes());
+        let queued: u64 = self.fetches.drain(..).map(|(_, fetch)| fetch.bytes).sum();
+        self.remaining.start -= queued + self.decryptor.truncate_input(kept as usize) as u64;
+        self.current = None;
+    }
+
     /// Starts the next fetch if none is in flight, and more while the tier has spare memory.
     async fn start_fetches(&mut self, payload_io: &PayloadIo, turn: &ReadAdmission) -> Result<()> {
         let budget = payload_io.tier_budget(&self.stub.tier);

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 const WINDOW_BYTES_MIN: u64 = 256 << 10;
-const WINDOW_BYTES_INITIAL: u64 = 1 << 20;
+/// Covers a range of 16 MiB in one round trip, even if it is not aligned.
+const WINDOW_BYTES_INITIAL: u64 = (16 << 20) + FETCH_BYTES_MAX;
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
 const FETCH_BYTES_MAX: u64 = 2 << 20;
 /// The factor by which the window can grow in one round trip.
@@ -31,6 +32,10 @@ impl ReadAhead {
 
     pub(super) fn fetches(&self) -> usize {
         (self.window_bytes / self.fetch_bytes()) as usize
+    }
+
+    pub(super) fn shrink_to_minimum(&mut self) {
+        self.window_bytes = WINDOW_BYTES_MIN;
     }
 
     /// Records a fetch of `bytes`. Both times count from its start.
@@ -80,13 +85,15 @@ mod tests {
 
     #[test]
     fn a_slow_client_holds_the_smallest_window() {
-        assert_eq!(bytes_ahead(0.08, FAST, 65_536.0)[1..], [WINDOW_BYTES_MIN; 199]);
+        assert_eq!(bytes_ahead(0.08, FAST, 65_536.0)[9..], [WINDOW_BYTES_MIN; 191]);
     }
 
     #[test]
     fn a_slow_link_carries_few_fetches() {
         assert!(
-            bytes_ahead(0.08, 250_000.0, FAST).iter().all(|bytes| *bytes <= 5 * FETCH_BYTES_MAX)
+            bytes_ahead(0.08, 250_000.0, FAST)[15..]
+                .iter()
+                .all(|bytes| *bytes <= 5 * FETCH_BYTES_MAX)
         );
     }
 }
