@@ -38,8 +38,14 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     let (this, paths) = local_paths(&settings)?;
     let file_max = drives::file_max(&settings.environment)?;
     // A probe's thread may outlive the start, and must not receive the signal to stop.
-    node::block_signals().map_err(refusal_of)?;
-    let responding = hung::responding(&paths);
+    let signals = node::block_signals().map_err(refusal_of)?;
+    let responding = hung::responding(&paths, || signals.is_pending()).ok_or_else(|| {
+        CommandError::machine(
+            "the node cannot start",
+            "it was told to stop while it waited for its drives to respond",
+            "check dmesg for device errors, and start it again",
+        )
+    })?;
     let is_first_start = drives::is_first_start(&paths);
     let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
     let mut doubts = settings.doubts.clone();

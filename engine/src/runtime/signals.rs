@@ -51,6 +51,11 @@ impl Signals {
         Ok(Self { shared })
     }
 
+    /// Whether a signal has arrived and is not consumed yet.
+    pub fn is_pending(&self) -> bool {
+        self.shared.arrived.load(Ordering::SeqCst) > 0
+    }
+
     /// Resolves when a signal has arrived, including before the call. Each call consumes one
     /// signal. Only the core that called last is woken.
     pub async fn arrived(&self, runtime: &GlommioRuntime) {

@@ -14,6 +14,7 @@ use crate::takeover::marker::Marker;
 
 /// How long a start waits for a drive after the others have responded.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 fn probing() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
@@ -29,22 +30,32 @@ pub(super) fn fault() -> Fault {
 }
 
 /// Probes all `paths`, and returns those that respond. The timeout applies only once one of them has shown a drive,
-/// so a hung drive never makes a restart look like a first start.
-pub fn responding(paths: &[PathBuf]) -> Vec<PathBuf> {
-    responding_within(paths, TIMEOUT)
+/// so a hung drive never makes a restart look like a first start. Returns `None` if `must_stop` ends the wait.
+pub fn responding(paths: &[PathBuf], must_stop: impl Fn() -> bool) -> Option<Vec<PathBuf>> {
+    responding_within(paths, TIMEOUT, must_stop)
 }
 
-pub(super) fn responding_within(paths: &[PathBuf], timeout: Duration) -> Vec<PathBuf> {
+pub(super) fn responding_within(
+    paths: &[PathBuf],
+    timeout: Duration,
+    must_stop: impl Fn() -> bool,
+) -> Option<Vec<PathBuf>> {
     let (sender, states) = mpsc::channel();
     for path in paths {
         let sender = sender.clone();
         probe(path, move |state| drop(sender.send(state)));
     }
     drop(sender);
-    if states.iter().any(|state| state == State::Ours) {
-        while states.recv_timeout(timeout).is_ok() {}
+    let (mut has_drive, mut waited) = (false, Duration::ZERO);
+    while !has_drive || waited <= timeout {
+        match states.recv_timeout(STOP_CHECK_INTERVAL) {
+            Ok(state) => (has_drive, waited) = (has_drive || state == State::Ours, Duration::ZERO),
+            Err(mpsc::RecvTimeoutError::Disconnected) => break,
+            Err(mpsc::RecvTimeoutError::Timeout) if must_stop() => return None,
+            Err(mpsc::RecvTimeoutError::Timeout) => waited += STOP_CHECK_INTERVAL,
+        }
     }
-    paths.iter().filter(|path| !is_hung(path)).cloned().collect()
+    Some(paths.iter().filter(|path| !is_hung(path)).cloned().collect())
 }
 
 /// Reads what a start reads first, unless an earlier probe is still blocked. The start itself reports any errors.
