@@ -76,7 +76,12 @@ impl Notifier {
     pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let before = self.store.buckets().setting(bucket, SETTING).await?;
         self.require_targets().await?;
-        let is_target = |target: &str| self.may_exist(target);
+        // Without usable settings, only the stored rules show which other targets exist.
+        let stored = match self.settings.are_unusable() {
+            true => self.kept_rules(bucket).await?,
+            false => Rules::default(),
+        };
+        let is_target = |target: &str| self.targets.have(target) || stored.has_target(target);
         let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
         let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
         if kept.is_none() && before.is_none() {

@@ -111,6 +111,10 @@ impl Rules {
         self.0.retain(|rule| is_target(&rule.target));
     }
 
+    pub(crate) fn has_target(&self, target: &str) -> bool {
+        self.0.iter().any(|rule| rule.target == target)
+    }
+
     pub(crate) fn targets(&self, kind: Kind, key: &str) -> BTreeSet<&str> {
         let rules = self.0.iter().filter(|rule| rule.kinds.have(kind) && rule.filter.passes(key));
         rules.map(|rule| rule.target.as_str()).collect()

@@ -324,6 +324,8 @@ fn rules_survive_a_round_trip_through_a_node_that_cannot_use_the_settings() {
         let rules = done(&world, "GET", "/bucket?notification", "");
         assert!(rules.text().contains(":hook:webhook"));
         assert_eq!(world.ask("PUT", "/bucket?notification", &[], &rules.body).status, 200);
+        let unknown = rules.text().replace(":hook:webhook", ":unknown:webhook");
+        assert_eq!(world.ask("PUT", "/bucket?notification", &[], unknown.as_bytes()).status, 400);
     }
 }
 
