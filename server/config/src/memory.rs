@@ -171,6 +171,11 @@ mod tests {
                 let of_cores = u64::from(budget.cores) * budget.core_bytes();
                 let sum = PROCESS_BYTES + of_cores + drives * (DRIVE_BYTES + budget.index_bytes);
                 assert!(sum <= bytes && bytes - sum < budget.shared_bytes + drives, "{budget:?}");
+                if budget.shared_bytes > SHARED_BYTES_MIN {
+                    // Only the remainder of the division among the drives is unused.
+                    let unused = bytes.checked_sub(sum + budget.shared_bytes);
+                    assert!(unused.is_some_and(|unused| unused < drives), "{budget:?}");
+                }
                 let has_room = bytes >= least_bytes(cores, drives) + 2 * SHARED_BYTES_MIN;
                 assert!(!has_room || sum + budget.shared_bytes <= bytes, "{budget:?}");
                 assert!(budget.index_bytes >= INDEX_BYTES_MIN, "{budget:?}");

@@ -105,8 +105,11 @@ impl PayloadIo {
     }
 
     fn healing_memory(&self, set: SetIndex) -> Account {
+        /// Queues of offline webhooks can fill the shared memory indefinitely.
+        const BUFFERS_MIN: usize = 4;
+        let open = || self.memory_account(u64::MAX).with_guaranteed_leases(BUFFERS_MIN);
         let mut accounts = self.state.healing_memory.borrow_mut();
-        accounts.entry(set).or_insert_with(|| self.memory_account(u64::MAX)).clone()
+        accounts.entry(set).or_insert_with(open).clone()
     }
 
     /// This core's read window counters.

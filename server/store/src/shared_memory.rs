@@ -60,6 +60,8 @@ impl SharedMemory {
             runtime: runtime.clone(),
             limit_bytes,
             held_bytes: Cell::new(0),
+            leases: Cell::new(0),
+            guaranteed_leases: Cell::new(1),
             waiting: RefCell::default(),
         }))
     }
@@ -99,10 +101,19 @@ struct AccountState {
     runtime: RuntimeHandle,
     limit_bytes: u64,
     held_bytes: Cell<u64>,
+    leases: Cell<usize>,
+    guaranteed_leases: Cell<usize>,
     waiting: RefCell<VecDeque<(u64, oneshot::Sender<Lease>)>>,
 }
 
 impl Account {
+    /// Grants this many leases at a time even if the pool is full.
+    #[must_use]
+    pub fn with_guaranteed_leases(self, leases: usize) -> Self {
+        self.0.guaranteed_leases.set(leases);
+        self
+    }
+
     pub fn held_bytes(&self) -> u64 {
         self.0.held_bytes.get()
     }
@@ -130,12 +141,15 @@ impl Account {
     /// Takes `bytes` even if there is no room, for memory that has a limit of its own.
     pub fn take(&self, bytes: u64) -> Lease {
         self.0.held_bytes.update(|held| held + bytes);
+        self.0.leases.update(|leases| leases + 1);
         Lease { account: self.clone(), charge: self.0.pool.charge(bytes) }
     }
 
     fn has_room(&self, bytes: u64) -> bool {
         let (held, left) = (self.held_bytes(), self.0.pool.free_bytes().saturating_sub(bytes));
-        held == 0 || held + bytes <= self.0.limit_bytes.min(left)
+        held == 0
+            || self.0.leases.get() < self.0.guaranteed_leases.get()
+            || held + bytes <= self.0.limit_bytes.min(left)
     }
 
     fn grant_waiting(&self) {
@@ -162,6 +176,7 @@ pub struct Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.account.0.held_bytes.update(|held| held - self.charge.bytes);
+        self.account.0.leases.update(|leases| leases - 1);
         self.charge.resize(0);
         self.account.grant_waiting();
     }
@@ -186,7 +201,10 @@ mod tests {
         assert_eq!(held.each_ref().map(Vec::len), [32, 16, 8, 2]);
         let import = pool.charge(64);
         assert_eq!(fill(64).len(), 1);
-        drop((held, import));
+        let guaranteed = pool.account(64, &runtime).with_guaranteed_leases(2);
+        let leases = [1; 3].map(|bytes| guaranteed.try_reserve(bytes));
+        assert_eq!(leases.each_ref().map(Option::is_some), [true, true, false]);
+        drop((held, import, leases));
         assert_eq!(pool.used_bytes(), 0);
     }
 

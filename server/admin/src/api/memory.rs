@@ -26,7 +26,7 @@ const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct AdminMemory {
     import_bytes_max: u64,
     /// One for each [`Kind`].
-    running: [Arc<Mutex<()>>; 3],
+    running: [Arc<Mutex<()>>; 4],
 }
 
 impl AdminMemory {
@@ -38,7 +38,9 @@ impl AdminMemory {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Import,
-    /// Loads all identities or all bucket settings.
+    /// Archives all identities or all bucket settings.
+    Export,
+    /// Loads all identities.
     Listing,
     /// A listing that may wait for an LDAP server.
     DirectoryListing,
@@ -53,11 +55,11 @@ impl Kind {
                 Some(Self::Import)
             }
             OfBuckets(buckets::Call::Export) if query.filled("bucket").is_none() => {
-                Some(Self::Listing)
+                Some(Self::Export)
             }
+            OfIdentities(Call::Export) => Some(Self::Export),
             OfIdentities(
-                Call::Export
-                | Call::ListUsers
+                Call::ListUsers
                 | Call::ListGroups
                 | Call::ListPolicies
                 | Call::PolicyEntities

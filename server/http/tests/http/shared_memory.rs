@@ -36,7 +36,7 @@ fn peak_until(world: &World, is_done: impl Fn() -> bool) -> u64 {
 
 #[test]
 fn healing_stays_within_the_pool_and_finishes_even_if_it_is_full() {
-    const POOL: u64 = 4 << 20;
+    const POOL: u64 = 8 << 20;
     for taken in [0, POOL] {
         let (world, pool) = world_with(POOL);
         let _stalled = pool.charge(taken);
@@ -76,6 +76,19 @@ fn the_queue_of_an_offline_webhook_takes_half_of_the_pool_but_at_least_its_minim
         webhooks.set_targets(&[]);
         peak_until(&world, || pool.used_bytes() == 0);
     }
+}
+
+#[test]
+fn a_configured_queue_size_is_honoured_although_the_pool_is_full() {
+    let (world, pool) = world_with(0);
+    let variables = Environment::of(&[
+        ("MINIO_LOGGER_WEBHOOK_ENDPOINT", "http://logs.test"),
+        ("MINIO_LOGGER_WEBHOOK_QUEUE_SIZE", "100000"),
+    ]);
+    let (webhooks, entry) = (world.server().reports(), Bytes::from(vec![b'a'; 1 << 20]));
+    webhooks.set_targets(&targets("logger_webhook", &variables).unwrap());
+    (0..100).for_each(|_| webhooks.send(&entry));
+    assert_eq!(pool.used_bytes() >> 20, 100);
 }
 
 #[test]

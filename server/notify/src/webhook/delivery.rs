@@ -215,9 +215,11 @@ impl DeliveryState {
     }
 
     /// A short queue always gets memory, so that busy workers cannot cause the loss of audit entries.
+    /// So does a queue whose size the operator has set.
     fn reserve(&self, bytes: usize) -> Option<Lease> {
         let guaranteed = QUEUE_BYTES_MIN.div_ceil(self.part.cores.into());
-        match self.memory.held_bytes() < guaranteed as u64 {
+        let is_configured = self.target.borrow().is_queue_configured;
+        match is_configured || self.memory.held_bytes() < guaranteed as u64 {
             true => Some(self.memory.take(bytes as u64)),
             false => self.memory.try_reserve(bytes as u64),
         }

@@ -31,6 +31,8 @@ pub struct Target {
     pub batch: usize,
     /// Documents that may wait, on all cores together.
     pub queue: usize,
+    /// Whether the operator has set `queue`.
+    pub is_queue_configured: bool,
     pub directory: Option<PathBuf>,
     /// Attempts after which a document is given up.
     pub attempts: Option<u64>,
@@ -122,9 +124,9 @@ impl Target {
             true => Secret::new(format!("Bearer {}", token.value)),
             false => Secret::new(token.value),
         });
-        let queue = match number("queue_limit", 0)? {
-            0 => number("queue_size", QUEUE_DOCUMENTS)?.max(1),
-            limit => limit,
+        let (queue, is_queue_configured) = match number("queue_limit", 0)? {
+            0 => (number("queue_size", QUEUE_DOCUMENTS)?.max(1), get("queue_size").is_some()),
+            limit => (limit, true),
         };
         let retries = number("max_retry", 0)? as u64;
         Ok(Some(Self {
@@ -133,6 +135,7 @@ impl Target {
             token,
             batch: number("batch_size", 1)?.max(1),
             queue,
+            is_queue_configured,
             directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
             attempts: (retries > 0).then_some(retries + 1),
             pause: duration("retry_interval", PAUSE)?,
