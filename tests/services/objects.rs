@@ -197,25 +197,27 @@ impl Object {
     /// Panics if the source or the replica is wrong. Returns the work that remains.
     async fn check(&mut self, cluster: &Cluster, node: usize) -> Option<&'static str> {
         let source = self.read(cluster, node, "source").await;
-        let replica = self.read(cluster, node, "target").await;
+        // Until the source is replicated, the target may still show an older version.
+        let replica = async || self.read(cluster, node, "target").await;
         let (path, expected, today) = (&self.path, self.expected, cluster.today());
         let is_due = matches!(expected, Expected::ExpiresOn(day) if day <= today);
         match (source, expected) {
             (Some(_), Expected::Deleted | Expected::Expired) => panic!("{path} has returned"),
             (Some(source), _) if source.header(STATUS) != "COMPLETED" => Some("replication"),
             (Some(source), _) => {
-                let replica = replica.unwrap_or_else(|| panic!("{path} has no replica"));
+                let replica = replica().await.unwrap_or_else(|| panic!("{path} has no replica"));
                 assert_eq!(replica.header(VERSION_ID), source.header(VERSION_ID), "{path}");
                 assert_eq!(replica.header(STATUS), "REPLICA", "{path}");
                 is_due.then_some("expiry")
             }
             (None, Expected::Unknown) => None,
-            (None, Expected::Deleted) => replica.map(|_| "replication of its deletion"),
+            (None, Expected::Deleted) => replica().await.map(|_| "replication of its deletion"),
             (None, _) => {
                 let may_be_gone = is_due || expected == Expected::Expired;
                 assert!(may_be_gone, "{path} is gone on day {today}, expected {expected:?}");
+                let lacks_replica = replica().await.is_none();
                 self.expected = Expected::Expired;
-                replica.is_none().then_some("replication of an expired version")
+                lacks_replica.then_some("replication of an expired version")
             }
         }
     }
