@@ -20,6 +20,8 @@ mod paused_nodes;
 mod purge;
 mod races;
 mod restarts;
+mod revocations;
+mod secret_rotation;
 mod skipped_items;
 mod slow_clients;
 mod truncated;

@@ -11,6 +11,7 @@ pub mod purge;
 pub mod rebalance;
 pub mod record_sync;
 mod relocation;
+pub mod revocations;
 pub mod upgrade;
 mod uploads;
 

@@ -9,6 +9,8 @@ mod federated;
 mod keyring;
 mod ldap_sync;
 mod records;
+mod retired_keys;
+mod revocation;
 mod sessions;
 mod sign_ins;
 mod site_tokens;
@@ -18,14 +20,16 @@ mod subject;
 mod temporary;
 mod tiers;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_config::environment::Environment;
 use basalt_config::stored::SecretCipher;
-use basalt_store::Store;
+use basalt_engine::units::Incarnation;
 use basalt_store::wrapping::WrappingKeys;
+use basalt_store::{Restrictions, Store, Values};
 use bytes::Bytes;
 
 use crate::providers::ldap;
@@ -42,6 +46,8 @@ pub use subject::{Rights, Subject};
 pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
 pub use tiers::StoredTier;
 
+/// IAM records belong to no bucket.
+const NO_BUCKET: Incarnation = Incarnation(0);
 /// No record can have a longer name.
 const NAME_BYTES_MAX: usize = 1000;
 /// Attempts of an update that conflicts with concurrent ones.
@@ -89,6 +95,8 @@ pub struct Identities {
     environment: Arc<Environment>,
     known: Rc<IamCache>,
     ldap: Option<Rc<ldap::Client>>,
+    /// Only after [`Self::for_revoking`]: whether the call has stored or read a pending restriction.
+    met_restriction: Option<Rc<Cell<bool>>>,
 }
 
 /// The users from the users file, by access key.
@@ -104,6 +112,7 @@ impl Clone for Identities {
             environment: Arc::clone(&self.environment),
             known: Rc::clone(&self.known),
             ldap: self.ldap.clone(),
+            met_restriction: self.met_restriction.clone(),
         }
     }
 }
@@ -117,7 +126,16 @@ impl Identities {
         environment: Arc<Environment>,
     ) -> Self {
         let (wrapping, known) = (Rc::new(wrapping), Rc::default());
-        Self { store, root: root.into(), declared, wrapping, environment, known, ldap: None }
+        Self {
+            store,
+            root: root.into(),
+            declared,
+            wrapping,
+            environment,
+            known,
+            ldap: None,
+            met_restriction: None,
+        }
     }
 
     /// Sets the client that looks up LDAP users who have signed in at another site.
@@ -134,19 +152,42 @@ impl Identities {
     }
 
     pub async fn read<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
-        if name.len() > NAME_BYTES_MAX {
-            return Ok(None);
-        }
-        match self.store.values().get(&name_of::<T>(name)).await? {
+        match self.restricted_bytes::<T>(name).await? {
             Some(bytes) => self.open(name, &bytes).await.map(Some),
             None => Ok(None),
         }
     }
 
+    /// As [`Self::read`], but a secret that is lost is left empty.
+    pub async fn read_to_change<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
+        match self.restricted_bytes::<T>(name).await? {
+            Some(bytes) => Ok(Some(self.open_to_change(name, &bytes).await?.0)),
+            None => Ok(None),
+        }
+    }
+
+    /// The stored record, with its pending restrictions applied.
+    async fn restricted_bytes<T: IamRecord>(&self, name: &str) -> Result<Option<Bytes>> {
+        if name.len() > NAME_BYTES_MAX {
+            return Ok(None);
+        }
+        let (values, name) = (self.store.values(), name_of::<T>(name));
+        let restrictions = values.records().restrictions().await?;
+        if restrictions.cover(NO_BUCKET, &name) {
+            self.note_restriction();
+        }
+        Ok(restrictions.apply(NO_BUCKET, &name, values.get(&name).await?))
+    }
+
+    async fn scan(&self, folder: &'static str) -> Result<Scan> {
+        let restrictions = self.store.values().records().restrictions().await?;
+        Ok(Scan { folder, restrictions, values: self.store.values().scan(folder) })
+    }
+
     /// All records of a kind, by name. Secrets are not decrypted and are left empty.
     pub async fn list<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
+        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
+        while let Some((name, bytes)) = values.next(&self.store).await? {
             let (one, _) = decode(&name, &bytes, &self.root)?;
             found.push((name, one));
         }
@@ -161,8 +202,8 @@ impl Identities {
         let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
         let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
         let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);
-        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
+        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
+        while let Some((name, bytes)) = values.next(&self.store).await? {
             if texts.iter().any(|text| holds(&bytes, text)) {
                 let (one, _) = decode(&name, &bytes, &self.root)?;
                 found.push((name, one));
@@ -173,8 +214,8 @@ impl Identities {
 
     /// As [`Self::list`], with their secrets.
     pub async fn list_decrypted<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.store.values().scan(T::FOLDER));
-        while let Some((name, bytes)) = values.next(&self.store.values()).await? {
+        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
+        while let Some((name, bytes)) = values.next(&self.store).await? {
             let one = self.open(&name, &bytes).await?;
             found.push((name, one));
         }
@@ -195,15 +236,47 @@ impl Identities {
                 Some(_) => Err(Error::Unclear { what, reason }.into()),
             };
         }
+        match self.swap(name, &mut change).await {
+            Err(IdentityUpdateError::Failed(Error::Store(error)))
+                if self.met_restriction.is_some() && error.lacks_write_quorum() =>
+            {
+                if Box::pin(self.restrict(name, change)).await? {
+                    Ok(())
+                } else {
+                    Err(error.into())
+                }
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn swap<T: IamRecord, E>(
+        &self,
+        name: &str,
+        change: &mut impl FnMut(Option<T>) -> std::result::Result<Option<T>, E>,
+    ) -> std::result::Result<(), IdentityUpdateError<E>> {
+        self.store
+            .values()
+            .records()
+            .finish_restrictions_of(NO_BUCKET, &name_of::<T>(name))
+            .await?;
         for _ in 0..RACES_MAX {
             let before = self.store.values().get_for_update(&name_of::<T>(name)).await?;
-            let held = match &before.bytes {
-                Some(bytes) => Some(self.open(name, bytes).await?),
+            let (held, lost) = match &before.bytes {
+                Some(bytes) => Some(self.open_to_change(name, bytes).await?),
                 None => None,
-            };
-            let bytes = match change(held).map_err(IdentityUpdateError::Refused)? {
-                Some(value) => Some(self.close(name, value).await?),
-                None => None,
+            }
+            .unzip();
+            let lacks_secret =
+                |value: &T| value.secret().is_some_and(|secret| secret.reveal().is_empty());
+            let bytes = match (change(held).map_err(IdentityUpdateError::Refused)?, lost.flatten())
+            {
+                // A lost secret must not become an empty one, with which anybody could sign.
+                (Some(value), Some(lost)) if lacks_secret(&value) => {
+                    Some(records::encode(&value, Some(lost)))
+                }
+                (Some(value), _) => Some(self.close(name, value).await?),
+                (None, _) => None,
             };
             match self.store.values().update(before, bytes).await {
                 Err(basalt_store::Error::Conflict) => {}
@@ -227,12 +300,43 @@ impl Identities {
         Ok(value)
     }
 
+    /// If the secret cannot be decrypted, it is left empty, and its encrypted form is returned too.
+    async fn open_to_change<T: IamRecord>(
+        &self,
+        name: &str,
+        bytes: &Bytes,
+    ) -> Result<(T, Option<String>)> {
+        match self.open(name, bytes).await {
+            Err(Error::Unclear { .. }) if T::OUTLIVES_SECRET => decode(name, bytes, &self.root),
+            opened => Ok((opened?, None)),
+        }
+    }
+
     async fn close<T: IamRecord>(&self, name: &str, value: T) -> Result<Bytes> {
         let sealed = match value.secret() {
             Some(secret) => Some(self.keys().await?.seal(&name_of::<T>(name), secret)),
             None => None,
         };
         Ok(records::encode(&value, sealed))
+    }
+}
+
+/// Iterates over the records of one kind, with their pending restrictions applied.
+struct Scan {
+    folder: &'static str,
+    restrictions: Restrictions,
+    values: Values,
+}
+
+impl Scan {
+    async fn next(&mut self, store: &Store) -> Result<Option<(String, Bytes)>> {
+        while let Some((name, bytes)) = self.values.next(&store.values()).await? {
+            let full_name = format!("{}{name}", self.folder);
+            if let Some(bytes) = self.restrictions.apply(NO_BUCKET, &full_name, Some(bytes)) {
+                return Ok(Some((name, bytes)));
+            }
+        }
+        Ok(None)
     }
 }
 

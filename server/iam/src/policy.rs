@@ -144,6 +144,10 @@ impl Policy {
         })
     }
 
+    pub(crate) fn allows_nothing(&self) -> bool {
+        self.statements.iter().all(|statement| statement.effect != Effect::Allow)
+    }
+
     /// Whether this allows something to everybody, from everywhere.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {

@@ -198,6 +198,7 @@ codes! {
     NotImplemented = 501 "NotImplemented",
     ObjectLockConfigurationNotFound = 404 "ObjectLockConfigurationNotFoundError",
     OperationAborted = 409 "OperationAborted",
+    RevocationPending = 409 "XBasaltRevocationPending",
     OwnershipControlsNotFound = 404 "OwnershipControlsNotFoundError",
     PayloadHashMismatch = 400 "XAmzContentSHA256Mismatch",
     PreconditionFailed = 412 "PreconditionFailed",
@@ -286,6 +287,8 @@ impl From<basalt_store::Error> for S3Error {
                 with_text(Code::ServiceUnavailable)
             }
             E::NotUpgraded { .. } | E::NotLoaded { .. } => with_text(Code::ServiceUnavailable),
+            // `mc` would retry a 503 for over a minute before it shows the message.
+            E::RevocationPending => with_text(Code::RevocationPending),
             E::Transformed { .. } => with_text(Code::NotImplemented),
             E::Minio(_) | E::TakeoverDelayed(_) => with_text(Code::ServiceUnavailable),
             E::Takeover(_) => with_text(Code::InvalidRequest),
@@ -487,6 +490,7 @@ mod tests {
             (E::PartWithoutChecksum { number: 1, name: "SHA1" }, 400, "BadDigest"),
             (E::PreconditionFailed, 412, "PreconditionFailed"),
             (E::Conflict, 409, "OperationAborted"),
+            (E::RevocationPending, 409, "XBasaltRevocationPending"),
             (E::Full { set }, 507, "XMinioStorageFull"),
             (E::QuotaExceeded { bytes_max: 1 }, 400, "XMinioAdminBucketQuotaExceeded"),
             (E::unknown(set), 503, "ServiceUnavailable"),

@@ -14,7 +14,7 @@ use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, upgrade};
+use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, revocations, upgrade};
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
@@ -187,6 +187,7 @@ pub(super) fn start_deployment_workers(
     let here = shared.config.this();
     let ownership =
         deployment_ownership(runner, store, distributed::nodes(&shared.config, here), here);
+    store.runtime().spawn(revocations::task((runner, ownership.clone()), store));
     store.runtime().spawn(record_sync::task(
         (runner, ownership.clone()),
         &store.for_records(),

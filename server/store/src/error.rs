@@ -114,6 +114,12 @@ pub enum Error {
     NotUpgraded { what: &'static str },
     #[error("this node has not been able to read {what} since it started; try again")]
     NotLoaded { what: &'static str },
+    /// A revocation is stored as a pending restriction, which does not count as acknowledged.
+    #[error(
+        "the change is in force and stored on the online drives, but they are too few for a write \
+         quorum; bring the others online, and Basalt finishes it automatically"
+    )]
+    RevocationPending,
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]
     Body(#[from] SourceError),
@@ -130,6 +136,11 @@ impl Error {
     /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
     pub fn is_of_minio_data(&self) -> bool {
         matches!(self, Self::Minio(error) if !matches!(error, basalt_minio::Error::Unavailable(_)))
+    }
+
+    /// Whether a write failed because too few drives could take it.
+    pub fn lacks_write_quorum(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::Unknown { .. } | Self::Full { .. })
     }
 
     pub fn unknown(set: SetIndex) -> Self {

@@ -11,6 +11,7 @@ pub mod metadata;
 pub mod minio_stub;
 pub(crate) mod parts;
 pub mod replication_status;
+pub(crate) mod restriction;
 pub mod set_keys;
 pub mod tier_stub;
 pub mod upload;

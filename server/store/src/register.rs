@@ -19,7 +19,7 @@ use crate::shared_read::PerBucket;
 use bucket_confirmation::BucketConfirmations;
 use bucket_lookup::BucketLookups;
 use bucket_record::{CachedBucket, UnfinishedBucketOps};
-use cluster::ClusterRecords;
+use cluster::{ClusterRecords, KnownRestrictions};
 use moved_log::TakenOver;
 use part_groups::PartGroupsToCheck;
 use routing::AssignmentCache;
@@ -69,6 +69,7 @@ pub struct RegisterState {
     members_confirmed_at: Cell<Option<u64>>,
     /// For each set, when a writer's read last found all drives online.
     all_online_at: Vec<Cell<Option<Moment>>>,
+    restrictions: KnownRestrictions,
     version_cache: VersionCache,
     part_groups: RefCell<PartGroupsToCheck>,
     skip_warnings: SkipWarnings,
@@ -92,6 +93,7 @@ impl RegisterState {
             members_read_at: Cell::default(),
             members_confirmed_at: Cell::default(),
             all_online_at: vec![Cell::default(); sets.count().into()],
+            restrictions: KnownRestrictions::default(),
             version_cache: VersionCache::default(),
             part_groups: RefCell::default(),
             skip_warnings: SkipWarnings::default(),

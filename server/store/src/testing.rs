@@ -22,6 +22,7 @@ use basalt_engine::units::{
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
 
+use crate::format::set_keys::RESTRICTIONS;
 use crate::repair::lost::LOST_AFTER;
 use crate::sets::{ClassParity, Deployment};
 use crate::store::Store;
@@ -46,7 +47,7 @@ pub struct TestMailbox {
     pub has_corrupt_shards: Rc<Cell<bool>>,
     /// The longest that a request is on its way.
     pub way: Rc<Cell<Duration>>,
-    /// Pages of listings that drives were asked for.
+    /// Pages of listings that drives were asked for, except the periodic ones of restrictions.
     pub pages: Rc<Cell<usize>>,
     /// The number of requests sent to each set.
     pub requests: Rc<RefCell<BTreeMap<SetIndex, usize>>>,
@@ -77,7 +78,10 @@ impl Mailbox for TestMailbox {
         *self.requests.borrow_mut().entry(set).or_default() += requests.len();
         for (index, request) in requests {
             let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
-            self.pages.update(|pages| pages + usize::from(matches!(request, Request::List(_))));
+            if matches!(&request, Request::List(list) if list.prefix.name() != RESTRICTIONS.as_bytes())
+            {
+                self.pages.update(|pages| pages + 1);
+            }
             let drive = Rc::clone(&self.drives[usize::from(number.0)]);
             let is_corrupt = self.has_corrupt_shards.get();
             let is_off = self.off.borrow().contains(&number);

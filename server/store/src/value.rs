@@ -17,16 +17,13 @@ use crate::handle::Handle;
 use crate::placement::{KeyLocation, LEGACY_RECORD_SET};
 use crate::register::bucket_record::NAME_PREFIX;
 use crate::register::cluster::{
-    ClusterRecords, Consistency, Content, PayloadWriter, RecordScan, StagedValue,
+    ClusterRecords, Consistency, PayloadWriter, RecordScan, StagedValue,
 };
 use crate::register::head::KeyRead;
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::sets::{ErasureSets, Feature};
 use crate::staging::{Stager, StagerState, stage};
-
-/// Longest value that stands in its record, in bytes.
-const IN_RECORD_BYTES_MAX: usize = 4 << 10;
 
 /// A value as read, for a later compare-and-swap.
 pub struct Value {
@@ -129,10 +126,7 @@ impl SystemValues {
             if before.bytes.is_none() && bytes.is_none() {
                 return records.complete(&before.key).await.map(drop);
             }
-            let content = bytes.map(|bytes| Content {
-                is_payload: bytes.len() > IN_RECORD_BYTES_MAX,
-                ..records.content(bytes)
-            });
+            let content = bytes.map(|bytes| records.content_by_size(bytes));
             records.write(&before.key, before.unchanged, content).await.map(drop)
         })
     }
@@ -183,6 +177,7 @@ fn value_key(name: &str) -> Key {
 mod tests {
     use super::*;
     use crate::error::Error;
+    use crate::register::cluster::IN_RECORD_BYTES_MAX;
     use crate::testing::TestStore;
 
     #[test]

@@ -23,8 +23,9 @@ impl AdminApi {
         turn: Option<Arc<Turn>>,
     ) -> Result<S3Response, S3Error> {
         let parameters = &parameters(query);
-        let (runtime, identities, authenticator) =
-            (self.store.runtime(), &self.identities, &self.auth.authenticator);
+        let (runtime, authenticator) = (self.store.runtime(), &self.auth.authenticator);
+        let revoking = call.may_revoke(asking).then(|| self.identities.for_revoking());
+        let identities = revoking.as_ref().unwrap_or(&self.identities);
         let is_reserved = &|name: &str| authenticator.is_reserved(name);
         let directories = &self.directories;
         let context = Context {

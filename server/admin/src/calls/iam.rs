@@ -138,6 +138,27 @@ impl Call {
         }
     }
 
+    /// Whether the call may take access away without a write quorum. Only administrators
+    /// may, because every pending revocation costs all cores memory and reads.
+    pub(crate) fn may_revoke(self, asking: &AdminCaller<'_>) -> bool {
+        match self {
+            Self::RemoveAccessKey | Self::RevokeTemporaryKeys => {
+                asking.may(Action::RemoveServiceAccount)
+            }
+            Self::RemoveUser
+            | Self::SetUserStatus
+            | Self::UpdateGroupMembers
+            | Self::SetGroupStatus
+            | Self::AddPolicy
+            | Self::RemovePolicy
+            | Self::SetPolicies
+            | Self::DetachPolicies
+            | Self::DetachInDirectory
+            | Self::UpdateAccessKey => true,
+            _ => false,
+        }
+    }
+
     /// Checks the caller's permissions before the body is read. Access key calls are checked later,
     /// once the key's owner is known.
     pub fn check(

@@ -153,7 +153,7 @@ impl TokenService {
         let providers = self.identities.providers().await?;
         let offered: Vec<&Provider> =
             providers.openid.iter().filter(|one| one.client.is_offered).collect();
-        let opened = self.identities.keys().await?.open(purpose, sealed);
+        let opened = self.identities.keys().await?.open_from_client(purpose, sealed);
         let attempt = opened.and_then(|opened| serde_json::from_str(opened.reveal()).ok());
         Ok(self.redeem(&offered, attempt.into_iter(), query, arrival).await?.1)
     }
@@ -205,6 +205,6 @@ fn attempts(headers: &HeaderMap, keys: &Keys) -> impl Iterator<Item = Attempt> {
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).filter_map(|pair| {
         let sealed =
             std::str::from_utf8(pair).ok()?.trim().strip_prefix(NAME)?.strip_prefix('=')?;
-        serde_json::from_str(keys.open(NAME, sealed)?.reveal()).ok()
+        serde_json::from_str(keys.open_from_client(NAME, sealed)?.reveal()).ok()
     })
 }

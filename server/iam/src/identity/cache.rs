@@ -24,7 +24,7 @@ use super::{Identities, Result};
 use crate::policy::Policy;
 use crate::providers::Providers;
 
-const REVISION: &str = "identity/revision";
+pub(super) const REVISION: &str = "identity/revision";
 /// How long a core trusts a revision that it has read.
 const LEASE: Duration = Duration::from_millis(400);
 /// From here on it is read again beside requests, so that these need not wait for it.
@@ -43,7 +43,7 @@ const POLICIES_MAX: usize = 10_000;
 pub(super) struct IamCache {
     /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
     generation: Cell<u64>,
-    revision: RefCell<Option<Bytes>>,
+    revision: RefCell<Bytes>,
     /// When the revision was last begun to be read.
     read_at: Cell<Option<Moment>>,
     /// Nothing that is remembered was begun to be looked up before.
@@ -127,7 +127,7 @@ impl IamCache {
     }
 
     /// The revision was read, beginning at `began`.
-    fn learn(&self, revision: Option<Bytes>, began: Moment) {
+    fn learn(&self, revision: Bytes, began: Moment) {
         let mut held = self.revision.borrow_mut();
         // Of two that were read at the same time the one that was begun later counts.
         if self.read_at.get().is_some_and(|at| at > began) {
@@ -179,20 +179,31 @@ impl Identities {
     /// Returns when all changes so far are in force on every core of every node.
     pub fn publish(&self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let runtime = self.store.runtime();
-            let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
-            loop {
-                let before = self.store.values().get_for_update(REVISION).await?;
-                match self.store.values().update(before, Some(revision.clone())).await {
-                    // The competing revision may have been written before our change.
-                    Err(Error::Conflict) => {}
-                    outcome => break outcome?,
+            let written = self.write_revision().await;
+            if self.met_restriction.as_ref().is_some_and(|met| met.get()) {
+                let records = self.store.values().records();
+                records.await_restrictions().await;
+                if records.restrictions().await?.ids().next().is_some() {
+                    return Err(Error::RevocationPending.into());
                 }
             }
+            written?;
             self.known.forget();
-            runtime.sleep(PUBLISHED_AFTER).await;
+            self.store.runtime().sleep(PUBLISHED_AFTER).await;
             Ok(())
         })
+    }
+
+    async fn write_revision(&self) -> basalt_store::Result<()> {
+        let revision = Bytes::copy_from_slice(&self.store.runtime().random_u128().to_le_bytes());
+        loop {
+            let before = self.store.values().get_for_update(REVISION).await?;
+            match self.store.values().update(before, Some(revision.clone())).await {
+                // The competing revision may have been written before our change.
+                Err(Error::Conflict) => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The current revision, which differs after each published change.
@@ -223,8 +234,11 @@ impl Identities {
     fn read_revision(&self) -> LocalBoxFuture<'_, basalt_store::Result<()>> {
         Box::pin(async move {
             let began = self.store.runtime().now();
-            let revision = self.store.values().get(REVISION).await?;
-            self.known.learn(revision, began);
+            let restrictions = self.store.values().records().restrictions().await?;
+            let stored = self.store.values().get(REVISION).await?.unwrap_or_default();
+            // A pending restriction could not change the stored revision.
+            let revision = stored.into_iter().chain(restrictions.ids().flat_map(u128::to_le_bytes));
+            self.known.learn(revision.collect(), began);
             Ok(())
         })
     }

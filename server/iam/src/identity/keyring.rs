@@ -2,10 +2,11 @@
 //! drive: one derived from the root credentials, or the operator's `MINIO_KMS_SECRET_KEY`.
 //!
 //! When a node starts with new credentials and is given the previous ones, it creates a new key,
-//! re-encrypts every secret and later drops the old key ([`Identities::renew_keys_at_start`]). The
+//! re-encrypts every secret and later retires the old key ([`Identities::renew_keys_at_start`]). The
 //! previous credentials then decrypt neither current records nor remnants on a drive: superseded
 //! secrets remain there, but the previously wrapped keys are erased (`basalt_engine::drive_key`).
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use super::{Error, Identities, IdentityUpdateError, Result, stored_settings};
 
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-/// What was sealed with a key is written within this time, or never.
+/// How long an old key stays in the keyring, where nodes of earlier releases look for it.
 const SLOWEST_WRITE: Duration = Duration::from_secs(600);
 /// So many keys fit a record. There are more than two only where credentials change again within minutes.
 const KEYS_MAX: usize = 16;
@@ -50,7 +51,10 @@ struct WrappedKey {
 }
 
 /// The unwrapped keyring. The newest key encrypts; older keys only decrypt.
-pub struct Keys(Vec<UnwrappedKey>);
+pub struct Keys {
+    ring: Vec<UnwrappedKey>,
+    retired: BTreeMap<u32, LessSafeKey>,
+}
 
 struct UnwrappedKey {
     id: u32,
@@ -60,32 +64,46 @@ struct UnwrappedKey {
 
 impl Keys {
     pub(super) fn newest(&self) -> u32 {
-        self.0[0].id
+        self.ring[0].id
+    }
+
+    pub(super) fn oldest(&self) -> u32 {
+        self.ring[self.ring.len() - 1].id
+    }
+
+    pub(super) fn add_retired(&mut self, id: u32, key: &[u8; KEY_BYTES]) {
+        self.retired.insert(id, cipher(key));
+    }
+
+    /// Decrypts what a client has sent back. A retired key may have leaked, so it does not count.
+    pub fn open_from_client(&self, name: &str, sealed: &str) -> Option<Secret> {
+        let (id, _) = split_id(sealed)?;
+        self.open(name, sealed).filter(|_| !self.retired.contains_key(&id))
     }
 
     /// Signs `text` with the given key; `None` if that key no longer exists.
     pub fn sign(&self, key: u32, text: &str) -> Option<Vec<u8>> {
-        let key = self.0.iter().find(|one| one.id == key)?;
+        let key = self.ring.iter().find(|one| one.id == key)?;
         Some(hmac::sign(&key.signs, text.as_bytes()).as_ref().to_vec())
     }
 
     pub(super) fn verifies(&self, key: u32, text: &str, signature: &[u8]) -> bool {
-        let key = self.0.iter().find(|one| one.id == key);
+        let key = self.ring.iter().find(|one| one.id == key);
         key.is_some_and(|key| hmac::verify(&key.signs, text.as_bytes(), signature).is_ok())
     }
 }
 
 impl SecretCipher for Keys {
     fn seal(&self, name: &str, secret: &Secret) -> String {
-        let UnwrappedKey { id, seals, .. } = &self.0[0];
+        let UnwrappedKey { id, seals, .. } = &self.ring[0];
         format!("{id:08x}{}", seal(seals, name, secret.reveal().as_bytes()))
     }
 
     fn open(&self, name: &str, sealed: &str) -> Option<Secret> {
-        let (id, sealed) = sealed.split_at_checked(8)?;
-        let id = u32::from_str_radix(id, 16).ok()?;
-        let key = self.0.iter().find(|one| one.id == id)?;
-        String::from_utf8(open(&key.seals, name, sealed)?).ok().map(Secret::new)
+        let (id, sealed) = split_id(sealed)?;
+        let in_ring = self.ring.iter().find(|one| one.id == id).map(|key| &key.seals);
+        let key = in_ring.or_else(|| self.retired.get(&id))?;
+        String::from_utf8(open(key, name, sealed)?).ok().map(Secret::new)
     }
 
     fn is_of_newest(&self, sealed: &str) -> bool {
@@ -129,7 +147,7 @@ impl Identities {
         Box::pin(async move {
             let generation = self.known.generation();
             let mut has_waited = false;
-            let keys = loop {
+            let mut keys = loop {
                 let before = self.store.values().get_for_update(KEYS).await?;
                 if let Some(bytes) = &before.bytes {
                     break self.unwrap(bytes)?.0;
@@ -145,6 +163,7 @@ impl Identities {
                     Err(error) => return Err(error.into()),
                 }
             };
+            self.add_retired_keys(&mut keys).await?;
             let keys = Rc::new(keys);
             self.known.keep_keys(generation, &keys);
             Ok(keys)
@@ -161,7 +180,7 @@ impl Identities {
             let renewal = async {
                 let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
                 self.store.runtime().sleep(SLOWEST_WRITE).await;
-                self.forget_keys_before(newest).await.map(|()| false)
+                self.retire_keys_before(newest).await.map(|()| false)
             };
             match renewal.await {
                 Ok(true) => return,
@@ -192,7 +211,7 @@ impl Identities {
             self.rewrap_tiers().await?;
             let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
             let is_due = is_former || self.has_outlived(&kept);
-            if !is_due && keys.0.len() == 1 {
+            if !is_due && keys.ring.len() == 1 {
                 return Ok(None);
             }
             if is_due {
@@ -234,17 +253,22 @@ impl Identities {
         })
     }
 
-    /// Drops older keys that have long been out of use. They stay if a secret that needs them is
+    /// Retires older keys that have long been out of use. They stay if a secret that needs them is
     /// found.
-    async fn forget_keys_before(&self, newest: u32) -> Result<()> {
+    async fn retire_keys_before(&self, newest: u32) -> Result<()> {
         let sealed = self.reencrypt_all().await?;
         let before = self.store.values().get_for_update(KEYS).await?;
-        let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
+        let bytes = before.bytes.as_ref().expect("nobody removes it");
+        let mut wrapped = decode(bytes)?;
         // Another node may have done it, or begun a renewal.
         if sealed > 0 || wrapped.keys.len() == 1 || wrapped.keys[0].id != newest {
             return Ok(());
         }
-        wrapped.keys.truncate(1);
+        let (keys, _) = self.unwrap(bytes)?;
+        for old in wrapped.keys.split_off(1) {
+            let (key, _) = self.unwrap_key(old.id, &old.wrapped).ok_or(Error::Sealed)?;
+            self.retire_key(&keys, old.id, &key).await?;
+        }
         self.store.values().update(before, Some(encode(&wrapped))).await?;
         self.publish().await
     }
@@ -267,10 +291,15 @@ impl Identities {
         let keys = self.keys().await?;
         let mut count = 0;
         for (name, bytes) in self.store.values().list(T::FOLDER).await? {
-            let unclear = |reason| Error::Unclear { what: name.clone(), reason };
-            let (_, sealed) = super::records::decode::<T>(&bytes).map_err(unclear)?;
-            if sealed.is_none_or(|sealed| keys.is_of_newest(&sealed) || sealed.starts_with(OWN_KEY))
+            let is_current =
+                |sealed: String| keys.is_of_newest(&sealed) || sealed.starts_with(OWN_KEY);
+            if super::records::decode::<T>(&bytes)
+                .is_ok_and(|(_, sealed)| sealed.is_none_or(is_current))
             {
+                continue;
+            }
+            if let Err(error @ Error::Unclear { .. }) = self.open::<T>(&name, &bytes).await {
+                tracing::warn!(%error, "a stored secret was not re-encrypted; set it again or remove its record");
                 continue;
             }
             count += 1;
@@ -313,7 +342,7 @@ impl Identities {
                 what: KEYS.to_owned(),
                 reason: "the keyring is empty".to_owned(),
             }),
-            false => Ok((Keys(keys), is_former)),
+            false => Ok((Keys { ring: keys, retired: BTreeMap::new() }, is_former)),
         }
     }
 
@@ -332,6 +361,12 @@ impl Identities {
     fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {
         self.wrapping.unwrap(&format!("{KEYS} {id}"), wrapped)
     }
+}
+
+/// The id of the key that encrypted a secret, and the rest of it.
+fn split_id(sealed: &str) -> Option<(u32, &str)> {
+    let (id, rest) = sealed.split_at_checked(8)?;
+    Some((u32::from_str_radix(id, 16).ok()?, rest))
 }
 
 fn encode(wrapped: &WrappedKeyring) -> Bytes {

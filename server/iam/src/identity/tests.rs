@@ -239,7 +239,9 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
         let before = told.store.values().get_for_update("user/alice").await.expect("read");
         assert_ne!(before.bytes, Some(sealed.clone()));
         told.store.values().update(before, Some(sealed)).await.expect("written");
-        assert!(told.read::<User>("alice").await.is_err(), "the old key is forgotten");
+        assert_eq!(told.read::<User>("alice").await, Ok(Some(alice)), "the old key is retired");
+        assert_eq!(old_again.read::<User>("alice").await, Err(Error::Sealed));
+        assert_eq!(kept_keys(&told).await.len(), 1);
     });
 }
 

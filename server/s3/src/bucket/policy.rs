@@ -59,7 +59,7 @@ impl BucketApi {
     /// these clients show.
     pub async fn set_policy_as_minio(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         if has_no_statements(&text) {
-            return Ok(self.store.buckets().set_setting(bucket, POLICY, None).await?);
+            return Ok(self.store.buckets().remove_policy(bucket).await?);
         }
         self.set_policy(bucket, text).await.map_err(|mut failure| {
             if let Some(reason) = failure.detail("Reason") {
@@ -85,7 +85,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.buckets().set_setting(request.bucket(), POLICY, None).await?;
+        self.store.buckets().remove_policy(request.bucket()).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 

@@ -15,14 +15,17 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Buckets;
 use crate::api::Condition;
-use crate::error::Result;
-use crate::register::cluster::{Consistency, Content};
+use crate::error::{Error, Result};
+use crate::format::restriction::{Edit, Restriction};
+use crate::register::cluster::{Consistency, Content, Restrictions};
 use crate::register::range::Range;
 use crate::register::write::Write;
 use crate::sets::Feature;
 use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 
-const CACHED: [&str; 5] = ["policy", "public-access", "ownership", "cors", "blocked-encryption"];
+/// The only setting that can have a pending restriction.
+const POLICY: &str = "policy";
+const CACHED: [&str; 5] = [POLICY, "public-access", "ownership", "cors", "blocked-encryption"];
 
 /// One core's cache of a bucket's [`CACHED`] settings.
 pub(super) type CachedSettings = [Rc<Leased<Option<Bytes>>>; CACHED.len()];
@@ -66,7 +69,13 @@ impl Buckets {
             let all_nodes_wait = self.sets().supports(Feature::CACHED_SETTINGS);
             let read = self.registers().read_bucket_record(bucket).await?;
             let key = setting_key(read.bucket.incarnation, name);
-            let (_, value) = self.values().records().read_value(&key).await?;
+            let records = self.values().records();
+            let restrictions = if name == POLICY {
+                records.restrictions().await?
+            } else {
+                Restrictions::default()
+            };
+            let value = restrictions.apply(key.bucket(), name, records.read_value(&key).await?.1);
             Ok(Fetched { value, may_cache: all_nodes_wait && read.is_open })
         })
     }
@@ -81,10 +90,33 @@ impl Buckets {
         Box::pin(async move {
             let key = setting_key(self.get(bucket).await?.incarnation, name);
             let records = self.values().records();
+            if name == POLICY {
+                records.finish_restrictions_of(key.bucket(), name).await?;
+            }
             let content = value.map(|value| Content { is_payload: true, ..records.content(value) });
             records.write(&key, Expected::Anything, content).await?;
             self.await_cache_expiry(key.bucket(), &[name]).await;
             Ok(())
+        })
+    }
+
+    /// Removes the bucket's policy. Without a write quorum, the removal takes effect as a pending
+    /// restriction, and the result is [`Error::RevocationPending`].
+    pub fn remove_policy<'a>(&'a self, bucket: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self.set_setting(bucket, POLICY, None).await {
+                Err(error) if error.lacks_write_quorum() => {}
+                outcome => return outcome,
+            }
+            let (records, bucket) = (self.values().records(), self.get(bucket).await?.incarnation);
+            if !records.restrictions().await?.cover(bucket, POLICY) {
+                let (name, edits) = (POLICY.to_owned(), vec![Edit::Delete]);
+                records
+                    .restrict(Restriction { bucket: bucket.0, name, edits, revision: None })
+                    .await?;
+            }
+            records.await_restrictions().await;
+            Err(Error::RevocationPending)
         })
     }
 

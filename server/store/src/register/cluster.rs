@@ -8,6 +8,7 @@ mod gather;
 mod membership;
 mod read;
 mod restore;
+mod restrictions;
 mod scan;
 mod sync;
 #[cfg(test)]
@@ -32,9 +33,14 @@ use crate::sets::ErasureSets;
 pub(crate) use copy::Content;
 pub use read::Consistency;
 pub(crate) use read::RecordRead;
+pub(crate) use restrictions::KnownRestrictions;
+pub use restrictions::Restrictions;
 pub(crate) use scan::RecordScan;
 pub use sync::SyncCounts;
 pub(crate) use write::Stored;
+
+/// The longest system value that is stored in its record.
+pub(crate) const IN_RECORD_BYTES_MAX: usize = 4 << 10;
 
 /// Reads, changes and repairs cluster records.
 #[derive(Clone)]

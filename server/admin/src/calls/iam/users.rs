@@ -149,7 +149,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<String> {
 
 /// The user of that name.
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<User> {
-    match context.identities.read::<User>(name).await? {
+    match context.identities.read_to_change::<User>(name).await? {
         Some(user) => Ok(user),
         None if context.identities.read::<AccessKey>(name).await?.is_some() => {
             Err(Reason::NotAllowed.into())

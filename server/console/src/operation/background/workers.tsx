@@ -32,6 +32,7 @@ const PURPOSES: Record<string, string> = {
   "relocation-sweep": "Frees the shards of deleted multipart objects",
   replication: "Sends changes to targets and sites",
   restore: "Restores objects from tiers",
+  revocations: "Finishes revocations made during an outage",
   scrub: "Verifies checksums and counts corrupt shards",
   "site-sync": "Exchanges identities and buckets with sites",
   "upload-sweep": "Aborts idle multipart uploads",

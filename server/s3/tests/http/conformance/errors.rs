@@ -181,6 +181,17 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
             world.send(&request.sign(), b"")
         }
         Code::ServerSideEncryptionConfigurationNotFound => get("/bucket?encryption"),
+        Code::RevocationPending => {
+            let policy = br#"{"Version": "2012-10-17",
+                "Statement": {"Effect": "Allow", "Principal": "*",
+                "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}}"#;
+            assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy).status, 204);
+            world.lose(0);
+            world.lose(1);
+            let answer = world.ask("DELETE", "/bucket?policy", &[], b"");
+            world.recover();
+            answer
+        }
         Code::ServiceUnavailable => {
             world.lose(0);
             world.lose(1);

@@ -9,8 +9,8 @@ use basalt_net::cross_set::{Copies, CopyState, Members};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
-use super::ClusterRecords;
 use super::restore::require_records;
+use super::{ClusterRecords, IN_RECORD_BYTES_MAX};
 use crate::api::{Body, Condition};
 use crate::error::{Error, Result};
 use crate::format::copy_state;
@@ -101,6 +101,11 @@ impl ClusterRecords {
         let (version, modified_ms) =
             (VersionId(self.runtime().random_u128()), self.runtime().wall().0);
         Content { bytes, is_payload: false, class: 0, version, modified_ms, kind: Kind::Data }
+    }
+
+    /// A new value that is stored as a payload if it is long.
+    pub(crate) fn content_by_size(&self, bytes: Bytes) -> Content {
+        Content { is_payload: bytes.len() > IN_RECORD_BYTES_MAX, ..self.content(bytes) }
     }
 
     /// Reads the copy from R drives of the set, which vary from read to read.
