@@ -15,7 +15,8 @@ use basalt_config::error::CommandError;
 use crate::cli::{GiveUpSet, Replace};
 
 const WHAT_IS_LOST: &str = "all objects, versions and uploads of the set are lost, in every bucket, \
-    and its old drives can never be used again. Buckets, users and keys are kept";
+    and its old drives can never be used again. This includes objects that a rebalance was moving \
+    to or from it; their data on other sets is kept, but cannot be read. Buckets, users and keys are kept";
 
 pub fn run(replace: &Replace) -> Result<(), CommandError> {
     let outcome = "the previous drive is marked as lost; the server heals its replacement from \

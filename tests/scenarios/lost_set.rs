@@ -266,6 +266,11 @@ fn either_set_of_a_rebalance_can_be_given_up() {
                 let is_intact = lost == 1 && set_of(cluster, &key) == 0;
                 assert_eq!(cluster.read(&key, 1, OLD).await.is_ok(), is_intact);
             }
+            if lost == 1 {
+                let pass =
+                    store.rebalancer().rebalance_payloads(SetIndex(0), |_| ()).await.unwrap();
+                assert_eq!((pass.bytes, pass.failed), (0, (KEYS - kept) as u64), "{pass:?}");
+            }
             cluster.machine.places[1][0].exchange();
             cluster.pass(40 * SECOND).await;
             assert_eq!(store.membership().count_quorum(SetIndex(1)).await.missing, 0);

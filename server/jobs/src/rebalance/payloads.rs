@@ -20,6 +20,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
+use basalt_store::format::epoch;
 use basalt_store::format::forwarding::sealed;
 use basalt_store::format::upload::object_key;
 use basalt_store::handle::KeyScope;
@@ -45,6 +46,9 @@ const FORWARDED_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
+const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was given up and has no record of \
+    it, so its previous set keeps the data. Write the object again to free that data; see \
+    docs/operating/lost-set.md";
 
 /// The result of a scan over a set's forwarding records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -203,7 +207,7 @@ impl Rebalancer {
         let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
         let (mut at_home, mut listed, mut parts) =
             (vec![None; seals.len()], None, MovedParts::default());
-        let mut home = None;
+        let (mut home, mut may_be_lost) = (None, false);
         if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
             let assignment = self.store.registers().assignment().await?;
             let moving = assignment.move_of(partition);
@@ -225,6 +229,7 @@ impl Rebalancer {
                 let read = routed.store.registers().read_key(set, key).await?;
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
+            may_be_lost = Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await?;
             parts = Box::pin(routed.move_open_parts(set, seals)).await;
             if let Some(object) = &object_of(&seals[0].0) {
                 let has_parts = |(key, seal): &ForwardedKey| {
@@ -250,6 +255,11 @@ impl Rebalancer {
         }
         let mut outcomes = Vec::new();
         for (seal, at_home) in seals.iter().zip(at_home) {
+            if may_be_lost && at_home.is_none() && seal.1.payload_count() > 0 {
+                self.store.registers().report_skipped_key(JOB, &seal.0, KEPT_AFTER_LOSS).await;
+                outcomes.push(SealOutcome::Failed);
+                continue;
+            }
             let ending = async {
                 match &home {
                     Some((routed, home))
@@ -274,6 +284,16 @@ impl Rebalancer {
             });
         }
         Ok(outcomes)
+    }
+
+    /// Whether `home` replaced a lost set and has no record of the object that `key` belongs to.
+    /// That does not prove that the object was deleted.
+    async fn is_absent_after_loss(&self, home: SetIndex, key: &Key) -> Result<bool> {
+        if epoch::first_term(self.store.sets().epoch(home)) == 0 {
+            return Ok(false);
+        }
+        let Some(object) = object_of(key) else { return Ok(true) };
+        Ok(self.store.registers().read_key(home, &object).await?.head().is_none())
     }
 
     /// Whether a seal has to stay, though all versions of its object are whole at `home`. `at_home` is the operation of
