@@ -198,6 +198,16 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         FeatureLevel::highest(|level| self.all_support_version(level.message_version()))
     }
 
+    /// The oldest message version in use with a connected node.
+    pub fn oldest_version(&self) -> Option<u8> {
+        self.others()
+            .filter_map(|node| match &*self.line(node, ChannelKind::Steps).state.borrow() {
+                State::Up(up) => Some(up.link.version()),
+                State::Down => None,
+            })
+            .min()
+    }
+
     fn all_support_version(&self, version: u8) -> bool {
         self.others().all(|node| match &*self.line(node, ChannelKind::Steps).state.borrow() {
             State::Up(up) => up.link.version() >= version,

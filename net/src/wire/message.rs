@@ -34,7 +34,10 @@ use basalt_engine::request::{Reply, Request};
 /// Since 7, nodes exchange events. Since 8, drives free superseded payloads while their set is
 /// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
 /// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
-pub const VERSION: u8 = 10;
+/// Since 11, nodes recognise erasure sets that were given up.
+pub const VERSION: u8 = 11;
+/// The oldest version that a deployment accepts once it has given up an erasure set.
+pub const VERSION_LOST_SETS: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

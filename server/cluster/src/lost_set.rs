@@ -10,6 +10,7 @@ use basalt_engine::generation::turned;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, SetIndex};
+use basalt_net::wire::message::VERSION_LOST_SETS;
 use basalt_store::format::epoch;
 use basalt_store::placement::PARTITIONS;
 use basalt_store::{Store, set_name};
@@ -42,6 +43,8 @@ pub(crate) enum Obstacle {
     TooFewSets,
     #[error("this deployment cannot give up more sets")]
     NoTermLeft,
+    #[error("a connected node runs a release that cannot give up sets. Upgrade every node")]
+    OlderPeer,
     #[error(transparent)]
     Store(#[from] basalt_store::Error),
 }
@@ -108,6 +111,9 @@ pub(crate) fn give_up<'a>(
         }
         target.set(Some(last));
         for term in current..=last {
+            if !store.sets().connected_peers_support(VERSION_LOST_SETS) {
+                return Err(Obstacle::OlderPeer);
+            }
             for other in &others {
                 change_epoch(store, *other, &|epoch| epoch::raised_to(epoch, term)).await?;
             }

@@ -85,6 +85,9 @@ pub(super) fn start_drive_workers(
     let (runtime, config) = (store.runtime(), &shared.config);
     let here = config.this();
     let nodes = distributed::nodes(config, here);
+    if let Some(peers) = peers.cloned() {
+        store.sets().watch_peer_versions(move || peers.oldest_version());
+    }
     runtime.spawn(upgrade::follow_peers(
         store.clone(),
         shared.reach.clone(),

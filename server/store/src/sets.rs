@@ -80,6 +80,7 @@ struct SetsState {
     upgrade_wait_timed_out: Cell<bool>,
     stored_level: Cell<FeatureLevel>,
     supported_level: Cell<FeatureLevel>,
+    oldest_peer_version: RefCell<upgrade::OldestPeerVersion>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
     has_several_pools: bool,
@@ -120,6 +121,7 @@ impl ErasureSets {
                 false => FeatureLevel::Migrations,
             }),
             supported_level: Cell::default(),
+            oldest_peer_version: RefCell::new(Box::new(|| None)),
             record_members: Cell::new(Members::LEGACY),
             has_several_pools: deployment.has_several_pools,
             removed: Cell::new(deployment.removed),

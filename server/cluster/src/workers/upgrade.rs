@@ -10,7 +10,9 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
+use basalt_net::wire::message::VERSION_LOST_SETS;
 use basalt_store::Store;
+use basalt_store::format::epoch;
 
 use crate::runner::Ownership;
 
@@ -47,7 +49,8 @@ pub(super) async fn finish(
     true
 }
 
-/// Runs on each core, and reaches the levels that need only the support of all nodes.
+/// Runs on each core, and reaches the levels that need only the support of all nodes. It never
+/// ends, because a set may be given up at any time.
 pub async fn follow_peers(store: Store, reach: Reachability, supported_level: SupportedLevel) {
     loop {
         let supported = supported_level();
@@ -56,15 +59,16 @@ pub async fn follow_peers(store: Store, reach: Reachability, supported_level: Su
             store.sets().learn_supported_level(supported);
         }
         refuse_earlier_releases(&store, &reach);
-        if supported.max(store.sets().level()) == FeatureLevel::NEWEST {
-            return;
-        }
         store.runtime().sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Has this node refuse nodes that do not support a level that any set has reached.
+/// Has this node refuse nodes that do not support a level that any set has reached, or that would
+/// not recognise a set that was given up.
 pub fn refuse_earlier_releases(store: &Store, reach: &Reachability) {
+    if store.sets().indexes().any(|set| epoch::term(store.sets().epoch(set)) > 0) {
+        reach.require(VERSION_LOST_SETS);
+    }
     let level = store.sets().level();
     if level > FeatureLevel::Initial || has_any_generation(store) {
         reach.require(level.max(FeatureLevel::Generations).message_version());

@@ -23,6 +23,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two looks: at first, and at the most.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
+pub(super) type OldestPeerVersion = Box<dyn Fn() -> Option<u8>>;
+
 impl ErasureSets {
     /// The highest level that this core knows the deployment to have reached.
     pub fn level(&self) -> FeatureLevel {
@@ -44,6 +46,16 @@ impl ErasureSets {
     /// Records that all nodes support `level`. The caller refuses other nodes from now on.
     pub fn learn_supported_level(&self, level: FeatureLevel) {
         self.state.supported_level.update(|known| known.max(level));
+    }
+
+    /// Sets the function that returns the oldest message version of the connected nodes.
+    pub fn watch_peer_versions(&self, oldest: impl Fn() -> Option<u8> + 'static) {
+        *self.state.oldest_peer_version.borrow_mut() = Box::new(oldest);
+    }
+
+    /// Whether every node that is connected now supports the message `version`.
+    pub fn connected_peers_support(&self, version: u8) -> bool {
+        (self.state.oldest_peer_version.borrow())().is_none_or(|oldest| oldest >= version)
     }
 
     /// Whether this core knows that every node supports `feature`.
