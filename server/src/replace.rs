@@ -35,7 +35,7 @@ pub fn give_up_set(command: &GiveUpSet) -> Result<(), CommandError> {
     mark(&command.drives, Loss::Set, "its erasure set is marked as lost")?;
     let _ = writeln!(
         io::stdout().lock(),
-        "The server gives the set up once all its drives are marked, on all nodes. Then \
+        "The server gives the set up once all its drives are marked, on all nodes, within a day. Then \
          {WHAT_IS_LOST}. The log shows the share of object names that the set held."
     );
     Ok(())

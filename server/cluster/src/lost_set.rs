@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::generation::turned;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::wire::message::VERSION_LOST_SETS;
@@ -22,6 +23,10 @@ const STATUS_DEADLINE: Duration = Duration::from_secs(5);
 const TERMS_PER_LOSS: u64 = 3;
 /// The epoch of a drive that waits for the first map of its set.
 pub(crate) const WAITING: Epoch = Epoch(0);
+/// How long a marker, and then the waiting drive, counts as the operator's consent.
+pub(crate) const CONSENT_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+/// The bits of a waiting drive's ID that hold the time of its formatting, in milliseconds.
+const FORMATTED_MS: u128 = (1 << 48) - 1;
 
 pub(crate) const OLD_DRIVE: &str = "it is from before its erasure set was given up, so it is \
     neither used nor changed. Put back the drive that replaced it, or an empty one";
@@ -37,6 +42,12 @@ pub(crate) enum Obstacle {
     #[error("{} is replaced first", set_name::of(*.0))]
     OtherSetFirst(SetIndex),
     #[error(
+        "a drive of {} was marked more than a day ago. Mount the set's old drives, or erase the \
+         marked ones and run `basalt give-up-set` again",
+        set_name::of(*.0)
+    )]
+    Expired(SetIndex),
+    #[error(
         "the remaining sets may lack buckets, users or keys. Put the drives of a lost set back, \
              or restore a backup"
     )]
@@ -47,6 +58,15 @@ pub(crate) enum Obstacle {
     OlderPeer,
     #[error(transparent)]
     Store(#[from] basalt_store::Error),
+}
+
+/// The ID of a waiting drive that is formatted at `now_ms`.
+pub(crate) fn waiting_drive_id(random: u128, now_ms: u64) -> DriveId {
+    DriveId((random & !FORMATTED_MS) | u128::from(now_ms))
+}
+
+fn has_expired(drive: DriveId, now_ms: u64) -> bool {
+    (drive.0 & FORMATTED_MS).abs_diff(u128::from(now_ms)) > CONSENT_LIFETIME.as_millis()
 }
 
 /// Learns the set's newest map. Returns the drives that reply, in order, with their epochs.
@@ -71,6 +91,9 @@ async fn waiting_drives(store: &Store, set: SetIndex) -> Result<Vec<Member>, Obs
     if marked < drives {
         return Err(Obstacle::Unmarked { marked, drives });
     }
+    if found.iter().any(|(_, drive, _)| has_expired(*drive, store.runtime().wall().0)) {
+        return Err(Obstacle::Expired(set));
+    }
     Ok(found.into_iter().map(|(_, drive, _)| Member { drive, voting: true }).collect())
 }
 
@@ -94,6 +117,7 @@ pub(crate) fn give_up<'a>(
             match waiting_drives(store, other).await {
                 Ok(_) if other < set => return Err(Obstacle::OtherSetFirst(other)),
                 Ok(_) => {}
+                Err(expired @ Obstacle::Expired(_)) => return Err(expired),
                 Err(_) => others.push(other),
             }
         }
@@ -169,4 +193,18 @@ async fn change_epoch(
         map = store.membership().change_map(set, change).await?;
     }
     store.sets().install(set, &map).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_drive_expires_after_a_day() {
+        let (now_ms, hour_ms) = (1_800_000_000_000, 3_600_000);
+        let drive = waiting_drive_id(u128::MAX, now_ms);
+        assert!(!has_expired(drive, now_ms - hour_ms), "clocks differ");
+        assert!(!has_expired(drive, now_ms + 23 * hour_ms));
+        assert!(has_expired(drive, now_ms + 25 * hour_ms));
+    }
 }

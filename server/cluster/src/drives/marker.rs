@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::device::{Device, is_device_path};
 use super::{Fault, REPLACE_MARKER_FILE};
+use crate::lost_set::CONSENT_LIFETIME;
 
 /// What is permanently lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,14 +17,17 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// The marker at `path`, if there is one.
+    /// The marker at `path`, if there is one. A file that marks a set expires.
     pub fn marked_at(path: &Path) -> Option<Self> {
         if is_device_path(path) {
             return Device::open(path).ok()?.marked_loss();
         }
         let file = path.join(REPLACE_MARKER_FILE);
         match fs::read(&file) {
-            Ok(text) if text == Self::Set.file_text().as_bytes() => Some(Self::Set),
+            Ok(text) if text == Self::Set.file_text().as_bytes() => {
+                let written = fs::metadata(&file).ok()?.modified().ok()?;
+                (written.elapsed().unwrap_or_default() <= CONSENT_LIFETIME).then_some(Self::Set)
+            }
             _ => file.exists().then_some(Self::Drive),
         }
     }

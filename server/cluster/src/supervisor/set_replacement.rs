@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{DriveId, DriveIndex, Epoch};
+use basalt_engine::units::{DriveIndex, Epoch};
 use basalt_store::Store;
 use basalt_store::format::epoch;
 
@@ -37,7 +37,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.set_replacement.term.take();
         let drives = vec![Member::VACANT; store.sets().drive_count(self.set)];
         let map = SetMap { epoch: WAITING, generation: lost_set::new_generation(store), drives };
-        let drive = DriveId(self.runtime.random_u128());
+        let drive = lost_set::waiting_drive_id(self.runtime.random_u128(), self.runtime.wall().0);
         self.format(drive, store.sets().level(), map).await.map_err(|error| error.to_string())?;
         tracing::info!(
             drive = self.location.name(),
