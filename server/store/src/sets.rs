@@ -34,6 +34,7 @@ pub(crate) mod removed;
 pub(crate) mod uncommitted;
 mod upgrade;
 pub mod watermark;
+mod write_quorum;
 
 /// The parameters that every core of a node receives at startup.
 #[derive(Clone, Debug)]

@@ -460,7 +460,7 @@ impl Walk {
             open.passed_over = removal.which;
             let read = KeyRead::of_head(head.clone());
             let current =
-                lister.registers().current_version(self.set, &open.key, &read, false).await?;
+                lister.registers().version_to_read(self.set, &open.key, &read, false).await?;
             open.latest = current.map(|version| version.which);
         }
         self.open = Some(open);

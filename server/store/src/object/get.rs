@@ -180,7 +180,7 @@ impl Objects {
                 return Ok(None);
             }
             let version = match name {
-                None => home.registers().current_version(set, &stored, &read, with_copy).await?,
+                None => home.registers().version_to_read(set, &stored, &read, with_copy).await?,
                 Some(name) => {
                     home.registers().version_named(set, &stored, &read, name, with_copy).await?
                 }

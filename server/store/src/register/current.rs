@@ -3,7 +3,8 @@
 //!
 //! Invariant: no request sees the current version change while a conditional write that was checked
 //! against the former one can still win its slot. A delete that began while its version was
-//! noncurrent takes no slot of the key, so the first request to notice it takes one.
+//! noncurrent takes no slot of the key, so the first request to notice it takes one. The
+//! exception is a read that finds no write quorum.
 
 use basalt_engine::record::{Kind, Lineage};
 use basalt_engine::request::Certificate;
@@ -24,6 +25,13 @@ use crate::version::{Removal, VersionSelector, archive_slot, has_external_ids};
 /// How often a lookup starts again because the version that the head names is gone.
 const ATTEMPTS: u32 = 64;
 
+/// What the current version is looked up for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    Write,
+}
+
 /// The noncurrent version that the head names as current.
 fn named_by(read: &KeyRead) -> Option<VersionSelector> {
     Removal::of(&read.head()?.1)?.current
@@ -39,7 +47,25 @@ impl Registers {
         copy: bool,
     ) -> Result<Option<Version>> {
         match self.current_under(set, key, read, copy).await? {
-            None if named_by(read).is_some() => self.current_after_deletion(set, key, copy).await,
+            None if named_by(read).is_some() => {
+                self.current_after_deletion(set, key, copy, Purpose::Write).await
+            }
+            version => Ok(version),
+        }
+    }
+
+    /// As [`Self::current_version`], for GET, HEAD and listings. It needs no write quorum.
+    pub(crate) async fn version_to_read(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        copy: bool,
+    ) -> Result<Option<Version>> {
+        match self.current_under(set, key, read, copy).await? {
+            None if named_by(read).is_some() => {
+                self.current_after_deletion(set, key, copy, Purpose::Read).await
+            }
             version => Ok(version),
         }
     }
@@ -122,6 +148,7 @@ impl Registers {
         set: SetIndex,
         key: &'a Key,
         copy: bool,
+        purpose: Purpose,
     ) -> LocalBoxFuture<'a, Result<Option<Version>>> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
@@ -131,11 +158,48 @@ impl Registers {
                     return Ok(version);
                 }
                 // Unlike a writer, a reader has not yet waited for a move to open.
-                if !self.wait_for_opening(home).await? && !read.is_elsewhere {
-                    self.name_current(home, key, &read).await?;
+                if self.wait_for_opening(home).await? || read.is_elsewhere {
+                    continue;
+                }
+                // A proposal that too few drives accept would leave the slot undecided for later reads.
+                if purpose == Purpose::Write || self.sets().finds_write_quorum(home).await {
+                    match self.name_current(home, key, &read).await {
+                        Ok(()) => continue,
+                        Err(Error::Unavailable { .. } | Error::Full { .. })
+                            if purpose == Purpose::Read => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                if self.head_since(home, key, &read).await?.is_some() {
+                    continue;
+                }
+                let Some(which) = self.newest_remaining(home, key, &read).await? else {
+                    return Ok(None);
+                };
+                let generation = read.slot().generation;
+                let version = self.noncurrent_version(home, key, generation, which, copy).await?;
+                if version.is_some() {
+                    return Ok(version);
                 }
             }
             Err(Error::Busy)
+        })
+    }
+
+    /// The version that a head after `read` would name.
+    async fn newest_remaining(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+    ) -> Result<Option<VersionSelector>> {
+        let head = read.head().expect("the key has had versions");
+        Ok(match Removal::of(&head.1) {
+            Some(removal) => self.next_current((set, key), head, removal.which).await?,
+            None => self
+                .highest_version((set, key), head, None)
+                .await?
+                .map(|(_, version)| version.which),
         })
     }
 
@@ -148,14 +212,7 @@ impl Registers {
         read: &'a KeyRead,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let head = read.head().expect("the key has had versions");
-            let current = match Removal::of(&head.1) {
-                Some(removal) => self.next_current((set, key), head, removal.which).await?,
-                None => self
-                    .highest_version((set, key), head, None)
-                    .await?
-                    .map(|(_, version)| version.which),
-            };
+            let current = self.newest_remaining(set, key, read).await?;
             match self.make_current(set, key, read, current).await {
                 Err(Error::Busy | Error::Moved | Error::Unknown { .. }) => {
                     self.head_since(set, key, read).await?.map(drop).ok_or(Error::Busy)

@@ -353,7 +353,7 @@ impl Range {
         let (set, read) = registers.read_following_moves(self.set, key).await?;
         let Some((slot, record)) = read.head().cloned() else { return Ok(None) };
         if self.hides_current(&record) {
-            let current = registers.current_version(set, key, &read, false).await?;
+            let current = registers.version_to_read(set, key, &read, false).await?;
             let current = current.map(|version| (slot, version.record));
             return Ok(current.filter(|(_, record)| record.kind().is_live()));
         }
@@ -369,7 +369,7 @@ impl Range {
             return Ok(false);
         }
         let (set, read) = registers.read_following_moves(self.set, key).await?;
-        Ok(registers.current_version(set, key, &read, false).await?.is_some())
+        Ok(registers.version_to_read(set, key, &read, false).await?.is_some())
     }
 
     /// Whether any key under the common prefix is live: a witness, or else whatever is there.

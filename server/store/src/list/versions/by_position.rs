@@ -84,7 +84,7 @@ impl Walk {
             versions.bound =
                 named.map(|named| versions.position_of(&named)).or(Position::of_marker(after));
         }
-        let latest = registers.current_version(self.set, key, &read, false).await?;
+        let latest = registers.version_to_read(self.set, key, &read, false).await?;
         self.indexed =
             Some(IndexedKey { key: key.clone(), latest: latest.map(|one| one.which), versions });
         Ok(())
