@@ -3,7 +3,7 @@
 use basalt_engine::record::{Kind, PayloadForm, Record, RecordExtension};
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, join};
+use futures_util::future::{LocalBoxFuture, try_join};
 
 use super::Objects;
 use super::minio_read::MinioData;
@@ -107,8 +107,8 @@ impl Objects {
     }
 
     /// Finds the key's current version, or the given one. The bucket's register is read only if
-    /// its cached state has expired, or nothing is found in the cached incarnation: only empty
-    /// buckets are deleted, so an existing version proves that its bucket exists.
+    /// its cached state is unversioned and has expired, or nothing is found in the cached incarnation:
+    /// only empty buckets are deleted, so an existing version proves that its bucket exists.
     pub fn object<'a>(
         &'a self,
         bucket: &'a str,
@@ -121,9 +121,9 @@ impl Objects {
             let remembered = leased.or_else(|| self.registers().cached_bucket(bucket));
             let mut missing = None;
             if let Some(known) = remembered {
-                let found = match leased {
-                    Some(_) => self.object_in(bucket, known, key, version, with_copy).await,
-                    None => self.object_and_bucket(bucket, known, key, version, with_copy).await,
+                let found = match leased.is_some() || known.keeps_versions {
+                    true => self.object_in(bucket, known, key, version, with_copy).await,
+                    false => self.object_and_bucket(bucket, known, key, version, with_copy).await,
                 };
                 match found {
                     Err(error @ (Error::NoSuchKey | Error::NoSuchVersion)) => missing = Some(error),
@@ -151,13 +151,12 @@ impl Objects {
         with_copy: bool,
     ) -> LocalBoxFuture<'a, Result<Object>> {
         Box::pin(async move {
-            let (object, latest) = join(
-                self.object_in(bucket, known, key, version, with_copy),
-                self.registers().lease_bucket(bucket),
-            )
-            .await;
-            let mut object = object?;
-            if latest.is_ok_and(|latest| latest.keeps_versions) {
+            let (mut object, latest) =
+                try_join(self.object_in(bucket, known, key, version, with_copy), async {
+                    Ok(self.registers().lease_bucket(bucket).await)
+                })
+                .await?;
+            if latest.is_some_and(|latest| latest.keeps_versions) {
                 object.name.get_or_insert(VersionName::Null);
             }
             Ok(object)

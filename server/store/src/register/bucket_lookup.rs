@@ -6,24 +6,34 @@
 //!
 //! A GET or HEAD uses the cached state until it expires, without reading the copy.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
 use basalt_net::cross_set::Ballot;
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 
 use super::Registers;
 use super::bucket_record::{CachedBucket, bucket_key};
 use crate::api::Bucket;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::shared_read::{Fetched, Leased, Read, SharedRead};
+
+/// How long a GET or HEAD waits for its bucket's record.
+const LEASE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long they do without the record after that has failed.
+const LEASE_BACKOFF: Duration = Duration::from_secs(10);
 
 /// One core's reads of one bucket.
 #[derive(Default)]
 pub(super) struct BucketLookups {
     cached: Rc<Leased<(Ballot, Rc<Bucket>)>>,
+    lease_failed_at: Cell<Option<Moment>>,
     by_set: RefCell<BTreeMap<SetIndex, Rc<SharedRead<Rc<Bucket>>>>>,
 }
 
@@ -40,11 +50,22 @@ impl Registers {
         Some(CachedBucket::of(&bucket))
     }
 
-    /// Reads the bucket for [`Self::leased_bucket`].
-    pub(crate) async fn lease_bucket(&self, name: &str) -> Result<CachedBucket> {
+    /// Reads the bucket for [`Self::leased_bucket`], unless that is slow or has failed recently.
+    pub(crate) async fn lease_bucket(&self, name: &str) -> Option<CachedBucket> {
         let fetch = || fetch(self.clone(), name.to_owned()).boxed_local();
         let lookups = self.state.bucket_lookups.of(name);
-        Ok(CachedBucket::of(&lookups.cached.read(self.runtime(), fetch).await?.1))
+        let runtime = self.runtime();
+        if lookups.lease_failed_at.get().is_some_and(|at| runtime.now().since(at) < LEASE_BACKOFF) {
+            return None;
+        }
+        let read = pin!(lookups.cached.read(runtime, fetch));
+        let timeout = pin!(runtime.sleep(LEASE_WAIT_MAX));
+        match select(read, timeout).await {
+            Either::Left((Ok((_, bucket)), _)) => return Some(CachedBucket::of(&bucket)),
+            Either::Left((Err(Error::NoSuchBucket | Error::BucketClosing), _)) => {}
+            _ => lookups.lease_failed_at.set(Some(runtime.now())),
+        }
+        None
     }
 
     /// As [`Self::bucket_for_key`], for a key of `set`.
