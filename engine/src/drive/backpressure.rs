@@ -69,7 +69,6 @@ impl Demand {
             // A shard that is opened again may need the space that it had.
             drive.state.borrow_mut().discard_staging(*payload);
         }
-        drive.compactor.note_written(self.bytes());
         let needs_segments = match self {
             Self::Runs { data_blocks } => !drive.state.borrow().segments.has_holes_for(data_blocks),
             Self::Small { bytes } => bytes > 0,
@@ -81,7 +80,11 @@ impl Demand {
         loop {
             drive.check_writable()?;
             let reply = drive.dispatch(request.clone()).await.unwrap_or_else(Reply::Failed);
-            if !is_full(&reply) || is_last || drive.state.borrow().announced_free() < blocks {
+            if !is_full(&reply) {
+                drive.compactor.note_written(self.bytes());
+                return Ok(reply);
+            }
+            if is_last || drive.state.borrow().announced_free() < blocks {
                 return Ok(reply);
             }
             if drive.runtime.now().since(began) >= WAIT_MAX {

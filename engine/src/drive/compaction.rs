@@ -29,6 +29,8 @@ const DEAD_SEGMENTS_MAX: u64 = 16;
 /// The headroom is the capacity divided by this, but within these numbers of segments.
 const HEADROOM_DIVISOR: u64 = 96;
 const HEADROOM_SEGMENTS: (u64, u64) = (2, 256);
+/// A run gives up after this many rounds in a row that neither freed space nor let a write in.
+const FUTILE_ROUNDS: u32 = 3;
 /// The pause before urgent compaction starts again after it found nothing that it could move.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(50);
 
@@ -51,7 +53,7 @@ pub(super) struct Compactor<R> {
     ahead_bytes: Cell<Option<u64>>,
     /// The largest allocation that waits, in blocks.
     awaited: Cell<u64>,
-    /// Whether the last run found no segment that it could empty.
+    /// Whether the last run found no segment that it could empty, or gained nothing by that.
     is_blocked: Cell<bool>,
     /// The bytes that writes have added since the last [`Self::start_if_idle`].
     written_bytes: Cell<u64>,
@@ -99,7 +101,11 @@ impl<R: Runtime> Compactor<R> {
         drive: &Rc<Drive<R, impl Storage>>,
         blocks: BlockCount,
     ) -> Result<bool> {
-        if self.is_blocked.get() && !self.job.is_running() {
+        if self.is_blocked.get() && self.job.idle_time() < BLOCKED_PAUSE {
+            // Unsealed shards block their segments only until their uploads end.
+            if drive.state.borrow().staging.is_empty() {
+                return Ok(false);
+            }
             drive.runtime.sleep(BLOCKED_PAUSE).await;
         }
         let can_start = || {
@@ -113,15 +119,14 @@ impl<R: Runtime> Compactor<R> {
         }
         self.awaited.update(|awaited| awaited.max(blocks.0));
         self.start(drive, Some(Effort::Urgent));
-        self.job.next_step().await?;
-        // Unsealed shards block their segments only until their uploads end.
-        Ok(!self.is_blocked.get() || !drive.state.borrow().staging.is_empty())
+        self.job.next_step().await.map(|()| true)
     }
 
     /// Begins to compact where segments run short and there is something to gain.
     pub(super) fn start_if_short(&self, drive: &Rc<Drive<R, impl Storage>>) {
         let state = drive.state.borrow();
-        let is_urgent = state.lacks_headroom(0) && self.job.failure().is_none();
+        let is_urgent =
+            state.lacks_headroom(0) && self.job.failure().is_none() && !self.is_blocked.get();
         let is_due = self.job.idle_time() >= if is_urgent { BLOCKED_PAUSE } else { RETRY };
         if !is_due || self.job.is_running() || drive.check_writable().is_err() {
             return;
@@ -166,16 +171,26 @@ impl<R: Runtime> Compactor<R> {
         mut requested: Option<Effort>,
     ) -> Result<()> {
         self.is_blocked.set(false);
-        // Copies may be as sparse as their sources, so a run visits no more segments than exist.
-        let rounds = drive.state.borrow().segments.count().div_ceil(SEGMENTS_AT_ONCE);
-        for _ in (0..rounds).take_while(|_| drive.check_writable().is_ok()) {
+        let (mut best, mut futile_rounds) = ([u64::MAX; 2], 0);
+        while drive.check_writable().is_ok() {
             for _ in (0..SURVEYS_AT_ONCE).take_while(|_| drive.state.borrow().needs_survey()) {
                 survey::survey_next(drive).await?;
             }
             let needed = drive.state.borrow().needed_effort(self.awaited.take());
             let Some(effort) = needed.or(requested) else { break };
             self.ahead_bytes.update(|ahead| (effort == Effort::Urgent).then(|| ahead.unwrap_or(0)));
-            if !self.round(drive, effort).await? {
+            let written = self.written_bytes.get();
+            let has_moved = self.round(drive, effort).await?;
+            let usage = drive.state.borrow().consumed_and_wasted();
+            let has_helped =
+                usage[0] < best[0] || usage[1] < best[1] || self.written_bytes.get() != written;
+            best = if self.written_bytes.get() == written {
+                [0, 1].map(|at| best[at].min(usage[at]))
+            } else {
+                usage
+            };
+            futile_rounds = if has_helped { 0 } else { futile_rounds + 1 };
+            if !has_moved || futile_rounds == FUTILE_ROUNDS {
                 self.is_blocked.set(effort == Effort::Urgent);
                 break;
             }
@@ -245,6 +260,12 @@ impl State {
         let wanted =
             (self.segments.capacity().0 / HEADROOM_DIVISOR).clamp(least * segment, most * segment);
         self.headroom().0 < wanted + awaited
+    }
+
+    /// Compaction lowers both. A concurrent merge raises only the first, and deletes only the second.
+    fn consumed_and_wasted(&self) -> [u64; 2] {
+        let consumed = self.segments.consumed().0;
+        [consumed, consumed.saturating_sub(self.segments.live().0)]
     }
 
     pub(super) fn has_few_empty_segments(&self) -> bool {

@@ -71,6 +71,13 @@ impl Segments {
         })
     }
 
+    /// The blocks that no stream can append to.
+    pub(crate) fn consumed(&self) -> BlockCount {
+        let room =
+            self.open.iter().flatten().map(|index| self.length.0 - self.table[*index].filled);
+        BlockCount(self.capacity().0 - self.free().0 - room.sum::<u64>())
+    }
+
     /// Withdraws up to `count` segments from allocation, except those that hold one of `unmovable`.
     pub(crate) fn begin_drain(
         &mut self,
@@ -104,7 +111,8 @@ impl Segments {
         let index = self.segment_of(victim.extent.start).expect("it was taken from the table");
         assert!(self.table[index].draining, "segment {index} was not being drained");
         self.table[index].draining = false;
-        self.unsurveyed.insert(index);
+        // If data remains, it is usually unreadable, and new data should stay away from it.
+        self.unsurveyed.remove(&index);
         self.note_partial(index);
     }
 }

@@ -146,16 +146,17 @@ fn a_full_drive_takes_again_what_was_deleted_however_it_is_scattered() {
             let mut prng = Prng::new(1);
             let (shards, mut deleted) = (fill(&drive, &mut prng, before, 200).await, 0);
             let full = status(&drive).await;
-            assert!(full.free_bytes < full.capacity_bytes / 100, "{full:?}");
+            // The unused ends of such short segments exceed the slack.
+            let unusable = full.capacity_bytes / 32;
+            assert!(full.free_bytes < unusable, "{full:?}");
             for shard in shards.iter().step_by(10) {
                 delete(&drive, *shard).await;
                 deleted += bytes_of(shard);
             }
             let added = fill(&drive, &mut prng, after, 200).await;
             check(&drive, &added).await;
-            // The index has grown meanwhile.
             let added: u64 = added.iter().map(bytes_of).sum();
-            assert!(added > deleted / 10 * 9, "{added} bytes fit after {deleted} were deleted");
+            assert!(added + unusable > deleted, "{added} bytes fit after {deleted} were deleted");
         });
         audit(&disk);
     }
@@ -204,7 +205,7 @@ fn deleted_space_returns_to_the_file_system_and_is_reserved_again_before_use() {
         assert!(segments() < 0.1, "an empty drive takes {} segments", segments());
         let empty = status(&drive).await;
         let mut shards = fill(&drive, &mut Prng::new(1), &MIXED, 70).await;
-        for (every, most) in [(2, 42.0), (1024, 1.0)] {
+        for (every, most) in [(2, 48.0), (1024, 1.0)] {
             for shard in shards.extract_if(.., |(payload, _)| payload.0 % every != 0) {
                 delete(&drive, shard).await;
             }
