@@ -87,7 +87,7 @@ impl Registers {
                 return Ok(MovedWrite::NotWritten);
             }
             let is_durable =
-                async || !own.needs_payload() || self.sets().may_be_acknowledged(own).await;
+                async || !own.needs_payload() || self.sets().may_be_acknowledged(own, &[]).await;
             if !is_durable().await {
                 self.payload_io().rebuild_missing_shards(set, key, own).await;
                 if !is_durable().await {

@@ -54,6 +54,8 @@ pub struct Write {
     versioning: Option<Versioning>,
     /// Payloads that only this record refers to, without listing them.
     refers_to: Vec<Layout>,
+    /// Payloads that an earlier operation made durable. They only need to be readable.
+    reused: Vec<Layout>,
 }
 
 impl Write {
@@ -78,6 +80,7 @@ impl Write {
             ends_forwarding: false,
             versioning: None,
             refers_to: Vec::new(),
+            reused: Vec::new(),
         }
     }
 
@@ -89,6 +92,11 @@ impl Write {
     /// The record is the first to refer to these payloads, which were staged like listed ones.
     pub fn referring_to(self, payloads: Vec<Layout>) -> Self {
         Self { refers_to: payloads, ..self }
+    }
+
+    /// An earlier operation made these payloads of the record durable.
+    pub(crate) fn reusing(self, payloads: Vec<Layout>) -> Self {
+        Self { reused: payloads, ..self }
     }
 
     /// A record that other writers may propose too. It is valid only in the slot after `before`; if
@@ -112,7 +120,8 @@ impl Write {
         copy: Option<SmallShard>,
     ) -> Self {
         let condition = Condition::Record(former.operation());
-        Self { restates: true, ..Self::staged(key, record, condition, before, copy) }
+        let reused = former.payloads().collect();
+        Self { restates: true, reused, ..Self::staged(key, record, condition, before, copy) }
     }
 
     /// A forwarding record that ends the key's log after `before`, and keeps that record's
@@ -253,7 +262,8 @@ impl Registers {
             if next_slot_only {
                 update = update.in_next_slot_only();
             }
-            let (outcome, asked) = self.run_write(set, &key, &mut update, &mut uncommitted).await?;
+            let (outcome, asked) =
+                self.run_write(set, &key, &mut update, &mut uncommitted, &write.reused).await?;
             match outcome {
                 Outcome::Written(slot) => {
                     self.spread_certificate(set, key, own.record.clone(), update, asked);
@@ -348,7 +358,8 @@ impl Registers {
             self.confirm_bucket(set, key, &own.record).await?;
             self.sets().claim(set, &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
-            let (outcome, asked) = self.run_write(set, key, &mut update, &mut uncommitted).await?;
+            let (outcome, asked) =
+                self.run_write(set, key, &mut update, &mut uncommitted, &[]).await?;
             match outcome {
                 Outcome::Written(slot) => {
                     self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
@@ -386,6 +397,7 @@ impl Registers {
         key: &Key,
         update: &mut Update<J>,
         uncommitted: &mut UncommittedPayloads,
+        reused: &[Layout],
     ) -> Result<(Outcome, DriveQuery)>
     where
         J: Fn(Option<&Head>) -> WriteIntent,
@@ -405,6 +417,14 @@ impl Registers {
                     exposure.keep(asked);
                     if update.met_full() {
                         return Err(Error::Unknown { set, is_full: true });
+                    }
+                    if ended == ProposalError::Unknown
+                        && let Some(record) = update.short_of_shards()
+                        && record.payloads().any(|layout| reused.contains(&layout))
+                        && Box::pin(self.rebuild_to_acknowledge(set, key, record, reused)).await
+                    {
+                        let written = Outcome::Written(update.proposed().0);
+                        return Ok((written, self.sets().ask(set, Vec::new())));
                     }
                     // Drives that went over to a newer map meanwhile are not lacking.
                     has_waited &= self.sets().epoch(set) == epoch;
@@ -472,6 +492,19 @@ impl Registers {
         Err(Error::unknown(set))
     }
 
+    /// Rebuilds the shards of a decided record that online drives lack. Returns whether the record
+    /// may then be acknowledged.
+    pub(crate) async fn rebuild_to_acknowledge(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        reused: &[Layout],
+    ) -> bool {
+        self.payload_io().rebuild_missing_shards(set, key, record).await;
+        self.sets().may_be_acknowledged(record, reused).await
+    }
+
     pub(crate) fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
         let this = self.clone();
         self.runtime().spawn(async move {
@@ -511,7 +544,7 @@ impl Registers {
                 let wish = move |head: Option<&Head>| wish(head);
                 let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
                 let (outcome, asked) = self
-                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing())
+                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing(), &[])
                     .await?;
                 match outcome {
                     Outcome::Written(_) => {

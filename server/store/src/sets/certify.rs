@@ -7,6 +7,7 @@ use basalt_engine::request::{Certificate, Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
+use basalt_net::quorum::payload_rule;
 
 use super::ErasureSets;
 use crate::error::{Error, Result};
@@ -59,8 +60,11 @@ impl ErasureSets {
             // A drive that misses the request lists the key for healing.
             self.mailbox()
                 .notify(set, DriveSet::all(self.drive_count(set)).iter().map(request).collect());
-        } else {
+        } else if payload_rule(record, set, complete, true) {
             self.trim(set, key, certificate).await;
+        } else {
+            // A reused payload has no spare shard online, so the superseded records stay.
+            self.certify(set, key, certificate, false).await;
         }
     }
 

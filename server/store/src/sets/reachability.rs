@@ -41,8 +41,13 @@ impl ErasureSets {
     }
 
     /// Whether as many shards of each payload are durable as an acknowledgement needs at least.
-    pub(crate) async fn may_be_acknowledged(&self, record: &Record) -> bool {
-        self.has_shards(record.payloads(), HOLDS, shards_to_acknowledge).await
+    /// The `reused` payloads, which an earlier operation made durable, only need to be readable.
+    pub(crate) async fn may_be_acknowledged(&self, record: &Record, reused: &[Layout]) -> bool {
+        let needed = |layout: &Layout| match reused.contains(layout) {
+            true => shards_to_read(layout),
+            false => shards_to_acknowledge(layout),
+        };
+        self.has_shards(record.payloads(), HOLDS, needed).await
     }
 
     /// Has drives keep payloads that somebody is about to read, whatever becomes of their object. Whether k shards

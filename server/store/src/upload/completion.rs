@@ -4,7 +4,7 @@
 //! Invariant: any caller that finds an upload in that state can finish it, and a repeated
 //! completion gets the same response.
 
-use basalt_engine::record::{Fields, Record};
+use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
@@ -166,7 +166,16 @@ impl Uploads {
             // By version: tags may have been set on it since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
                 // The writer that decided it may have crashed before counting its shards.
-                if !self.sets().may_be_acknowledged(&record).await {
+                let (registers, parts) = (self.registers(), uploaded_parts(&record));
+                if !self.sets().may_be_acknowledged(&record, &[]).await
+                    && !Box::pin(registers.rebuild_to_acknowledge(
+                        set,
+                        &names.object,
+                        &record,
+                        &parts,
+                    ))
+                    .await
+                {
                     let action = "acknowledge the completed upload";
                     return Err(Error::Unavailable { set, action, short_by: 1 });
                 }
@@ -197,7 +206,8 @@ impl Uploads {
                 if record.lineage().is_some() {
                     self.registers().preserve_head(set, &names.object, &head, is_null).await?;
                 }
-                let write = Write::shared(names.object.clone(), record.clone(), &head);
+                let write = Write::shared(names.object.clone(), record.clone(), &head)
+                    .reusing(uploaded_parts(&record));
                 match self.registers().write_key(set, write).await {
                     Ok(()) if record.lineage().is_some() && is_null => {
                         self.registers().end_replaced_null_in_background(
@@ -306,6 +316,15 @@ impl Uploads {
         }
         self.end_upload(names, &before).await?;
         self.remove_parts(names, &[]).await
+    }
+}
+
+/// The payloads of `record` that earlier requests uploaded. A manifest and the pieces of a streamed
+/// PUT are staged by the request that completes the upload.
+fn uploaded_parts(record: &Record) -> Vec<Layout> {
+    match record.form() == PayloadForm::Inline && record.etag().parts > 0 {
+        true => record.payloads().collect(),
+        false => Vec::new(),
     }
 }
 
