@@ -263,7 +263,7 @@ pub async fn put_on(
 }
 
 /// The bytes of a part of that number, which tell every place in it from any other.
-fn body(part: u32, bytes: usize) -> Bytes {
+pub fn body(part: u32, bytes: usize) -> Bytes {
     let byte =
         |at: usize| ((part as usize).wrapping_mul(31) ^ at.wrapping_mul(7) ^ (at >> 8)) as u8;
     (0..bytes).map(byte).collect()
