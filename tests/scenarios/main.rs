@@ -20,6 +20,7 @@ mod paused_nodes;
 mod purge;
 mod races;
 mod restarts;
+mod reused_payloads;
 mod revocations;
 mod secret_rotation;
 mod skipped_items;
