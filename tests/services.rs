@@ -22,7 +22,7 @@ use objects::Objects;
 
 const ROUNDS: u64 = 3;
 /// Nodes, drives per set and parity. Each has a write quorum without any one node.
-const SHAPES: [(usize, usize, u8); 4] = [(4, 4, 2), (3, 3, 1), (4, 4, 1), (3, 6, 3)];
+const SHAPES: [(usize, usize, u8); 4] = [(4, 4, 2), (3, 3, 1), (4, 4, 1), (3, 6, 2)];
 /// Nodes notice within this time that a link has failed or recovered.
 const DETECTION: Duration = Duration::from_secs(10);
 

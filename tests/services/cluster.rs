@@ -181,11 +181,6 @@ impl Cluster {
         self.shared.serving().iter().for_each(|node| node.cores[0].set_wall(self.skew.get()));
     }
 
-    /// Whether an object still has more shards than it needs after one node fails.
-    pub(super) fn keeps_spare_shard(&self) -> bool {
-        self.machine.places[0].len() / self.machine.nodes() < usize::from(self.machine.parity)
-    }
-
     pub(super) fn healthy_nodes(&self) -> Vec<usize> {
         (0..self.machine.nodes()).filter(|node| Some(*node) != self.faulty.get()).collect()
     }

@@ -127,8 +127,7 @@ impl<'a> Objects<'a> {
         let encryption = ["AES256", "aws:kms"][cluster.below(2)];
         let (target, headers) = (format!("/source/{key}"), [(ENCRYPTION, encryption)]);
         let response = match cluster.below(4) {
-            // A completion is acknowledged only if its parts have a spare shard online.
-            0 if cluster.keeps_spare_shard() => self.upload(&target, &headers, &body).await,
+            0 => self.upload(&target, &headers, &body).await,
             _ => self.request(("PUT", &target, &headers, &body)).await,
         };
         let (index, versions) = (self.all.len(), format!("{key}?versionId="));
