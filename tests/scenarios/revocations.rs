@@ -171,6 +171,30 @@ fn granting_access_still_needs_a_write_quorum() {
 }
 
 #[test]
+fn a_policy_has_at_most_one_pending_replacement() {
+    run(1, async |[admin], _| {
+        admin.take_offline(&[2]);
+        let (iam, narrow) = (admin.iam.for_revoking(), DENIAL.replace("s3:*", "s3:PutObject"));
+        for _ in 0..2 {
+            assert!(change(&iam, "custom", |_| Some(policy(&narrow))).await);
+        }
+        assert!(!change(&iam, "custom", |_| Some(policy(DENIAL))).await);
+        assert_eq!(admin.store.values().records().restrictions().await.unwrap().ids().count(), 1);
+    });
+}
+
+#[test]
+fn a_failed_write_that_stores_no_restriction_is_not_acknowledged() {
+    run(1, async |[admin], _| {
+        admin.take_offline(&[2]);
+        let iam = admin.iam.for_revoking();
+        assert!(change::<User>(&iam, "parent", |user| user).await);
+        admin.take_offline(&[]);
+        assert!(iam.publish().await.is_err());
+    });
+}
+
+#[test]
 fn a_later_grant_holds_although_a_read_only_set_keeps_the_revocation() {
     run(3, async |[admin, worker, restarted], _| {
         admin.take_offline(&[2, 2, 0]);

@@ -20,7 +20,6 @@ mod subject;
 mod temporary;
 mod tiers;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -95,8 +94,8 @@ pub struct Identities {
     environment: Arc<Environment>,
     known: Rc<IamCache>,
     ldap: Option<Rc<ldap::Client>>,
-    /// Only after [`Self::for_revoking`]: whether the call has stored or read a pending restriction.
-    met_restriction: Option<Rc<Cell<bool>>>,
+    /// Only after [`Self::for_revoking`].
+    revoking: Option<Rc<revocation::RevokingCall>>,
 }
 
 /// The users from the users file, by access key.
@@ -112,7 +111,7 @@ impl Clone for Identities {
             environment: Arc::clone(&self.environment),
             known: Rc::clone(&self.known),
             ldap: self.ldap.clone(),
-            met_restriction: self.met_restriction.clone(),
+            revoking: self.revoking.clone(),
         }
     }
 }
@@ -134,7 +133,7 @@ impl Identities {
             environment,
             known,
             ldap: None,
-            met_restriction: None,
+            revoking: None,
         }
     }
 
@@ -238,9 +237,9 @@ impl Identities {
         }
         match self.swap(name, &mut change).await {
             Err(IdentityUpdateError::Failed(Error::Store(error)))
-                if self.met_restriction.is_some() && error.lacks_write_quorum() =>
+                if self.revoking.is_some() && error.lacks_write_quorum() =>
             {
-                if Box::pin(self.restrict(name, change)).await? {
+                if Box::pin(self.restrict(name, change, &error)).await? {
                     Ok(())
                 } else {
                     Err(error.into())

@@ -180,7 +180,7 @@ impl Identities {
     pub fn publish(&self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let written = self.write_revision().await;
-            if self.met_restriction.as_ref().is_some_and(|met| met.get()) {
+            if self.revoking.as_ref().is_some_and(|call| call.met_restriction.get()) {
                 let records = self.store.values().records();
                 records.await_restrictions().await;
                 if records.restrictions().await?.ids().next().is_some() {
@@ -190,7 +190,10 @@ impl Identities {
             written?;
             self.known.forget();
             self.store.runtime().sleep(PUBLISHED_AFTER).await;
-            Ok(())
+            match self.revoking.as_ref().and_then(|call| call.unconfirmed.take()) {
+                Some(error) => Err(error.into()),
+                None => Ok(()),
+            }
         })
     }
 

@@ -1,6 +1,7 @@
 //! Decides which changes only take access away, and stores those as pending restrictions when
 //! their record lacks a write quorum (`docs/internals/cluster-records.md`).
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_store::{Edit, Restriction};
@@ -9,12 +10,21 @@ use serde_json::{Map, Value};
 use super::cache::REVISION;
 use super::records::{IamRecord, NamedPolicy, encode};
 use super::subject::parse;
-use super::{Identities, IdentityUpdateError, name_of};
+use super::{Identities, IdentityUpdateError, NO_BUCKET, name_of};
 use crate::policy::BUILTIN;
 
 const UPDATED: &str = "updated_ms";
 
 type Fields = Map<String, Value>;
+
+/// What decides the result of a call that may revoke access.
+#[derive(Default)]
+pub(super) struct RevokingCall {
+    /// Whether it has stored or read a pending restriction.
+    pub met_restriction: Cell<bool>,
+    /// The error of a write whose change is visible, but possibly not on a write quorum.
+    pub unconfirmed: Cell<Option<basalt_store::Error>>,
+}
 
 impl Identities {
     /// A handle for one call of an administrator, whose revocations need no write quorum. If one
@@ -22,12 +32,12 @@ impl Identities {
     /// [`basalt_store::Error::RevocationPending`].
     #[must_use]
     pub fn for_revoking(&self) -> Self {
-        Self { met_restriction: Some(Rc::default()), ..self.clone() }
+        Self { revoking: Some(Rc::default()), ..self.clone() }
     }
 
     pub(super) fn note_restriction(&self) {
-        if let Some(met) = &self.met_restriction {
-            met.set(true);
+        if let Some(call) = &self.revoking {
+            call.met_restriction.set(true);
         }
     }
 
@@ -36,7 +46,10 @@ impl Identities {
         &self,
         name: &str,
         change: impl FnOnce(Option<T>) -> Result<Option<T>, E>,
+        write_error: &basalt_store::Error,
     ) -> Result<bool, IdentityUpdateError<E>> {
+        let records = self.store.values().records();
+        let is_restricted = records.restrictions().await?.cover(NO_BUCKET, &name_of::<T>(name));
         let before = match self.restricted_bytes::<T>(name).await? {
             Some(bytes) => Some(self.open_to_change::<T>(name, &bytes).await?.0),
             None => None,
@@ -46,6 +59,11 @@ impl Identities {
         let after = change(before).map_err(IdentityUpdateError::Refused)?;
         let edits = match (before_fields, after) {
             (None, None) => Some(Vec::new()),
+            // Restrictions apply in any order, so the first replacement could undo a second one.
+            (before, after) if T::FOLDER == NamedPolicy::FOLDER && is_restricted => {
+                let document = |policy: Option<Fields>| policy?.remove("document");
+                (document(before) == document(after.as_ref().map(fields))).then(Vec::new)
+            }
             (_, after) if T::FOLDER == NamedPolicy::FOLDER => {
                 policy_edit(name, after.as_ref()).map(|edit| vec![edit])
             }
@@ -56,11 +74,13 @@ impl Identities {
             (_, Some(_)) => None,
         };
         let Some(edits) = edits else { return Ok(false) };
-        let (records, name) = (self.store.values().records(), name_of::<T>(name));
+        let name = name_of::<T>(name);
         if !edits.is_empty() {
             let revision = Some(REVISION.to_owned());
             records.restrict(Restriction { bucket: 0, name, edits, revision }).await?;
             self.note_restriction();
+        } else if !is_restricted && let Some(call) = &self.revoking {
+            call.unconfirmed.set(Some(write_error.clone()));
         }
         Ok(true)
     }

@@ -14,11 +14,12 @@ use basalt_engine::request::{
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, SetIndex, Slot};
-use futures_util::FutureExt;
 use futures_util::future::join_all;
+use futures_util::{FutureExt, TryFutureExt};
 
 use super::{ById, ClusterRecords, system_key};
 use crate::error::{Error, Result};
+use crate::format::epoch::lacks_records;
 use crate::format::restriction::Restriction;
 use crate::format::set_keys::RESTRICTIONS;
 use crate::register::cluster::gather::Targets;
@@ -97,9 +98,13 @@ impl ClusterRecords {
     /// The restrictions that any of the queried drives has.
     pub(super) async fn list_on_drives(&self) -> Result<ById> {
         let found = RefCell::default();
-        let list = |set| self.list_on_set(set, &found).boxed_local();
+        let list =
+            |set: SetIndex| self.list_on_set(set, &found).map_ok(move |()| set).boxed_local();
+        // The empty replacement of a lost set must not shorten the wait for the others.
+        let suffice =
+            |sets: &[SetIndex]| sets.iter().any(|set| !lacks_records(self.sets().epoch(*set)));
         let targets = self.some_of(self.sets().indexes().collect(), SETS_LISTED);
-        let listed = self.gather(targets, &list, &|sets| !sets.is_empty()).await;
+        let listed = self.gather(targets, &list, &suffice).await;
         if listed.replies.is_empty() { Err(listed.error()) } else { Ok(found.take()) }
     }
 
@@ -157,7 +162,9 @@ impl ClusterRecords {
                     _ => {}
                 }
                 replied.insert(drive);
-                if replied.len() == quorums.read {
+                // A failed or blank drive says nothing about restrictions.
+                let voters = listed & sets.voting_drives(set);
+                if voters.contains(drive) && voters.len() == quorums.read {
                     deadline = self.runtime().now().plus(HEDGE_DELAY_MAX);
                 }
             }
