@@ -12,7 +12,7 @@ use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, eviction, map_refresh, record_sync};
+use basalt_cluster::workers::{SetWorkers, eviction, map_refresh, record_sync, revocations};
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::drive::ScrubRate;
 use basalt_engine::level::FeatureLevel;
@@ -237,6 +237,7 @@ impl Node {
         let (core, store) = (&self.cores[0], self.stores[0].for_records());
         let runner = self.runner(machine, core);
         let ownership = deployment_ownership(&runner, &store, nodes, NodeIndex(self.number as u16));
+        core.spawn(revocations::task((&runner, ownership.clone()), &self.stores[0]));
         core.spawn(record_sync::task(
             (&runner, ownership),
             &store,
