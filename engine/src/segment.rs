@@ -388,9 +388,14 @@ impl Segments {
     }
 
     fn available(&self, stream: Stream) -> BlockCount {
-        let open = self.open[stream as usize];
-        let room = open.map_or(0, |index| self.length.0 - self.table[index].filled);
-        BlockCount(self.free().0 + room)
+        BlockCount(self.free().0 + self.room(stream).0)
+    }
+
+    /// What is left of the open segment of `stream`.
+    pub(crate) fn room(&self, stream: Stream) -> BlockCount {
+        BlockCount(
+            self.open[stream as usize].map_or(0, |index| self.length.0 - self.table[index].filled),
+        )
     }
 
     /// The open segment of `stream`, or another in its place, with room for `blocks`.

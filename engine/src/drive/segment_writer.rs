@@ -86,6 +86,9 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         let mut packed: Vec<(PayloadId, T, StoredLocation)> = Vec::with_capacity(items.len());
         let mut rest = &items[..];
         while !rest.is_empty() {
+            // A pack fills up the open segment, whose rest would otherwise stay empty.
+            let room = self.drive.state.borrow().segments.room(self.stream).bytes() as usize;
+            let most = if room >= rest[0].2.bytes.len() { most.min(room) } else { most };
             let mut bytes = 0;
             let fitting = rest.iter().take_while(|(_, _, shard)| {
                 let first = bytes == 0;

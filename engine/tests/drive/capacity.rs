@@ -146,8 +146,7 @@ fn a_full_drive_takes_again_what_was_deleted_however_it_is_scattered() {
             let mut prng = Prng::new(1);
             let (shards, mut deleted) = (fill(&drive, &mut prng, before, 200).await, 0);
             let full = status(&drive).await;
-            // The unused ends of such short segments exceed the slack.
-            let unusable = full.capacity_bytes / 32;
+            let unusable = full.capacity_bytes / 100;
             assert!(full.free_bytes < unusable, "{full:?}");
             for shard in shards.iter().step_by(10) {
                 delete(&drive, *shard).await;
