@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use basalt_bench::s3::{Payload, Request};
 use basalt_harness::{Client, Cluster, Server, text};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -98,4 +99,45 @@ fn unfinished_anonymous_forms_stay_within_the_memory_budget() {
     assert!(refusals.iter().any(|status| status == "HTTP/1.1 503"), "{refusals:?}");
     let peak_mib = peak_memory_mib(cluster.server(0));
     assert!(peak_mib <= BUDGET_MIB, "the process took {peak_mib} MiB");
+}
+
+#[test]
+fn stalled_transfers_give_up_their_memory_and_finish_later() {
+    let mut cluster = new_cluster(1);
+    cluster.start(&["d{1...4}"]);
+    let (node, limit) = (cluster.client(0), Duration::from_secs(120));
+    let object: Vec<u8> = (0..9 << 20).map(|at: u32| (at ^ at >> 8 ^ at >> 17) as u8).collect();
+    node.put("/bucket", b"");
+    node.put("/bucket/key", &object);
+    let get = node.connect(limit).sign(
+        "GET",
+        "/bucket/key",
+        &[("connection", "close")],
+        Payload::Unsigned(&[]),
+    );
+
+    // The node's budget has room for the windows of a few transfers each way.
+    let downloads: Vec<TcpStream> = (0..60).map(|_| connect(&node, &get)).collect();
+    let (first, rest) = object.split_at(700_000);
+    let begin = |number: usize| {
+        let mut client = node.connect(limit);
+        client.begin(&Request::new("PUT", "bucket", &number.to_string()).body(&object)).unwrap();
+        client.send(first).unwrap();
+        client
+    };
+    let uploads: Vec<_> = (0..20).map(begin).collect();
+    downloads.iter().for_each(|stream| assert_eq!(status(stream), "HTTP/1.1 200"));
+    node.put("/bucket/fast", &object);
+    assert!(node.get("/bucket/fast") == object);
+
+    for (number, mut upload) in uploads.into_iter().enumerate() {
+        assert_eq!(upload.finish(rest).unwrap().status, 200);
+        assert!(node.get(&format!("/bucket/{number}")) == object);
+    }
+    for mut download in downloads {
+        let mut response = Vec::new();
+        download.read_to_end(&mut response).unwrap();
+        assert!(response.ends_with(&object));
+    }
+    assert!(peak_memory_mib(cluster.server(0)) < BUDGET_MIB);
 }

@@ -1,7 +1,7 @@
 //! The built binary on drives that changed places, that were truncated, and that have several data files.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -214,4 +214,27 @@ fn capacity_stays_while_drives_grow_and_follows_the_file_system() {
     assert_eq!(capacity_bytes(20 * TIB, 20 * TIB, 4), empty);
     assert!(capacity_bytes(20 * TIB, 60 * TIB, 4) > 33 * TIB);
     assert_eq!(capacity_bytes(20 * TIB, TIB, 4), 20 * TIB, "the rest is the file system's");
+}
+
+#[test]
+fn four_drives_take_at_most_128_mib_when_new_and_after_everything_is_deleted() {
+    let mut cluster = new_node(&[]).polling(Duration::from_millis(500), 600);
+    let is_small = |cluster: &Cluster| {
+        let file = |drive| fs::metadata(cluster.path(&format!("d{drive}/basalt.data"))).unwrap();
+        (1..=4).map(|drive| file(drive).blocks() * 512).sum::<u64>() <= 128 << 20
+    };
+    cluster.start(&["d{1...4}"]);
+    cluster.wait_until("the new drives are small", || is_small(&cluster));
+    put(&cluster, 24 << 20);
+    cluster.client(0).put("/photos/kept", &body(9, 300_000));
+    assert!(!is_small(&cluster));
+    for id in 0..OBJECTS {
+        assert_eq!(cluster.client(0).ask("DELETE", &format!("/photos/{id}"), &[], b"").status, 204);
+    }
+    cluster.wait_until("the space has gone back", || is_small(&cluster));
+    cluster.kill(0);
+    cluster.start(&["d{1...4}"]);
+    assert!(cluster.client(0).get("/photos/kept") == body(9, 300_000));
+    cluster.stop(0);
+    assert!(inspected(&cluster, "d1").0);
 }
