@@ -162,11 +162,21 @@ impl Search {
                 self.ways.insert((value, done & !(1 << slot)));
                 continue;
             }
+            let mut tried = Vec::new();
             for (&other, &open) in &self.open {
                 if done & 1 << other != 0 || !operations[open].need.holds(value) {
                     continue;
                 }
                 let next = (operations[open].write.unwrap_or(value), done | 1 << other);
+                // An operation of unknown outcome need never take effect. It is of use only if it
+                // changes the value, and equal ones are interchangeable.
+                let Operation { end, need, write, .. } = operations[open];
+                if end.is_none() {
+                    if next.0 == value || tried.contains(&(need, write)) {
+                        continue;
+                    }
+                    tried.push((need, write));
+                }
                 if seen.insert(next) {
                     frontier.push(next);
                 }
@@ -216,6 +226,18 @@ mod tests {
         let mut register = Register::default();
         register.write(at(1), Some(at(9)), Need::Is(None), Some(1), name());
         register.write(at(2), Some(at(8)), Need::Is(None), Some(2), name());
+        assert!(matches!(register.check(), Checked::Violation(_)));
+    }
+
+    #[test]
+    fn many_equal_unknown_writes_are_followed_and_counted() {
+        let mut register = Register::default();
+        (0..30).for_each(|_| register.write(at(0), None, Need::Anything, None, name()));
+        for start in (1..=31).map(|round| 4 * round) {
+            assert_eq!(register.check(), Checked::Explained);
+            register.write(at(start), Some(at(start + 1)), Need::Anything, Some(1), name());
+            register.read(at(start + 2), at(start + 3), Need::Is(None), name());
+        }
         assert!(matches!(register.check(), Checked::Violation(_)));
     }
 }
