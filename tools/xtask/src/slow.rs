@@ -1,6 +1,7 @@
 //! Clients that upload and download at 64 KiB/s, check every byte, and never retry.
 
-use std::io;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::random;
-use crate::s3::{Answer, Client, Request, Unanswered};
+use crate::s3::{Answer, Client, Payload, Request, Unanswered};
 use crate::server::Launch;
 
-pub(crate) const BYTES_PER_SECOND: f64 = (64 << 10) as f64;
+const BYTES_PER_SECOND: f64 = (64 << 10) as f64;
 const BUCKET: &str = "slow";
 const PIECE_BYTES: usize = 32 << 10;
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -26,7 +27,7 @@ pub(crate) fn succeeded(answer: Result<Answer, Unanswered>) -> Result<Answer> {
 pub(crate) struct SlowClients {
     object: Vec<u8>,
     etag: String,
-    /// Once set, the transfers finish at full speed.
+    /// Once set, downloads stop and uploads finish at full speed.
     is_ending: AtomicBool,
     pub(crate) moved_bytes: AtomicU64,
 }
@@ -51,7 +52,6 @@ impl SlowClients {
         self.is_ending.store(false, Relaxed);
         let client = |number: usize| -> Result<()> {
             while !self.is_ending.load(Relaxed) {
-                // The server may have closed a connection whose last bytes were still in a socket buffer.
                 let client = &mut nodes[number % nodes.len()].client(TIMEOUT);
                 match number < downloads {
                     true => self.download(client).context("a slow download"),
@@ -77,13 +77,25 @@ impl SlowClients {
         })
     }
 
+    /// Reads the socket in short pieces, or the kernel would enlarge its buffer to take most of the object.
     fn download(&self, client: &mut Client) -> Result<()> {
-        let (mut due, mut rest) = (Instant::now(), Some(&self.object[..]));
-        succeeded(client.stream(&Request::new("GET", BUCKET, "source"), &mut |piece| {
-            rest = rest.and_then(|rest| rest.strip_prefix(piece));
-            piece.chunks(2 * PIECE_BYTES).for_each(|part| self.pace(&mut due, part.len()));
-        }))?;
-        ensure!(rest.is_some_and(<[u8]>::is_empty), "the bytes are wrong");
+        let mut socket = TcpStream::connect(client.address())?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.write_all(&client.sign(
+            "GET",
+            &format!("/{BUCKET}/source"),
+            &[],
+            Payload::Unsigned(&[]),
+        ))?;
+        let (mut response, mut head) = (BufReader::new(socket), String::new());
+        while response.read_line(&mut head)? > "\r\n".len() {}
+        ensure!(head.starts_with("HTTP/1.1 200"), "{}", head.lines().next().unwrap_or("no answer"));
+        let (mut due, mut read) = (Instant::now(), vec![0; PIECE_BYTES]);
+        for piece in self.object.chunks(PIECE_BYTES).take_while(|_| !self.is_ending.load(Relaxed)) {
+            response.read_exact(&mut read[..piece.len()])?;
+            ensure!(read.starts_with(piece), "the bytes are wrong");
+            self.pace(&mut due, piece.len());
+        }
         Ok(())
     }
 

@@ -20,6 +20,8 @@ const DOWNLOADS_AND_UPLOADS: (usize, usize) = (1000, 300);
 const SLOW_OBJECT_BYTES: usize = 16 << 20;
 /// The slow clients start together, and first fill their socket buffers.
 const WARM_UP: Duration = Duration::from_secs(20);
+/// The drives return the space of the deleted uploads meanwhile.
+const COOL_DOWN: Duration = Duration::from_secs(45);
 const SIZES: [(&str, usize); 3] =
     [("4 KiB", 4 << 10), ("256 KiB", 256 << 10), ("10 MiB", 10 << 20)];
 const LIMIT: Duration = Duration::from_secs(60);
@@ -53,6 +55,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             );
             Ok(())
         })?;
+        thread::sleep(COOL_DOWN);
         measure(&launch, length, &mut table, "alone")?;
     }
     println!("{}", table.with_ratios().text("Fast client, ms"));
