@@ -29,6 +29,8 @@ const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// a part is done with.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
+/// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
+const RETURN_PAUSE_FACTOR: u32 = 20;
 /// The capacity divided by this is left to dead data, which limits what compaction has to copy.
 const SLACK_DIVISOR: u64 = 24;
 /// [`State::put_reserve`] of an empty drive, in segments.
@@ -158,7 +160,12 @@ impl<R: Runtime> Space<R> {
                 state.segments.begin_provision(if unneeded > kept { kept } else { usize::MAX })
             };
             let Some(next) = next else { break };
+            let began = drive.runtime.now();
             Self::apply(drive, next).await?;
+            if let Provision::Return(_) = next {
+                let pause = drive.runtime.now().since(began) * RETURN_PAUSE_FACTOR;
+                drive.runtime.sleep(pause.min(RETRY)).await;
+            }
         }
         Ok(())
     }

@@ -234,7 +234,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
                 Err(error) if error.class() == Class::Drive => Ok(Err(error)),
                 Err(error) => Err(error),
             };
-            self.drive.state.borrow_mut().release_unsealed(to);
+            self.drive.state.borrow_mut().release_unsealed(&to);
             return failed;
         }
         Ok(Ok(to))

@@ -140,14 +140,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let recalled = self.load_payload_row(payload).await;
         let mut state = self.state.borrow_mut();
         if let Err(error) = recalled {
-            state.release_unsealed(extents);
+            state.release_unsealed(&extents);
             return Err(error);
         }
         state.discard_staging(payload);
         let life = state.superblock.life;
         state.stagings += 1;
         if state.staging.contains_key(&payload) || state.index.sound(payload).is_some() {
-            state.release_unsealed(extents);
+            state.release_unsealed(&extents);
             return Err(Error::Unavailable { reason: "the payload is being staged" });
         }
         let staging = Staging {
@@ -359,7 +359,7 @@ impl State {
         self.staging.values().flat_map(|staging| staging.extents.iter().copied())
     }
 
-    pub(super) fn release_unsealed(&mut self, extents: Box<[Extent]>) {
+    pub(super) fn release_unsealed(&mut self, extents: &[Extent]) {
         extents.iter().for_each(|extent| self.segments.release_runs(*extent, 0));
     }
 
@@ -411,7 +411,7 @@ impl State {
         match is_spool(&staging.origin.key) {
             // Shards in its holes would keep the segment from becoming empty.
             true => self.release_frames(staging.extents),
-            false => self.release_unsealed(staging.extents),
+            false => self.release_unsealed(&staging.extents),
         }
     }
 
