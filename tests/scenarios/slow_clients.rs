@@ -81,6 +81,13 @@ fn slow_uploads_and_fast_ones_succeed_together_while_a_node_restarts() {
 }
 
 #[test]
+fn a_crowd_of_uploads_that_begin_with_a_burst_is_served() {
+    tell(1, Setting { segments: 1000, ..Setting::default() }, async |cluster| {
+        join_all((0..240).map(|number| upload(cluster, 300_000 + 2 * number))).await;
+    });
+}
+
+#[test]
 fn a_suspended_download_holds_no_memory_and_outlasts_an_overwrite() {
     for is_overwritten_first in [false, true] {
         tell(1, Setting::default(), async move |cluster| {

@@ -1,6 +1,7 @@
 //! Turns a request body into durable shards: hashing, encryption, erasure coding and the writes to
 //! drives. A staged payload is invisible until a record that lists it is decided.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -50,6 +51,8 @@ pub struct StagerState {
     spool_budget: Rc<Admission>,
     /// Limits the part of the write budget that spooled windows take, or queue for.
     replay_budget: Admission,
+    /// Counts the uploads that were too slow for the memory that they held.
+    interruptions: Cell<u64>,
     hashing: Hashing,
 }
 
@@ -69,6 +72,7 @@ impl StagerState {
             buffer_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
             spool_budget: Rc::new(Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR)),
             replay_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
+            interruptions: Cell::new(0),
             hashing: Hashing::default(),
             write_budget,
         })

@@ -19,6 +19,9 @@ use crate::error::{Result, SourceError};
 use crate::payload::admission::{Admission, Permit};
 use crate::payload::pace::Pace;
 
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const INTERRUPTIONS_AHEAD_MAX: u64 = 4;
+
 type Received = std::result::Result<Bytes, SourceError>;
 type Incoming<'a> = Pin<&'a mut (dyn Stream<Item = Received> + 'a)>;
 
@@ -109,15 +112,35 @@ impl<'a> Intake<'a> {
             return Ok(permit);
         }
         Box::pin(self.collect(body_bytes)).await?;
-        if self.spool.as_ref().is_some_and(|spool| spool.is_on_drives()) {
-            if let Some(budget) = self.replay_budget {
-                self.replay_turn = Some(budget.admit_at_last(memory_bytes).await);
+        if self.taken == 0 && !self.is_slow() {
+            if let Some(permit) = Box::pin(self.queue_as_fast(memory_bytes)).await? {
+                return Ok(permit);
             }
-        } else if self.taken == 0 {
-            // An overloaded core rejects only the uploads that have not begun.
-            return self.budget.admit(memory_bytes, self.stager.runtime()).await;
+            self.window.iter_mut().for_each(|(pace, _)| pace.record(2 * Pace::GRACE, 0));
+            Box::pin(self.collect(body_bytes)).await?;
+        }
+        if let Some(budget) = self.replay_budget
+            && self.spool.as_ref().is_some_and(|spool| spool.is_on_drives())
+        {
+            self.replay_turn = Some(budget.admit_at_last(memory_bytes).await);
         }
         Ok(self.budget.admit_at_last(memory_bytes).await)
+    }
+
+    /// Waits for the memory of a new upload, which an overloaded core rejects. Gives up if several
+    /// uploads ahead turn out to be slow: this one, too, may only have had a backlog in its socket.
+    async fn queue_as_fast(&self, memory_bytes: u64) -> Result<Option<Permit>> {
+        let (clock, interruptions) = (self.stager.runtime(), &self.stager.state.interruptions);
+        let limit = interruptions.get() + INTERRUPTIONS_AHEAD_MAX;
+        let doubt = pin!(async {
+            while interruptions.get() < limit {
+                clock.sleep(QUEUE_CHECK_INTERVAL).await;
+            }
+        });
+        match select(pin!(self.budget.admit(memory_bytes, clock)), doubt).await {
+            Either::Left((permit, _)) => permit.map(Some),
+            Either::Right(_) => Ok(None),
+        }
     }
 
     /// Spools up to `body_bytes` while the client is slow. A new client must first fill the spool's
@@ -210,6 +233,7 @@ impl<'a> Intake<'a> {
         let Some(next) = next else {
             // The added lag keeps a client near the minimum rate from being interrupted again at once.
             pace.record(waited + Pace::GRACE, 0);
+            self.stager.state.interruptions.update(|count| count + 1);
             return Ok(false);
         };
         self.accept(next, waited).map(|()| true)
