@@ -83,7 +83,7 @@ use truncation::TruncationCheck;
 
 pub use fast_path::{FastPathResult, PendingReply};
 pub use free_space::SegmentSpace;
-pub use opening::FormatOptions;
+pub use opening::{FormatOptions, announced_bytes};
 pub use read_leases::READ_GRACE_PERIOD;
 pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;

@@ -246,6 +246,11 @@ impl<R: Runtime> Space<R> {
     }
 }
 
+/// The part of the space in segments that a drive announces as its capacity.
+pub(super) fn announced(total: BlockCount, segment: BlockCount) -> BlockCount {
+    BlockCount((total.0 - total.0 / SLACK_DIVISOR).saturating_sub(RESERVE_SEGMENTS * segment.0))
+}
+
 impl State {
     pub(super) fn full(&self) -> Error {
         Error::Full {
@@ -256,8 +261,7 @@ impl State {
 
     /// The space for live data: objects, the index, and the reserve that grows with the index.
     pub(super) fn announced_capacity(&self) -> BlockCount {
-        let (capacity, segment) = (self.segments.capacity().0, self.segments.segment_length().0);
-        BlockCount((capacity - capacity / SLACK_DIVISOR).saturating_sub(RESERVE_SEGMENTS * segment))
+        announced(self.segments.capacity(), self.segments.segment_length())
     }
 
     /// The space that new objects can get, if need be by compaction.

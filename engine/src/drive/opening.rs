@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::format1::Format1State;
+use super::free_space::announced;
 use super::page_loader::Reader;
 use super::panics::contained;
 use super::read_leases::Readers;
@@ -451,22 +452,35 @@ impl State {
     }
 }
 
+/// The capacity that a new drive announces if its storage can reach `storage_bytes`.
+pub fn announced_bytes(storage_bytes: u64) -> u64 {
+    let length = BlockCount::covering(storage_bytes);
+    let (journal, segment) = region_lengths(length, length);
+    let segments = length.0.saturating_sub(REGION_END.0 + journal.0) / segment.0;
+    announced(BlockCount(segments * segment.0), segment).bytes()
+}
+
+/// The lengths of the journal and of a segment.
+fn region_lengths(capacity: BlockCount, first_file: BlockCount) -> (BlockCount, BlockCount) {
+    let scaled = |part: u64, least: BlockCount, most: BlockCount| {
+        let length = BlockCount((capacity.0 / part).max(1));
+        BlockCount(1 << length.0.ilog2()).clamp(least, most)
+    };
+    let journal_max = BlockCount(first_file.0 / 2).clamp(JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS);
+    // A short segment holds whole runs, or much of it would stay empty.
+    let whole_runs = extent_blocks(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
+    (scaled(32, JOURNAL_BLOCKS_MIN, journal_max), whole_runs.min(SEGMENT_BLOCKS))
+}
+
 /// Cuts `capacity` into regions. The journal stands in the `first_file`, so a format that is interrupted leaves only that.
 fn plan_regions(
     capacity: BlockCount,
     first_file: BlockCount,
     format: &FormatOptions,
 ) -> Result<Regions> {
-    let scaled = |part: u64, least: BlockCount, most: BlockCount| {
-        let length = BlockCount((capacity.0 / part).max(1));
-        BlockCount(1 << length.0.ilog2()).clamp(least, most)
-    };
-    let journal_max = BlockCount(first_file.0 / 2).clamp(JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS);
-    let journal_length =
-        format.journal_blocks.unwrap_or(scaled(32, JOURNAL_BLOCKS_MIN, journal_max));
-    // A short segment holds whole runs, or much of it would stay empty.
-    let whole_runs = extent_blocks(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
-    let segment_length = format.segment_blocks.unwrap_or(whole_runs.min(SEGMENT_BLOCKS));
+    let (journal_length, segment_length) = region_lengths(capacity, first_file);
+    let journal_length = format.journal_blocks.unwrap_or(journal_length);
+    let segment_length = format.segment_blocks.unwrap_or(segment_length);
     let journal = Extent { start: REGION_END, length: journal_length };
     let regions = Regions { journal, segments_start: journal.end(), segment_length };
     let least = journal.end().0 + SEGMENTS_MIN * segment_length.0;

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::drive::{Drive, FormatOptions, announced_bytes};
 use basalt_engine::request::{DriveStatus, Reply, Request};
+use basalt_engine::runtime::files::capacity_bytes;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk, SimRuntime, check_seeds};
 use basalt_engine::units::{BlockCount, OperationId, PayloadId};
@@ -232,4 +233,11 @@ fn deleted_space_returns_to_the_file_system_and_is_reserved_again_before_use() {
         drive.close().await.expect("checkpoints have space");
     });
     audit(&disk);
+}
+
+#[test]
+fn a_large_drive_announces_nine_tenths_of_its_file_system() {
+    for size in [100 << 30, 8 << 40] {
+        assert!(announced_bytes(capacity_bytes(0, size, 1)) > size / 10 * 9);
+    }
 }

@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
+use basalt_engine::drive::announced_bytes;
 use basalt_engine::runtime::files::{capacity_bytes, further_files};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use rustix::fs::Access;
@@ -231,7 +232,8 @@ pub fn examine_with(
             Place::Device(device) => {
                 drive.state = device.contents()?;
                 locks.push(device.claim()?);
-                (drive.device, drive.space_bytes) = (device.number, device.length.bytes());
+                (drive.device, drive.space_bytes) =
+                    (device.number, announced_bytes(device.length.bytes()));
                 Ok(None)
             }
             Place::Directory(directory) => {
@@ -572,7 +574,7 @@ fn share_space(drives: &mut [Drive]) {
             .sum();
         let free =
             rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);
-        drive.space_bytes = capacity_bytes(held, free, drive.sharing);
+        drive.space_bytes = announced_bytes(capacity_bytes(held, free, drive.sharing));
     }
 }
 

@@ -192,12 +192,12 @@ fn conversion_reuses_the_space_that_it_frees() {
                 Reply::Status(status) => status,
                 other => panic!("{other:?}"),
             };
-        let empty = status().await;
+        let empty = test.store.test_mailbox().drives[0].segment_space();
         for (position, disk) in (0..).zip(test.disks.clone()) {
             let (files, runtime) = (test.drive(position), test.store.runtime().clone());
             let drive = test.store.test_mailbox().drives[usize::from(position)].clone();
             let storage = disk.look(test.store.sim_runtime());
-            let reserve = storage.geometry().length_max.bytes() - empty.free_bytes;
+            let reserve = storage.geometry().length_max.bytes() - empty.empty_bytes;
             let total = (reserve + files.bytes_used() * 10 / 9) / 4096;
             test.store.runtime().spawn(async move {
                 loop {
