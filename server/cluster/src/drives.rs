@@ -397,8 +397,8 @@ pub fn check_vacant(path: &Path) -> Result<(), CommandError> {
         State::Blank => Ok(()),
         _ => Err(refused(Fault::new(
             "it already contains a drive",
-            "leave it as it is: the server uses the drive if it can. To replace the drive, put \
-             an empty disk in its place first",
+            "leave it as it is: the server uses the drive if it can. If you marked it earlier, \
+             name only the other drives. To replace the drive, put an empty disk in its place first",
         ))),
     }
 }
