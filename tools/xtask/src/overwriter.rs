@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
@@ -12,11 +12,14 @@ use crate::server::Launch;
 use crate::slow::succeeded;
 
 pub(crate) const BUCKET: &str = "overwrites";
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Every object is a slice of these bytes.
 static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| random::bytes(2, 16 << 20));
 
 pub(crate) struct Overwriter {
+    node: Launch,
     client: Client,
+    last_used: Instant,
     number: u64,
     random: Random,
     /// Sizes are drawn evenly on a logarithmic scale.
@@ -27,8 +30,17 @@ pub(crate) struct Overwriter {
 
 impl Overwriter {
     pub(crate) fn new(node: &Launch, seed: u64, number: u64, sizes: Range<u64>) -> Self {
-        let (client, random) = (node.client(Duration::from_secs(60)), Random::new(seed, number));
-        Self { client, number, random, sizes, objects: Vec::new(), live_bytes: 0 }
+        let (client, random) = (node.client(TIMEOUT), Random::new(seed, number));
+        Self {
+            node: node.clone(),
+            client,
+            last_used: Instant::now(),
+            number,
+            random,
+            sizes,
+            objects: Vec::new(),
+            live_bytes: 0,
+        }
     }
 
     /// Writes a new object if `grows`, and else replaces one. Returns its size.
@@ -75,6 +87,10 @@ impl Overwriter {
     }
 
     fn call(&mut self, method: &'static str, at: usize, body: &[u8]) -> Result<Vec<u8>> {
+        // The server closes idle connections.
+        if std::mem::replace(&mut self.last_used, Instant::now()).elapsed() > TIMEOUT {
+            self.client = self.node.client(TIMEOUT);
+        }
         let key = format!("{}/{at}", self.number);
         let answer = succeeded(self.client.call(&Request::new(method, BUCKET, &key).body(body)));
         Ok(answer.with_context(|| format!("{method} {key}"))?.body)
