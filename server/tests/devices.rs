@@ -81,7 +81,7 @@ fn devices_serve_are_replaced_and_inspected() {
     drives.iter().zip(0..).for_each(|(name, device)| plug(name, device));
     let body: Vec<u8> = (0..3_000_000u32).map(|at| (at % 251) as u8).collect();
     let said = cluster.start(&drives);
-    assert!(said.contains("219 MiB usable of 437 MiB raw"), "{said}");
+    assert!(said.contains("218.7 MiB usable of 437.4 MiB raw"), "{said}");
     cluster.client(0).put("/photos", b"");
     cluster.client(0).put("/photos/large", &body);
 
