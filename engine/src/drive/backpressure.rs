@@ -85,6 +85,7 @@ impl Demand {
                 return Ok(reply);
             }
             if is_last || drive.state.borrow().announced_free() < blocks {
+                drive.space.note_full(drive.runtime.now());
                 return Ok(reply);
             }
             if drive.runtime.now().since(began) >= WAIT_MAX {

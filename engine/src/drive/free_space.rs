@@ -29,6 +29,8 @@ const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// a part is done with.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
+/// Longer than healing waits before it tries a full drive again.
+const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 /// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
 const RETURN_PAUSE_FACTOR: u32 = 20;
 /// The capacity divided by this is left to dead data, which limits what compaction has to copy.
@@ -53,12 +55,24 @@ pub(super) struct Space<R> {
     maintained_at: Cell<Moment>,
     /// The fewest empty segments that the storage has had since then: so many were not needed.
     unneeded: Cell<usize>,
+    /// When a write was last rejected for lack of space.
+    full_at: Cell<Option<Moment>>,
 }
 
 impl<R: Runtime> Space<R> {
     pub(super) fn new(growth: Rc<Job<R>>, discards: Rc<Job<R>>) -> Self {
-        let (measured_at, maintained_at, unneeded) = Default::default();
-        Self { growth, discards, measured_at, maintained_at, unneeded }
+        let (measured_at, maintained_at, unneeded, full_at) = Default::default();
+        Self { growth, discards, measured_at, maintained_at, unneeded, full_at }
+    }
+
+    pub(super) fn note_full(&self, now: Moment) {
+        self.full_at.set(Some(now));
+    }
+
+    /// Whether healing may be waiting for space, which a full file system would not give back.
+    fn is_needed_by_healing(&self, state: &State, now: Moment) -> bool {
+        self.full_at.get().is_some_and(|at| now.since(at) < KEEP_FOR_HEALING)
+            && state.index.counts.totals().unsettled > 0
     }
 
     pub(super) fn growth_just_failed(&self) -> bool {
@@ -140,7 +154,7 @@ impl<R: Runtime> Space<R> {
         }
         drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
         drive.compactor.start_if_short(drive);
-        if drive.storage.is_sparse() {
+        if drive.storage.is_sparse() && !self.is_needed_by_healing(&drive.state.borrow(), now) {
             let unneeded = self.unneeded.replace(drive.state.borrow().segments.empty_here());
             self.growth.start(drive, async move |drive| {
                 let provisioned = Self::provision(drive, unneeded).await;
