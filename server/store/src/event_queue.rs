@@ -31,6 +31,8 @@ use crate::sets::ErasureSets;
 use crate::sets::query::STEP_DEADLINE;
 use crate::staging::StagerState;
 
+/// A drive with less free space counts as full.
+const FREE_BYTES_MIN: u64 = 4 << 20;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies a stored batch.
@@ -208,7 +210,9 @@ impl EventQueue {
         while full <= spare
             && let Some((_, reply)) = sets.next_before(&mut replies, deadline).await
         {
-            full += usize::from(matches!(reply, Reply::Status(status) if status.free_bytes == 0));
+            full += usize::from(
+                matches!(reply, Reply::Status(status) if status.free_bytes < FREE_BYTES_MIN),
+            );
         }
         self.state.space[usize::from(set.0)].is_full.set(full > spare);
     }
