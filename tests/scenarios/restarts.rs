@@ -212,8 +212,9 @@ impl Tamper for TwoDropOut {
 }
 
 fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + Copy + 'static) {
-    // With some seeds, a third drive is backed off when the write starts.
-    for seed in 0..12 {
+    // With some seeds, a third drive is backed off when the write starts. With others, drive 1 or
+    // 2 is too slow to take part, and cannot drop out.
+    let have_dropped_out = |&seed: &u64| {
         let tamper = Rc::new(TwoDropOut::default());
         let setting = Setting { tamper: Some(tamper.clone()), ..four_nodes(false) };
         tell(seed, setting, async move |story: &ScriptedCluster| {
@@ -221,8 +222,9 @@ fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + Copy +
             write(story, &bytes).await;
             assert_stored(story, &bytes).await;
         });
-        assert!(tamper.has_missed.get() && tamper.is_offline.get());
-    }
+        tamper.has_missed.get() && tamper.is_offline.get()
+    };
+    assert_eq!((0..16).filter(have_dropped_out).take(12).count(), 12);
 }
 
 #[test]
