@@ -214,15 +214,14 @@ impl ScriptedCluster {
         let got = store.objects().get(BUCKET, &key, None, whole).await;
         let (_, object) = got.map_err(|error| format!("GET: {error}"))?;
         let mut object = object.ok_or("no body")?;
-        let mut expected = (1..=parts).flat_map(|part| body(part, bytes));
+        let whole = Vec::from_iter((1..=parts).map(|part| body(part, bytes))).concat();
+        let mut expected = &whole[..];
         while let Some(piece) =
             object.next().await.map_err(|error| format!("while reading: {error}"))?
         {
-            if !piece.iter().all(|byte| expected.next() == Some(*byte)) {
-                return Err("wrong bytes".to_owned());
-            }
+            expected = expected.strip_prefix(&piece[..]).ok_or("wrong bytes")?;
         }
-        if expected.next().is_some() { Err("too short".to_owned()) } else { Ok(()) }
+        if expected.is_empty() { Ok(()) } else { Err("too short".to_owned()) }
     }
 }
 
