@@ -66,10 +66,13 @@ fn assert_new(sites: &Sites, keys: &[&str], has_lock: bool) {
 fn versions_of_the_new_bucket_never_enter_the_old_one() {
     let sites = configured(0, true);
     sites.is_stopped[1].set(true);
+    // A round that has already started could still fetch the new bucket.
+    sites.settle();
     delete(&sites);
     create(&sites);
     assert_eq!(sites.s3(0, "PUT", "/bucket/new", b"data").status, 200);
     sites.settle();
+    assert_eq!(sites.s3(1, "GET", "/bucket?tagging", b"").status, 200, "still the old bucket");
     assert_eq!(sites.s3(1, "HEAD", "/bucket/new", b"").status, 404);
     sites.is_stopped[1].set(false);
     sites.settle();
