@@ -1,11 +1,16 @@
 //! Slow clients on a core whose memory budget holds a single window.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::drive::SPOOL_KEY_NAME;
+use basalt_engine::request::Request;
+use basalt_engine::units::DriveIndex;
 use basalt_store::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, Condition, ObjectBody, ObjectInfo, Put, Source, Span, StorageClass,
 };
+use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::processes;
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
@@ -78,6 +83,38 @@ fn slow_uploads_and_fast_ones_succeed_together_while_a_node_restarts() {
         };
         join(join_all(sizes.map(|size| upload(cluster, size))), fast).await;
     });
+}
+
+/// Keeps slow uploads off the drives of the first node.
+struct NoLocalSpool;
+
+impl Tamper for NoLocalSpool {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match &request {
+            Request::StageOpen { key, .. }
+                if key.name() == SPOOL_KEY_NAME && drive.0.is_multiple_of(4) =>
+            {
+                Request::Status
+            }
+            _ => request,
+        }
+    }
+}
+
+#[test]
+fn uploads_that_are_spooled_on_other_nodes_survive_the_loss_of_one() {
+    let tamper: Option<Rc<dyn Tamper>> = Some(Rc::new(NoLocalSpool));
+    tell(
+        1,
+        Setting { nodes: 4, drives: 8, parity: 3, tamper, ..Setting::default() },
+        async |cluster| {
+            let loss = async {
+                cluster.pass(6 * SECOND).await;
+                processes::kill(&cluster.machine, &cluster.shared, 2, false);
+            };
+            join(join_all((0..60).map(|number| upload(cluster, 400_000 + 2 * number))), loss).await;
+        },
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! of one drive. Chunks are encrypted with a key that exists only in memory, because their object may
 //! be encrypted.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -188,9 +188,16 @@ impl Spool {
         let mut drives: Vec<Drive> = sets.indexes().flat_map(of_set).collect();
         drives.sort_by_cached_key(|&(set, drive)| {
             let is_local = sets.mailbox().remote_node(set, drive).is_none();
-            (!sets.backed_off(set).contains(drive), is_local, sets.runtime().random_u64())
+            (is_local, !sets.backed_off(set).contains(drive), sets.runtime().random_u64())
         });
-        drives
+        // Another node forgets its chunks when it restarts, so it gets at most one copy.
+        let mut nodes = BTreeSet::new();
+        let is_usable = |&(set, drive): &Drive| {
+            sets.mailbox().remote_node(set, drive).is_none_or(|node| nodes.insert(node))
+        };
+        let mut usable: Vec<Drive> = drives.into_iter().rev().filter(is_usable).collect();
+        usable.reverse();
+        usable
     }
 
     async fn write(&self, drive: Drive, payload: PayloadId, buffer: &SharedBuffer) -> Result<()> {
@@ -204,7 +211,8 @@ impl Spool {
     }
 
     async fn read(&self, chunk: &Chunk) -> Result<Bytes> {
-        for drive in chunk.drives.iter().rev() {
+        // A drive that was late once is asked again.
+        for drive in chunk.drives.iter().rev().cycle().take(2 * chunk.drives.len()) {
             let request =
                 Request::ReadRun { payload: chunk.payload, first_block: 0, blocks: chunk.blocks() };
             let Ok(Reply::Run(mut run)) = self.ask(*drive, request).await else { continue };
