@@ -153,7 +153,7 @@ fn compaction_empties_what_is_mostly_dead() {
     with_drive(&disk, 1, |drive, _| async move {
         // Shards and packs of which each segment keeps a little.
         let mut kept = Vec::new();
-        for id in 1..43 {
+        for id in 1..49 {
             let name = key(&format!("run {id}"));
             match stage_run(&drive, PayloadId(id), &name, OperationId(id), 8).await {
                 Reply::Done => kept.push(id),
@@ -172,7 +172,7 @@ fn compaction_empties_what_is_mostly_dead() {
         }
         drive.checkpoint().await.expect("the disk is well");
         let is_kept = |id: u128| id % 6 == 1;
-        for id in (1..43).chain(100..130).filter(|&id| !is_kept(id)) {
+        for id in (1..49).chain(100..130).filter(|&id| !is_kept(id)) {
             drive.handle(Request::Discard { payload: PayloadId(id) }).await;
         }
         let before = empty_segments(&drive);
@@ -182,7 +182,7 @@ fn compaction_empties_what_is_mostly_dead() {
         }
         let after = empty_segments(&drive);
         assert!(after >= before + 5, "{before} empty before, {after} after");
-        for id in (1..43).filter(|&id| is_kept(id)) {
+        for id in (1..49).filter(|&id| is_kept(id)) {
             check_run(&drive, PayloadId(id), 8).await;
         }
         for id in (100..130).filter(|&id| is_kept(id)) {
