@@ -182,6 +182,8 @@ fn compaction_empties_what_is_mostly_dead() {
         }
         let after = empty_segments(&drive);
         assert!(after >= before + 5, "{before} empty before, {after} after");
+        // The reserve takes five segments, the live shards three, the packs one and the index one.
+        assert!(after >= SEGMENTS - 10, "{after} segments are empty");
         for id in (1..49).filter(|&id| is_kept(id)) {
             check_run(&drive, PayloadId(id), 8).await;
         }

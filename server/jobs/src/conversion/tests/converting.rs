@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn, Storage};
 use basalt_engine::units::DriveIndex;
 use basalt_minio::testing::Put;
@@ -187,12 +186,8 @@ fn conversion_reuses_the_space_that_it_frees() {
             }
         }
         // Beyond its reserve, each drive has room for a tenth of its files.
-        let status =
-            async || match test.store.test_mailbox().drives[0].handle(Request::Status).await {
-                Reply::Status(status) => status,
-                other => panic!("{other:?}"),
-            };
-        let empty = test.store.test_mailbox().drives[0].segment_space();
+        let space = || test.store.test_mailbox().drives[0].segment_space();
+        let empty = space();
         for (position, disk) in (0..).zip(test.disks.clone()) {
             let (files, runtime) = (test.drive(position), test.store.runtime().clone());
             let drive = test.store.test_mailbox().drives[usize::from(position)].clone();
@@ -209,7 +204,7 @@ fn conversion_reuses_the_space_that_it_frees() {
             });
         }
         test.store.runtime().sleep(Duration::from_secs(15)).await;
-        assert!(status().await.free_bytes < test.drive(0).bytes_used() / 5, "{:?}", status().await);
+        assert!(space().empty_bytes < test.drive(0).bytes_used() / 5, "{:?}", space());
         test.store.minio().start_conversion(None).await.unwrap();
         // Until the drives measure their capacity again, each deferred key takes a step.
         let status = test.work(5_000, |status| status.phase == Phase::Converted).await;
