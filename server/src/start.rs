@@ -42,7 +42,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     let responding = hung::responding(&paths, || signals.is_pending()).ok_or_else(|| {
         CommandError::machine(
             "the node cannot start",
-            "it was told to stop while it waited for its drives to respond",
+            "it received a stop signal while it waited for its drives to respond",
             "check dmesg for device errors, and start it again",
         )
     })?;

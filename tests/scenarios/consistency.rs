@@ -120,7 +120,7 @@ fn a_conditional_write_does_not_match_a_version_that_was_deleted_as_it_became_cu
     assert!(races > 0);
 }
 
-/// Only the first two drives, a read quorum, are told to close a bucket.
+/// Only the first two drives, a read quorum, are asked to close a bucket.
 struct ClosesOnTwo;
 
 impl Tamper for ClosesOnTwo {

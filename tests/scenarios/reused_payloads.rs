@@ -16,7 +16,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Too large to be stored as copies.
 const PART_BYTES: usize = 300_000;
 
-/// Notes whether a drive was told to free the superseded records of an object.
+/// Notes whether a drive was asked to free the superseded records of an object.
 #[derive(Default)]
 struct Trimmed(Cell<bool>);
 

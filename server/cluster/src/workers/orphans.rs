@@ -20,8 +20,8 @@ use crate::runner::{Budget, Context, Next, Schedule, StepResult, Worker};
 /// Between two scans, and the age at which a shard written since the drive was opened counts as orphaned.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 const ORPHAN_AGE: Duration = Duration::from_secs(60);
-/// A shard of which nothing came for this long is not being written any more; even a slow client has
-/// filled a window by then.
+/// A shard of which nothing came for this long is not being written any more; a writer that waits
+/// for its client renews its shards.
 const STAGING_IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Orphans that are looked at at the same time.
 const IN_FLIGHT: usize = 8;
