@@ -43,10 +43,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A writer that waits for its client renews its unsealed shards at this interval, with `Keep`.
 pub const STAGING_RENEWAL: Duration = Duration::from_secs(60);
-/// A drive that is short of space gives up an unsealed shard after this time without a write or renewal.
-const ABANDONED_AFTER: Duration = STAGING_RENEWAL.saturating_mul(5);
-
-/// It does so sooner if nothing was written: a writer opens a shard only once it has the first run.
+/// A writer opens a shard only once it has the first run, so one that stays empty for this long is abandoned.
 const UNWRITTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// The name of the system key under which the chunks of slow uploads are staged. No record has it.
@@ -363,11 +360,11 @@ impl State {
         extents.iter().for_each(|extent| self.segments.release_runs(*extent, 0));
     }
 
-    /// Discards the unsealed shards that their writers have abandoned, ahead of the orphan sweep.
+    /// Discards the shards that were opened and never written. Others wait for the orphan sweep,
+    /// because writers of earlier releases do not renew them.
     pub(super) fn discard_abandoned(&mut self, now: Moment) {
         let abandoned = self.staging.iter().filter(|(_, it)| {
-            now.since(it.touched)
-                >= if it.written.contains(&true) { ABANDONED_AFTER } else { UNWRITTEN_AFTER }
+            now.since(it.touched) >= UNWRITTEN_AFTER && !it.written.contains(&true)
         });
         for payload in abandoned.map(|(payload, _)| *payload).collect::<Vec<_>>() {
             self.discard_staging(payload);

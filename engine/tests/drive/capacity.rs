@@ -17,7 +17,8 @@ use futures_util::future::join_all;
 use crate::client::check_payload;
 use crate::model::Shape;
 use crate::support::{
-    SEGMENTS_START, SimDrive, audit, format, in_world, key, small, stage_run, with_drive,
+    SEGMENTS_START, SimDrive, audit, format, in_world, key, run_buffer, small, stage_run,
+    with_drive,
 };
 
 const SEGMENT: BlockCount = BlockCount(256);
@@ -240,4 +241,31 @@ fn a_large_drive_announces_nine_tenths_of_its_file_system() {
     for size in [100 << 30, 8 << 40] {
         assert!(announced_bytes(capacity_bytes(0, size, 1)) > size / 10 * 9);
     }
+}
+
+/// Writers of release 0.2.0 do not renew a shard while they wait for a slow client.
+#[test]
+fn a_nearly_full_drive_drops_only_the_unsealed_shards_that_were_never_written() {
+    with_drive(&disk(1), 2, |drive, runtime| async move {
+        fill(&drive, &mut Prng::new(1), &(500..501), 90).await;
+        let (slow, unwritten, operation) = (PayloadId(1), PayloadId(2), OperationId(1));
+        let run = |payload| Request::StageWrite {
+            payload,
+            run: 0,
+            buffer: run_buffer(payload, 4, 0).into(),
+        };
+        for payload in [slow, unwritten] {
+            let open = Request::StageOpen { payload, key: key("k"), operation, length_blocks: 4 };
+            assert!(matches!(drive.handle(open).await, Reply::Done));
+        }
+        assert!(matches!(drive.handle(run(slow)).await, Reply::Done));
+        for _ in 0..5 {
+            idle(&drive, &runtime).await;
+        }
+        assert!(matches!(
+            drive.handle(run(unwritten)).await,
+            Reply::Failed(Error::PayloadMissing { .. })
+        ));
+        assert!(matches!(drive.handle(Request::StageSeal { payload: slow }).await, Reply::Done));
+    });
 }
