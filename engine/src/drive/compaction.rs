@@ -102,7 +102,7 @@ impl<R: Runtime> Compactor<R> {
         blocks: BlockCount,
     ) -> Result<bool> {
         if self.is_blocked.get() && self.job.idle_time() < BLOCKED_PAUSE {
-            // Unsealed shards block their segments only until their uploads end.
+            // Unsealed shards block their segments only until their uploads pause or end.
             if drive.state.borrow().staging.is_empty() {
                 return Ok(false);
             }
@@ -205,8 +205,9 @@ impl<R: Runtime> Compactor<R> {
         let victims = {
             let mut state = drive.state.borrow_mut();
             let format1 = state.format1.iter().flat_map(|format1| format1.manifest.pages());
-            let mut unmovable: Vec<Extent> = format1.chain(state.unsealed_extents()).collect();
-            unmovable.extend(self.deferred.borrow().skipped(drive.runtime.now()));
+            let now = drive.runtime.now();
+            let mut unmovable: Vec<Extent> = format1.chain(state.busy_extents(now)).collect();
+            unmovable.extend(self.deferred.borrow().skipped(now));
             state.segments.begin_drain(effort, SEGMENTS_AT_ONCE, unmovable.into_iter())
         };
         let mut result = Ok(());

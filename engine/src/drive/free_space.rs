@@ -57,12 +57,14 @@ pub(super) struct Space<R> {
     unneeded: Cell<usize>,
     /// When a write was last rejected for lack of space.
     full_at: Cell<Option<Moment>>,
+    /// [`crate::segment::Segments::unusable`] at the last measurement.
+    unusable: Cell<BlockCount>,
 }
 
 impl<R: Runtime> Space<R> {
     pub(super) fn new(growth: Rc<Job<R>>, discards: Rc<Job<R>>) -> Self {
-        let (measured_at, maintained_at, unneeded, full_at) = Default::default();
-        Self { growth, discards, measured_at, maintained_at, unneeded, full_at }
+        let (measured_at, maintained_at, unneeded, full_at, unusable) = Default::default();
+        Self { growth, discards, measured_at, maintained_at, unneeded, full_at, unusable }
     }
 
     pub(super) fn note_full(&self, now: Moment) {
@@ -256,7 +258,18 @@ impl<R: Runtime> Space<R> {
             |free: BlockCount| BlockCount(geometry.length.0 - geometry.unreserved.0 + free.0);
         let reachable =
             free.map_or(geometry.length_max, |free| within(free).min(geometry.length_max));
-        drive.state.borrow_mut().segments.set_capacity(geometry.length, reachable);
+        let segments = &mut drive.state.borrow_mut().segments;
+        segments.set_capacity(geometry.length, reachable);
+        self.unusable.set(segments.unusable());
+    }
+
+    /// The capacity and free space that the drive reports. The slack covers the unusable space, except on
+    /// a drive with few or short segments. Such a drive announces less, so that it is not full earlier.
+    pub(super) fn reported(&self, state: &State) -> (BlockCount, BlockCount) {
+        let slack = state.segments.capacity().0 / SLACK_DIVISOR;
+        let excess = self.unusable.get().0.saturating_sub(slack);
+        let reduced = |blocks: BlockCount| BlockCount(blocks.0.saturating_sub(excess));
+        (reduced(state.announced_capacity()), reduced(state.announced_free()))
     }
 }
 

@@ -250,11 +250,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) fn status(&self) -> DriveStatus {
         let mut state = self.state.borrow_mut();
         state.segments.collect(self.journal.durable_reached());
+        let (capacity, free) = self.space.reported(&state);
         DriveStatus {
             drive: state.superblock.drive,
             map: state.superblock.map.clone(),
-            capacity_bytes: state.announced_capacity().bytes(),
-            free_bytes: state.announced_free().bytes(),
+            capacity_bytes: capacity.bytes(),
+            free_bytes: free.bytes(),
             keys: state.index.counts.totals().keys,
             unsettled: state.index.counts.totals().unsettled,
             journal_used_bytes: self.journal.used().bytes(),

@@ -4,7 +4,7 @@
 //! is freed once that entry is durable. A payload that changed in the meantime is left alone. A
 //! corrupt or unreadable payload stays in place and is reported for healing
 //! ([`Drive::take_corrupt_shards`]). The rest of its segment is moved, and the segment is deferred while
-//! compaction continues with others.
+//! compaction continues with others. The shards of paused uploads are moved too, in memory only.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -46,7 +46,8 @@ pub(super) async fn drain(
     victim: Victim,
 ) -> Result<bool> {
     let drain = SegmentDrain { drive, segment: victim.extent, live_bytes: victim.live_bytes };
-    let payloads = drain.move_payloads().await?;
+    // A shard that is sealed during the first step is moved by the second.
+    let payloads = drain.move_unsealed().await? & drain.move_payloads().await?;
     // The next segment's data may need this one's space.
     drive.durable(drive.journal.last()).await?;
     Ok(drain.move_pieces().await? && payloads)
@@ -72,6 +73,38 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             }
         }
         Ok(all)
+    }
+
+    /// Returns whether all unsealed shards in the segment could be read.
+    async fn move_unsealed(&self) -> Result<bool> {
+        let (state, mut all) = (&self.drive.state, true);
+        let payloads = state.borrow().unsealed_in(self.segment);
+        for payload in payloads {
+            while let Some(from) = { state.borrow().begin_move(payload, self.segment) } {
+                self.drive.check_writable()?;
+                let runs_before = from.before.iter().map(runs_in).sum();
+                let is_written = |run: u64| from.written[run as usize];
+                let copy = self.copy_runs(payload, runs_before, from.extent, is_written).await?;
+                let mut state = state.borrow_mut();
+                if !state.is_unchanged(payload, &from) {
+                    copy.iter().for_each(|copy| state.release_unsealed(copy));
+                    break;
+                }
+                let Ok(copy) = copy else {
+                    all = false;
+                    break;
+                };
+                state.end_move(payload, &from, &copy);
+                drop(state);
+                self.note_moved(from.extent.length.bytes());
+            }
+        }
+        Ok(all)
+    }
+
+    fn note_moved(&self, bytes: u64) {
+        let gain = self.segment.length.bytes().saturating_sub(self.live_bytes);
+        self.drive.compactor.note_freed(gain * bytes.min(self.live_bytes) / self.live_bytes);
     }
 
     /// Returns whether all payloads in the segment, and their rows, could be read.
@@ -121,9 +154,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             let (group, after) = rest.split_at(group.count());
             rest = after;
             all &= self.move_group(group).await?;
-            let moved: u64 = group.iter().map(|(_, length)| length).sum();
-            let gain = self.segment.length.bytes().saturating_sub(self.live_bytes);
-            self.drive.compactor.note_freed(gain * moved.min(self.live_bytes) / self.live_bytes);
+            self.note_moved(group.iter().map(|(_, length)| length).sum());
         }
         Ok(all)
     }
@@ -168,7 +199,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
                 continue;
             };
             let runs_before = extents[..number].iter().map(runs_in).sum();
-            match self.copy_runs(*payload, runs_before, extents[number]).await? {
+            match self.copy_runs(*payload, runs_before, extents[number], |_| true).await? {
                 Ok(copy) => {
                     let extents = [&extents[..number], &copy, &extents[number + 1..]].concat();
                     let to =
@@ -212,6 +243,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         payload: PayloadId,
         runs_before: u64,
         from: Extent,
+        is_written: impl Fn(u64) -> bool,
     ) -> Result<Result<Box<[Extent]>>> {
         let _pin = self.drive.pin(&mut self.drive.state.borrow_mut(), from.start);
         let data_blocks = from.length.0 - runs_in(&from);
@@ -220,7 +252,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             state.segments.allocate_runs(data_blocks, reserve, durable)
         };
         let to = self.drive.space.allocate(self.drive, allocate).await?;
-        for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
+        for run in (0..runs_in(&from)).filter(|run| is_written(runs_before + run)) {
             let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
             let at = block_of(&[from], checksum_block(run));
             let read = async || {

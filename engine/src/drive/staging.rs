@@ -46,6 +46,9 @@ pub const STAGING_RENEWAL: Duration = Duration::from_secs(60);
 /// A writer opens a shard only once it has the first run, so one that stays empty for this long is abandoned.
 const UNWRITTEN_AFTER: Duration = Duration::from_secs(30);
 
+/// Compaction moves an unsealed shard only after this time without a write, because a write voids the copy.
+const MOVABLE_AFTER: Duration = Duration::from_secs(1);
+
 /// The name of the system key under which the chunks of slow uploads are staged. No record has it.
 pub const SPOOL_KEY_NAME: &[u8] = b"spool";
 
@@ -72,6 +75,17 @@ pub(super) struct Staging {
     pub(super) discarded: bool,
     /// Writes that are over.
     over: Rc<Progress>,
+}
+
+/// One extent of an unsealed shard, as it was when compaction began to copy it.
+pub(super) struct UnsealedExtent {
+    pub(super) extent: Extent,
+    /// The extents of the shard before this one.
+    pub(super) before: Vec<Extent>,
+    /// Which runs of the whole shard are written.
+    pub(super) written: Vec<bool>,
+    /// The staging's number, and how many of its writes had ended.
+    revision: (u64, u64),
 }
 
 /// The state of a staged shard when it is to be finalised.
@@ -307,6 +321,19 @@ impl Staging {
         Ok(place_of_run(&self.extents, run, BlockCount(blocks)))
     }
 
+    /// Changes with every write. `None` while the extents are in use, or about to be sealed or released.
+    fn revision(&self) -> Option<(u64, u64)> {
+        let is_at_rest = self.in_flight == 0 && !self.sealing && !self.discarded;
+        is_at_rest.then(|| (self.number, self.over.reached()))
+    }
+
+    /// Spooled chunks have segments of their own, which become empty without compaction.
+    fn is_movable(&self, now: Moment) -> bool {
+        self.revision().is_some()
+            && !is_spool(&self.origin.key)
+            && now.since(self.touched) >= MOVABLE_AFTER
+    }
+
     fn check_whole(&self) -> Result<()> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -351,9 +378,47 @@ impl State {
         self.index.is_named(payload) || records.any(|record| record.operation() == operation)
     }
 
-    /// The extents of unsealed shards, which compaction cannot move.
     pub(super) fn unsealed_extents(&self) -> impl Iterator<Item = Extent> {
         self.staging.values().flat_map(|staging| staging.extents.iter().copied())
+    }
+
+    /// The extents of the unsealed shards that compaction cannot move now.
+    pub(super) fn busy_extents(&self, now: Moment) -> impl Iterator<Item = Extent> {
+        let busy = self.staging.values().filter(move |staging| !staging.is_movable(now));
+        busy.flat_map(|staging| staging.extents.iter().copied())
+    }
+
+    /// The unsealed shards with an extent in `segment`.
+    pub(super) fn unsealed_in(&self, segment: Extent) -> Vec<PayloadId> {
+        let is_in = |it: &Staging| it.extents.iter().any(|extent| segment.contains(extent.start));
+        self.staging.iter().filter(|(_, it)| is_in(it)).map(|(payload, _)| *payload).collect()
+    }
+
+    /// The first extent of an unsealed shard in `segment`, if it can be copied now.
+    pub(super) fn begin_move(&self, payload: PayloadId, segment: Extent) -> Option<UnsealedExtent> {
+        let staging = self.staging.get(&payload).filter(|it| !is_spool(&it.origin.key))?;
+        let at = staging.extents.iter().position(|extent| segment.contains(extent.start))?;
+        Some(UnsealedExtent {
+            extent: staging.extents[at],
+            before: staging.extents[..at].to_vec(),
+            written: staging.written.clone(),
+            revision: staging.revision()?,
+        })
+    }
+
+    /// Whether the shard has not been written, sealed or discarded since [`Self::begin_move`].
+    pub(super) fn is_unchanged(&self, payload: PayloadId, from: &UnsealedExtent) -> bool {
+        self.staging.get(&payload).and_then(Staging::revision) == Some(from.revision)
+    }
+
+    /// Replaces an extent of an unchanged shard by its `copy`, which the seal makes durable.
+    pub(super) fn end_move(&mut self, payload: PayloadId, from: &UnsealedExtent, copy: &[Extent]) {
+        assert!(self.is_unchanged(payload, from), "payload {payload} changed while it was copied");
+        let extents = &mut self.staging.get_mut(&payload).expect("it is unchanged").extents;
+        let at = from.before.len();
+        assert_eq!(extents[at], from.extent, "only compaction moves payload {payload}");
+        *extents = [&extents[..at], copy, &extents[at + 1..]].concat().into();
+        self.release_unsealed(&[from.extent]);
     }
 
     pub(super) fn release_unsealed(&mut self, extents: &[Extent]) {

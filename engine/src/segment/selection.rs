@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Segment, Segments};
+use super::{Segment, Segments, Stream};
+use crate::checksum::RUN_BLOCKS;
 use crate::format::Extent;
 use crate::units::{BLOCK_BYTES, BlockCount};
 
@@ -76,6 +77,19 @@ impl Segments {
         let room =
             self.open.iter().flatten().map(|index| self.length.0 - self.table[*index].filled);
         BlockCount(self.capacity().0 - self.free().0 - room.sum::<u64>())
+    }
+
+    /// The blocks that hold no data and that no shard can get, even by compaction: the ends of closed
+    /// segments that are too short, the rest of the other streams' segments, and the padding of packs.
+    pub(crate) fn unusable(&self) -> BlockCount {
+        let in_use = self.table.iter().enumerate().filter(|(_, segment)| segment.live_bytes > 0);
+        let bytes = in_use.map(|(index, segment)| {
+            let room = BlockCount(self.length.0 - segment.filled);
+            let is_usable = self.open[Stream::Payload as usize] == Some(index)
+                || room.0 > RUN_BLOCKS && self.partial.contains(&index);
+            u64::from(segment.padding_bytes) + if is_usable { 0 } else { room.bytes() }
+        });
+        BlockCount::covering(bytes.sum())
     }
 
     /// Withdraws up to `count` segments from allocation, except those that hold one of `unmovable`.

@@ -269,3 +269,60 @@ fn a_nearly_full_drive_drops_only_the_unsealed_shards_that_were_never_written() 
         assert!(matches!(drive.handle(Request::StageSeal { payload: slow }).await, Reply::Done));
     });
 }
+
+#[test]
+fn paused_uploads_in_every_segment_do_not_keep_deleted_space_from_small_objects() {
+    let disk = disk(1);
+    with_drive(&disk, 2, |drive, runtime| async move {
+        let (mut prng, mut shards, mut paused) = (Prng::new(1), Vec::new(), Vec::new());
+        let write_run = async |payload| {
+            let buffer = run_buffer(payload, 4, 0).into();
+            let reply = drive.handle(Request::StageWrite { payload, run: 0, buffer }).await;
+            assert!(matches!(reply, Reply::Done), "{reply:?}");
+        };
+        while status(&drive).await.free_bytes > SEGMENT.bytes() {
+            let (payload, key) = (PayloadId(paused.len() as u128), key("k"));
+            let operation = OperationId(payload.0);
+            let open = Request::StageOpen { payload, key, operation, length_blocks: 4 };
+            assert!(matches!(drive.handle(open).await, Reply::Done));
+            write_run(payload).await;
+            paused.push((payload, Shape::Run { blocks: 4 }));
+            for shard in [(); 8].map(|()| draw(&mut prng, &LARGE)) {
+                assert!(write(&drive, shard).await);
+                shards.push(shard);
+            }
+        }
+        for shard in shards.into_iter().step_by(2) {
+            delete(&drive, shard).await;
+        }
+        runtime.sleep(Duration::from_secs(2)).await;
+        let added = fill(&drive, &mut prng, &SMALL, 30).await;
+        assert!(added.iter().map(bytes_of).sum::<u64>() > 25 * SEGMENT.bytes());
+        for (payload, _) in &paused {
+            let sealed = drive.handle(Request::StageSeal { payload: *payload }).await;
+            assert!(matches!(sealed, Reply::Done), "{sealed:?}");
+        }
+        check(&drive, &[paused, added].concat()).await;
+    });
+    audit(&disk);
+}
+
+/// Two shards of 700 KiB leave a third of a 2 MiB segment unused.
+#[test]
+fn a_small_drive_is_not_full_before_its_announced_capacity() {
+    for (mebibytes, kib) in [(128, 700..701), (256, 100..1000), (128, MIXED)] {
+        let disk = SimDisk::new(1, BlockCount::covering(mebibytes << 20));
+        in_world(&disk, 1, |storage, runtime| async move {
+            let format = FormatOptions { segment_blocks: None, ..format() };
+            Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+        });
+        with_drive(&disk, 2, move |drive, runtime| async move {
+            fill(&drive, &mut Prng::new(1), &kib, 200).await;
+            idle(&drive, &runtime).await;
+            fill(&drive, &mut Prng::new(2), &kib, 200).await;
+            let full = status(&drive).await;
+            assert!(full.free_bytes <= (kib.end << 10) + full.capacity_bytes / 100, "{full:?}");
+            assert!(full.capacity_bytes > mebibytes << 19, "{full:?}");
+        });
+    }
+}
