@@ -6,10 +6,22 @@
 
 use std::time::Duration;
 
+use basalt_engine::seam::Random;
+
 use super::admission::Admission;
 
 /// What a fully used budget must move.
 const TURNOVER_BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+/// A shorter jitter is not worth a timer.
+const JITTER_MIN: Duration = Duration::from_millis(100);
+const JITTER_MAX: Duration = Duration::from_secs(2);
+
+/// A random delay for the next drive I/O of a slow transfer, whose socket covers `buffered` of its client's time.
+/// Clients that start together at one rate would otherwise reach the drives in bursts, which delay other requests.
+pub fn jitter(random: &impl Random, buffered: Duration) -> Option<Duration> {
+    let micros = buffered.min(JITTER_MAX).as_micros() as u64;
+    (buffered >= JITTER_MIN).then(|| Duration::from_micros(random.random_u64() % micros))
+}
 
 /// How far one transfer is behind its minimum rate.
 pub struct Pace {

@@ -28,11 +28,14 @@ use super::Stager;
 use crate::encryption::chunks::TAG_BYTES;
 use crate::error::{Error, Result};
 use crate::payload::admission::{Admission, Permit};
+use crate::payload::pace::jitter;
 
 const COPIES: usize = 2;
 /// The spools of a core share their budget equally, within these chunk sizes. The limit on connections
 /// accounts for the smallest.
 const CHUNK_BLOCKS: (u64, u64) = (4, 63);
+/// What a socket receives without being read, at the least.
+const SOCKET_BYTES: usize = 64 << 10;
 const READ_AT_ONCE: usize = 4;
 /// How long a drive may take for a request before another one is used.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -54,6 +57,8 @@ pub(super) struct Spool {
     tail_permit: Option<Permit>,
     bytes: u64,
     renewed: Moment,
+    /// When the last chunk was written.
+    written: Moment,
 }
 
 struct Chunk {
@@ -92,6 +97,7 @@ impl Spool {
             tail_permit,
             bytes,
             renewed,
+            written: renewed,
         }
     }
 
@@ -124,6 +130,7 @@ impl Spool {
             if later.is_empty() {
                 return Ok(());
             }
+            self.stagger().await;
             self.write_tail().await?;
             bytes = later;
         }
@@ -146,6 +153,16 @@ impl Spool {
         Ok(bytes)
     }
 
+    /// Delays a complete chunk by at most the time that the client needs to fill its socket.
+    async fn stagger(&self) {
+        let (runtime, bytes) = (self.stager.runtime(), self.tail.len());
+        let period = runtime.now().since(self.written);
+        let buffered = period.mul_f64(SOCKET_BYTES.min(bytes) as f64 / bytes as f64);
+        if let Some(delay) = jitter(runtime, buffered) {
+            runtime.sleep(delay).await;
+        }
+    }
+
     async fn write_tail(&mut self) -> Result<()> {
         let payload = PayloadId(self.stager.runtime().random_u128());
         let chunk = Chunk { payload, bytes: self.tail.len() + TAG_BYTES, drives: SmallVec::new() };
@@ -165,7 +182,7 @@ impl Spool {
             }
         }
         self.drives.extend(&written);
-        self.tail_permit = None;
+        (self.tail_permit, self.written) = (None, self.stager.runtime().now());
         if written.is_empty() { Err(failure) } else { Ok(()) }
     }
 

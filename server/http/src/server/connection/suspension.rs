@@ -12,7 +12,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_s3::limits::timeouts::{ConnectionWatchdog, Download};
-use basalt_store::payload::pace::Pace;
+use basalt_store::payload::pace::{Pace, jitter};
 use futures_util::future::LocalBoxFuture;
 use hyper::rt::{Read, ReadBufCursor, Write};
 
@@ -20,6 +20,9 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 const PAUSE: Duration = Duration::from_secs(1);
 /// Bounds the copy for a body that does not stop when it is suspended.
 const UNSENT_BYTES_MAX: usize = 2 << 20;
+/// A client that takes less between two suspensions reads steadily. One that takes more reads in bursts, and would
+/// notice a delay.
+const STEADY_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct SuspendingStream<S> {
     /// Reports its waits to `watch`.
@@ -32,6 +35,10 @@ pub(super) struct SuspendingStream<S> {
     /// Wakes the task for the next check of a write that waits.
     timer: Option<LocalBoxFuture<'static, ()>>,
     unsent: Vec<u8>,
+    /// The bytes sent since the last suspension ended.
+    cycle_bytes: usize,
+    /// Ends the suspension of a steady client.
+    delay: Option<LocalBoxFuture<'static, ()>>,
 }
 
 impl<S: Write + Unpin> SuspendingStream<S> {
@@ -49,6 +56,8 @@ impl<S: Write + Unpin> SuspendingStream<S> {
             last_wait: Duration::ZERO,
             timer: None,
             unsent: Vec::new(),
+            cycle_bytes: usize::MAX,
+            delay: None,
         }
     }
 
@@ -61,6 +70,7 @@ impl<S: Write + Unpin> SuspendingStream<S> {
         let bytes = ready!(Pin::new(&mut self.stream).poll_write_vectored(task, slices))?;
         self.pace.record(waited.unwrap_or_default(), bytes);
         self.last_wait = waited.unwrap_or(self.last_wait);
+        self.cycle_bytes = self.cycle_bytes.saturating_add(bytes);
         Poll::Ready(Ok(bytes))
     }
 
@@ -75,22 +85,35 @@ impl<S: Write + Unpin> SuspendingStream<S> {
                 bytes => self.unsent = self.unsent[bytes..].to_vec(),
             }
         }
-        if let Download::Suspended { .. } = self.watch.download().get() {
+        if let Download::Suspended { .. } = self.watch.download().get()
+            && self.poll_delay(task).is_ready()
+        {
+            (self.delay, self.cycle_bytes) = (None, 0);
             self.watch.download().set(Download::Flowing);
             task.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
     }
 
+    /// The kernel reports a socket as writable when half of its unsent bytes are gone, so the rest lasts as long again.
+    fn poll_delay(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        if self.delay.is_none() && self.cycle_bytes < STEADY_BYTES_MAX {
+            self.delay = jitter(&self.runtime, self.last_wait / 2).map(|delay| self.sleep(delay));
+        }
+        self.delay.as_mut().map_or(Poll::Ready(()), |delay| delay.as_mut().poll(task))
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        let runtime = self.runtime.clone();
+        Box::pin(async move { runtime.sleep(duration).await })
+    }
+
     /// Resolves when the download of a write that waits is to be suspended.
     fn poll_too_slow(&mut self, task: &mut Context<'_>) -> Poll<()> {
         let waiting = self.watch.write_wait().unwrap_or_default();
         while waiting.max(self.last_wait) < PAUSE && !self.pace.must_yield(waiting, 0) {
-            let timer = self.timer.get_or_insert_with(|| {
-                let runtime = self.runtime.clone();
-                Box::pin(async move { runtime.sleep(Pace::GRACE).await })
-            });
-            ready!(timer.as_mut().poll(task));
+            let timer = self.timer.take().unwrap_or_else(|| self.sleep(Pace::GRACE));
+            ready!(self.timer.insert(timer).as_mut().poll(task));
             self.timer = None;
         }
         Poll::Ready(())

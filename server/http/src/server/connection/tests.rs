@@ -353,3 +353,43 @@ fn heads_that_are_too_long_or_ambiguous_are_refused() {
     assert!(settle(connection.as_mut()).is_ready());
     assert!(!setting.pipe.receive().contains("/hidden"));
 }
+
+/// Suspends a download twice for 4 s, with `burst_bytes` in between. Returns the tenths of a second that it then waits.
+fn resumption_delay(runtime: &TestRuntime, burst_bytes: usize) -> u32 {
+    let (pipe, task) = (Pipe::default(), &mut Context::from_waker(std::task::Waker::noop()));
+    let watch = Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
+    let (counters, pace) = (Rc::default(), Pace::new(&Admission::new(1), 1));
+    let stream =
+        MonitoredStream { stream: pipe.clone(), watch: watch.clone(), counters, is_shut: false };
+    let mut stream = SuspendingStream::new(stream, watch.clone(), runtime.handle(), pace);
+    watch.download().set(Download::Flowing);
+    let delays = [0, burst_bytes].map(|bytes| {
+        assert!(Pin::new(&mut stream).poll_write(task, &vec![0; bytes]).is_ready());
+        pipe.block();
+        while Pin::new(&mut stream).poll_write(task, b"x").is_pending() {
+            runtime.pass(SECOND);
+        }
+        assert_ne!(watch.download().get(), Download::Flowing);
+        runtime.pass(4 * SECOND - watch.write_wait().unwrap());
+        pipe.unblock();
+        let mut tenths = 0;
+        while Pin::new(&mut stream).poll_flush(task).is_pending()
+            || watch.download().get() != Download::Flowing
+        {
+            runtime.pass(SECOND / 10);
+            tenths += 1;
+        }
+        tenths
+    });
+    assert_eq!(delays[0], 0, "one pause says nothing about the client's rate");
+    delays[1]
+}
+
+#[test]
+fn steady_slow_downloads_resume_at_different_times_and_bursts_at_once() {
+    let runtime = TestRuntime::default();
+    let delays = (0..40).map(|_| resumption_delay(&runtime, 256 << 10));
+    let delays = std::collections::BTreeSet::from_iter(delays);
+    assert!(delays.len() >= 10 && delays.last() <= Some(&20), "{delays:?}");
+    assert_eq!(resumption_delay(&runtime, 8 << 20), 0);
+}
