@@ -322,7 +322,17 @@ impl Remote<'_> {
                 flow.as_ref().map_or(body.len() as u64, StreamingBody::left).into(),
             );
         }
-        Ok(OutboundRequest { method, to, headers, body, flow, answer_bytes_max, timeout, progress })
+        Ok(OutboundRequest {
+            method,
+            to,
+            headers,
+            body,
+            flow,
+            answer_bytes_max,
+            timeout,
+            progress,
+            may_be_slow: false,
+        })
     }
 }
 

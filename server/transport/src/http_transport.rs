@@ -23,7 +23,8 @@ use rustls::ClientConfig;
 
 use crate::certificates::TrustRoots;
 use crate::outbound::{
-    Cause, Fault, Origin, OutboundRequest, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
+    Cause, Fault, Origin, OutboundRequest, Pool, Progress, Proxies, Proxy, Response, Route, Scope,
+    Transport,
 };
 use crate::resolver::Resolver;
 use crate::stream::HttpStream;
@@ -110,7 +111,7 @@ impl Connections {
                 Err(fault) => return Err(fault),
             }
         }
-        let mut connection = self.open(&origin, route.scope).await?;
+        let mut connection = self.open(&origin, route.scope, &request.progress).await?;
         let response = connection.exchange(request).await?;
         if route.is_idempotent {
             self.keep(origin, connection);
@@ -145,10 +146,17 @@ impl Connections {
         });
     }
 
-    async fn open(&self, origin: &Origin, scope: Scope) -> Result<Connection, Fault> {
+    async fn open(
+        &self,
+        origin: &Origin,
+        scope: Scope,
+        progress: &Progress,
+    ) -> Result<Connection, Fault> {
         let (stream, proxy) = self.dial(origin, scope).await?;
         let peer = proxy.is_none().then(|| stream.peer_address().ip());
         let traffic = stream.traffic_counter();
+        // The TLS handshake counts as progress.
+        progress.attach(traffic.clone());
         if !origin.is_secure {
             return Connection::new(HttpStream::new(stream), traffic, peer, proxy.cloned()).await;
         }

@@ -47,6 +47,8 @@ pub struct OutboundRequest {
     /// The time-out of one attempt, from the look-up of the name to the end of the response.
     pub timeout: Duration,
     pub progress: Progress,
+    /// Makes [`client`] apply `timeout` only to a lack of progress: see [`Progress::too_slow`].
+    pub may_be_slow: bool,
 }
 
 #[derive(Clone, Debug)]

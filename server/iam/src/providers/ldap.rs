@@ -25,7 +25,7 @@ use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
-use basalt_transport::outbound::{Destination, Dialer};
+use basalt_transport::outbound::{Destination, Dialer, Progress};
 use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -43,6 +43,7 @@ const SUBSYSTEM: &str = "identity_ldap";
 const PORT: u16 = 636;
 /// So many people sign in at the same moment; each has a connection to the directory.
 const TRYING_MAX: usize = 256;
+/// Without progress.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay after a failed sign-in. Attempts for the same name also wait for each other.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
@@ -197,7 +198,8 @@ impl Client {
         let turn = self.turn((from, folded(name)))?;
         let _turn = turn.lock().await;
         let began = self.runtime.now();
-        let outcome = self.in_time(self.look_up(directory, name, Some(password))).await;
+        let look = |progress| self.look_up(directory, name, Some(password), progress);
+        let outcome = self.in_time(look).await;
         if !matches!(outcome, Ok(Some(_))) {
             let taken = self.runtime.now().since(began);
             self.runtime.sleep(REFUSED_AFTER.saturating_sub(taken)).await;
@@ -221,7 +223,7 @@ impl Client {
         directory: &Directory,
         name: &str,
     ) -> Result<Option<FederatedUser>, Error> {
-        self.in_time(self.look_up(directory, name, None)).await
+        self.in_time(|progress| self.look_up(directory, name, None, progress)).await
     }
 
     /// The directory's spelling of an entry's DN, given a DN or a user's login name; `None` if the
@@ -232,8 +234,8 @@ impl Client {
         entry: Entry,
         name: &str,
     ) -> Result<Option<String>, Error> {
-        let look = async {
-            let mut conversation = self.connect(directory).await?;
+        let look = async |progress| {
+            let mut conversation = self.connect(directory, progress).await?;
             let found = match Dn::parse(name) {
                 None if entry == Entry::Group => None,
                 None => person(&mut conversation, directory, name).await?.map(|person| person.dn),
@@ -252,7 +254,8 @@ impl Client {
 
     /// Whether the directory accepts the lookup account.
     pub async fn reaches(&self, directory: &Directory) -> bool {
-        let Ok(conversation) = self.in_time(self.connect(directory)).await else { return false };
+        let connect = |progress| self.connect(directory, progress);
+        let Ok(conversation) = self.in_time(connect).await else { return false };
         conversation.end().await;
         true
     }
@@ -260,8 +263,8 @@ impl Client {
     /// Whether the directory is reachable and has all search bases. Otherwise existing users would
     /// appear to be removed.
     pub async fn is_whole(&self, directory: &Directory) -> bool {
-        let look = async {
-            let (mut conversation, mut is_whole) = (self.connect(directory).await?, true);
+        let look = async |progress| {
+            let (mut conversation, mut is_whole) = (self.connect(directory, progress).await?, true);
             for base in [Entry::User, Entry::Group].iter().flat_map(|of| directory.bases(*of)) {
                 is_whole &= conversation.search(base, Scope::Base, every(), &[]).await?.is_some();
             }
@@ -273,17 +276,24 @@ impl Client {
 
     async fn in_time<T>(
         &self,
-        work: impl Future<Output = Result<T, session::Error>>,
+        work: impl AsyncFnOnce(Progress) -> Result<T, session::Error>,
     ) -> Result<T, Error> {
         let unanswered = |reason: String| Error::Unanswered(format!("LDAP: {reason}"));
-        match select(pin!(work), pin!(self.runtime.sleep(TIMEOUT))).await {
+        let progress = Progress::default();
+        let too_slow = pin!(progress.too_slow(&self.runtime, TIMEOUT));
+        match select(pin!(work(progress.clone())), too_slow).await {
             Either::Left((outcome, _)) => outcome.map_err(|error| unanswered(error.to_string())),
-            Either::Right(_) => Err(unanswered("timed out".to_owned())),
+            Either::Right((reason, _)) => Err(unanswered(reason)),
         }
     }
 
-    async fn connect(&self, directory: &Directory) -> Result<LdapSession, session::Error> {
-        let mut conversation = LdapSession::new((self.dialer)(directory.to.clone()).await?);
+    async fn connect(
+        &self,
+        directory: &Directory,
+        progress: Progress,
+    ) -> Result<LdapSession, session::Error> {
+        let mut conversation =
+            LdapSession::new((self.dialer)(directory.to.clone()).await?, progress);
         if directory.starts_tls {
             conversation = conversation.start_tls().await?;
         }
@@ -297,8 +307,9 @@ impl Client {
         directory: &Directory,
         name: &str,
         password: Option<&str>,
+        progress: Progress,
     ) -> Result<Option<FederatedUser>, session::Error> {
-        let mut conversation = self.connect(directory).await?;
+        let mut conversation = self.connect(directory, progress).await?;
         let Some(LdapUserEntry { dn, name }) = person(&mut conversation, directory, name).await?
         else {
             return Ok(None);

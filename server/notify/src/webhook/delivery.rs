@@ -425,5 +425,6 @@ fn outbound_request(target: &Target, documents: &[Bytes]) -> OutboundRequest {
         answer_bytes_max: ANSWER_BYTES_MAX,
         timeout: target.timeout,
         progress: Default::default(),
+        may_be_slow: !target.is_timeout_configured,
     }
 }

@@ -40,6 +40,8 @@ pub struct Target {
     pub pause: Duration,
     /// For each attempt.
     pub timeout: Duration,
+    /// The operator's `timeout` limits the whole attempt. The default applies only to a lack of progress.
+    pub is_timeout_configured: bool,
 }
 
 /// The enabled targets of a subsystem.
@@ -140,6 +142,7 @@ impl Target {
             attempts: (retries > 0).then_some(retries + 1),
             pause: duration("retry_interval", PAUSE)?,
             timeout: duration("http_timeout", TIMEOUT)?,
+            is_timeout_configured: get("http_timeout").is_some(),
         }))
     }
 

@@ -244,3 +244,24 @@ fn the_refusal_of_an_endpoint_does_not_show_its_password() {
     let text = format!("{refusal:?}");
     assert!(text.contains("logs.example") && !text.contains("secret"), "{text}");
 }
+
+#[test]
+fn only_a_configured_timeout_limits_the_whole_attempt() {
+    let simulation = Simulation::new(1);
+    let seen = Rc::new(RefCell::new(Vec::new()));
+    let timeouts = Rc::clone(&seen);
+    let transport = Mock::transport(move |request| {
+        timeouts.borrow_mut().push(request.timeout.as_secs());
+        std::future::ready(Some(response(200, &[], "")))
+    });
+    let part = CoreShare { node: "node:9000".to_owned(), core: 0, cores: 1 };
+    let webhooks =
+        Webhooks::new(simulation.group().into(), transport, part, SharedMemory::unlimited());
+    for settings in [&[("HTTP_TIMEOUT", "7s")][..], &[]] {
+        webhooks.set_targets(&[target(settings)]);
+        send(&webhooks, [1]);
+        simulation.run_for(Duration::from_secs(1));
+    }
+    // 5 s, and the time of 128 KiB at the minimum rate.
+    assert_eq!(seen.take(), [7, 133]);
+}

@@ -1,13 +1,16 @@
 //! The client above a [`Transport`]: credentials from the URL, redirects, retries and the limit on responses.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 use http::header::AUTHORIZATION;
 
+use super::progress::time_for;
 use super::redirect::{self, REDIRECTS_MAX, Scope};
 use super::retry::{Retries, is_transient};
 use super::{
@@ -16,6 +19,8 @@ use super::{
 
 /// Attempts of a GET to an identity provider. A person is waiting, so the pauses are short.
 const PROVIDER_RETRIES: Retries = Retries::new(3, Duration::from_secs(5));
+/// An allowance for the headers and handshakes of one attempt.
+const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// The kind of remote service, which determines the retry and redirect rules. Signed S3 requests
 /// have their own client.
@@ -69,18 +74,24 @@ impl Client {
         }
         request.to = url::without_userinfo(&request.to);
         let bytes_max = request.answer_bytes_max;
+        let stall_timeout = request.may_be_slow.then_some(request.timeout);
+        if request.may_be_slow {
+            // Ends an exchange whose traffic is neither request nor response, such as endless 1xx responses.
+            request.timeout += time_for((request.body.len() + bytes_max + OVERHEAD_BYTES) as u64);
+        }
         match self.service {
             Service::Webhook => {
-                let mut response = self.follow_redirects(request).await?;
+                let mut response = self.follow_redirects(request, stall_timeout).await?;
                 response.body.truncate(bytes_max);
                 Ok(response)
             }
-            Service::IdentityProvider if request.method.is_safe() => {
-                within_limit(self.retry(&request, PROVIDER_RETRIES).await?, bytes_max)
-            }
+            Service::IdentityProvider if request.method.is_safe() => within_limit(
+                self.retry(&request, stall_timeout, PROVIDER_RETRIES).await?,
+                bytes_max,
+            ),
             Service::IdentityProvider => {
                 let route = Route { scope: Scope::Any, is_idempotent: false };
-                within_limit(self.transport.send(request, route).await?, bytes_max)
+                within_limit(self.exchange(request, route, stall_timeout).await?, bytes_max)
             }
         }
     }
@@ -88,10 +99,11 @@ impl Client {
     async fn retry(
         &self,
         request: &OutboundRequest,
+        stall_timeout: Option<Duration>,
         mut retries: Retries,
     ) -> Result<Response, Fault> {
         loop {
-            let outcome = self.follow_redirects(request.clone()).await;
+            let outcome = self.follow_redirects(request.clone(), stall_timeout).await;
             let response = outcome.as_ref().ok();
             if !is_transient(&outcome, true) || !retries.wait(&self.runtime, response).await {
                 return outcome;
@@ -100,12 +112,16 @@ impl Client {
     }
 
     /// The time-out of the request covers all of its redirects.
-    async fn follow_redirects(&self, mut request: OutboundRequest) -> Result<Response, Fault> {
+    async fn follow_redirects(
+        &self,
+        mut request: OutboundRequest,
+        stall_timeout: Option<Duration>,
+    ) -> Result<Response, Fault> {
         let deadline = self.runtime.now().plus(request.timeout);
         let mut scope = Scope::Any;
         for _ in 0..=REDIRECTS_MAX {
             let route = Route { scope, is_idempotent: true };
-            let response = self.transport.send(request.clone(), route).await?;
+            let response = self.exchange(request.clone(), route, stall_timeout).await?;
             if !redirect::is_redirect(&response) {
                 return Ok(response);
             }
@@ -114,6 +130,21 @@ impl Client {
             request.timeout = deadline.since(self.runtime.now());
         }
         Err(Fault::new(Cause::Final, format!("it redirects more than {REDIRECTS_MAX} times")))
+    }
+
+    async fn exchange(
+        &self,
+        request: OutboundRequest,
+        route: Route,
+        stall_timeout: Option<Duration>,
+    ) -> Result<Response, Fault> {
+        let progress = request.progress.clone();
+        let response = self.transport.send(request, route);
+        let Some(timeout) = stall_timeout else { return response.await };
+        match select(response, pin!(progress.too_slow(&self.runtime, timeout))).await {
+            Either::Left((outcome, _)) => outcome,
+            Either::Right((reason, _)) => Err(Fault::new(Cause::Final, reason)),
+        }
     }
 }
 
@@ -146,6 +177,41 @@ mod tests {
         let runtime = simulation.group();
         let outcome = client(&runtime.clone().into(), &transport, service)(request(method, url));
         (simulation.block_on(&runtime, outcome), sent.take())
+    }
+
+    /// Whether a request succeeds whose connection carries `bytes(second)` in total and responds after 60 s.
+    fn survives(service: Service, method: Method, bytes: fn(u64) -> u64) -> bool {
+        let simulation = Simulation::new(1);
+        let runtime = simulation.group();
+        let clock = runtime.clone();
+        let transport = Mock::transport(move |request| {
+            assert!(request.timeout > Duration::from_secs(60) && request.timeout.as_secs() < 100);
+            let (clock, counting, began) = (clock.clone(), clock.clone(), clock.now());
+            let seconds = move || counting.now().since(began).as_secs();
+            request.progress.attach(Rc::new(move || Some(bytes(seconds()))));
+            async move {
+                clock.sleep(Duration::from_secs(60)).await;
+                status(200)
+            }
+        });
+        let (timeout, usual) = (Duration::from_secs(5), request(method, "http://a.test/"));
+        let request = OutboundRequest { timeout, may_be_slow: true, ..usual };
+        let outcome = client(&runtime.clone().into(), &transport, service)(request);
+        simulation.block_on(&runtime, outcome).is_ok()
+    }
+
+    #[test]
+    fn a_slow_exchange_succeeds_and_one_that_stalls_or_trickles_times_out() {
+        for (service, method) in [
+            (Service::Webhook, Method::POST),
+            (Service::IdentityProvider, Method::GET),
+            (Service::IdentityProvider, Method::POST),
+        ] {
+            assert!(survives(service, method.clone(), |second| second * 1100));
+            assert!(survives(service, method.clone(), |second| second / 4 * 8000));
+            assert!(!survives(service, method.clone(), |second| second * 100));
+            assert!(!survives(service, method, |second| second.min(40) << 20));
+        }
     }
 
     fn status(status: u16) -> Option<Response> {

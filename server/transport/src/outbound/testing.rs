@@ -68,6 +68,7 @@ pub fn request(method: Method, url: &str) -> OutboundRequest {
         answer_bytes_max: 100,
         timeout: Duration::from_secs(30),
         progress: Default::default(),
+        may_be_slow: false,
     }
 }
 

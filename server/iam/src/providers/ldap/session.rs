@@ -1,8 +1,10 @@
 //! A session with an LDAP server, with one request in flight at a time.
 
+use std::cell::Cell;
 use std::io;
+use std::rc::Rc;
 
-use basalt_transport::outbound::RawConnection;
+use basalt_transport::outbound::{Progress, RawConnection};
 use bytes::{Buf, BytesMut};
 use rasn::types::OctetString;
 use rasn_ldap::{
@@ -58,6 +60,9 @@ pub(super) struct LdapSession {
     line: Box<dyn RawConnection>,
     received: BytesMut,
     last: u32,
+    /// Each bind and each search is a step. Pages are not, so endless empty ones time out.
+    progress: Progress,
+    bytes_received: Rc<Cell<u64>>,
 }
 
 /// An entry that a search has found.
@@ -83,8 +88,12 @@ impl Outcome {
 }
 
 impl LdapSession {
-    pub(super) fn new(line: Box<dyn RawConnection>) -> Self {
-        Self { line, received: BytesMut::new(), last: 0 }
+    pub(super) fn new(line: Box<dyn RawConnection>, progress: Progress) -> Self {
+        let bytes_received = Rc::new(Cell::new(0));
+        let counter = Rc::clone(&bytes_received);
+        progress.attach(Rc::new(move || Some(counter.get())));
+        progress.begin_step();
+        Self { line, received: BytesMut::new(), last: 0, progress, bytes_received }
     }
 
     /// Upgrades the connection to TLS. Data received before the handshake is unprotected and is
@@ -119,6 +128,7 @@ impl LdapSession {
 
     /// Binds as `dn`, or anonymously if the password is empty.
     pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, Error> {
+        self.progress.begin_step();
         let password = AuthenticationChoice::Simple(password.as_bytes().into());
         self.send(ProtocolOp::BindRequest(BindRequest::new(3, dn.into(), password)), None).await?;
         let Response::Bind(outcome) = self.next().await?.0.response else {
@@ -139,6 +149,7 @@ impl LdapSession {
         filter: Filter,
         attributes: &[&str],
     ) -> Result<Option<Vec<SearchEntry>>, Error> {
+        self.progress.begin_step();
         let request = search_request(base, scope, filter, attributes);
         let page = |cookie| message::page_control(PAGE_ENTRIES, cookie);
         let mut control = (scope == Scope::Subtree).then(|| page(OctetString::default()));
@@ -214,6 +225,7 @@ impl LdapSession {
             if more.is_empty() {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
+            self.bytes_received.update(|bytes| bytes + more.len() as u64);
             self.received.extend_from_slice(&more);
         }
     }

@@ -77,7 +77,7 @@ fn found(responses: &[Vec<u8>]) -> Result<Option<usize>, String> {
 }
 
 fn speaking(bytes: Vec<u8>) -> LdapSession {
-    LdapSession::new(Box::new(ScriptedConnection(Some(bytes))))
+    LdapSession::new(Box::new(ScriptedConnection(Some(bytes))), Progress::default())
 }
 
 /// Whether somebody with this password is let in.
@@ -244,4 +244,65 @@ fn guesses_take_their_time() {
             },
         );
     });
+}
+
+/// Gives out the responses of another connection in pieces, each after a pause.
+struct SlowConnection {
+    inner: Box<dyn RawConnection>,
+    runtime: RuntimeHandle,
+    pause: Duration,
+    piece_bytes: usize,
+    unread: Bytes,
+}
+
+impl RawConnection for SlowConnection {
+    fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
+        self.inner.send(bytes)
+    }
+    fn receive(&mut self) -> LocalBoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move {
+            self.runtime.sleep(self.pause).await;
+            if self.unread.is_empty() {
+                self.unread = self.inner.receive().await?;
+            }
+            Ok(self.unread.split_to(self.piece_bytes.min(self.unread.len())))
+        })
+    }
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn RawConnection>>> {
+        async { Ok(self as Box<dyn RawConnection>) }.boxed_local()
+    }
+}
+
+#[test]
+fn a_slow_directory_is_waited_for_unless_it_stalls_or_trickles() {
+    let long_name = &*format!("cn={},dc=test", "a".repeat(100_000)).leak();
+    let environment = Environment::of(&[
+        ("MINIO_IDENTITY_LDAP_SERVER_ADDR", "directory.test"),
+        ("MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN", super::testing::ACCOUNT.0),
+        ("MINIO_IDENTITY_LDAP_LOOKUP_BIND_PASSWORD", super::testing::ACCOUNT.1),
+        ("MINIO_IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN", "dc=test"),
+        ("MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER", "(uid=%s)"),
+    ]);
+    let signs_in = |dn, seconds, piece_bytes| {
+        let simulation = Simulation::new(1);
+        let (group, directory) = (simulation.group(), super::testing::TestDirectory::default());
+        directory.set(vec![(dn, "word", vec![("uid", "ann")])]);
+        let (runtime, pause) = (RuntimeHandle::from(group.clone()), Duration::from_secs(seconds));
+        let dialer: Dialer = Rc::new(move |to| {
+            let (inner, runtime) = (directory.connect(&to).expect("reachable"), runtime.clone());
+            let slow = SlowConnection { inner, runtime, pause, piece_bytes, unread: Bytes::new() };
+            std::future::ready(Ok(Box::new(slow) as Box<dyn RawConnection>)).boxed_local()
+        });
+        let client = Client::new(group.clone().into(), dialer);
+        let settings = Directory::decide(&environment).expect("good").expect("switched on");
+        let outcome = async move { client.authenticate(&settings, ("ann", "word"), HERE).await };
+        match simulation.block_on(&group, outcome) {
+            Err(Error::Unanswered(reason)) if reason.contains("timed out") => false,
+            outcome => outcome.map(|_| true).expect("no other error"),
+        }
+    };
+    assert!(signs_in("uid=ann,dc=test", 3, 2000), "several slow responses");
+    assert!(signs_in(long_name, 1, 2000), "one long response");
+    assert!(!signs_in(long_name, 1, 100), "a trickle");
+    assert!(!signs_in("uid=ann,dc=test", 30, 2000), "a stall");
 }

@@ -34,6 +34,7 @@ const DOWN_FOR: Duration = Duration::from_secs(60);
 const RENEWED_AFTER: Duration = Duration::from_secs(30);
 /// After a failure it is asked again.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// Without progress.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
@@ -261,6 +262,7 @@ fn outbound_request(at: &Uri, authorization: Option<HeaderValue>) -> OutboundReq
         answer_bytes_max: DOCUMENT_BYTES_MAX,
         timeout: TIMEOUT,
         progress: Default::default(),
+        may_be_slow: true,
     }
 }
 
