@@ -12,6 +12,7 @@ use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use serde::{Deserialize, Serialize};
 
+use crate::identity;
 use crate::policy::{ConditionValue, ConditionValues, Key, Kind, Name};
 
 /// The enabled identity providers.
@@ -19,6 +20,8 @@ use crate::policy::{ConditionValue, ConditionValues, Key, Kind, Name};
 pub struct Providers {
     pub openid: Vec<openid::Provider>,
     pub ldap: Option<ldap::Directory>,
+    /// Why a provider was left out. Its users must not be taken for those of a removed one.
+    unusable: Option<String>,
 }
 
 /// A user who has signed in through an identity provider.
@@ -83,7 +86,30 @@ impl Providers {
     pub fn decide(environment: &Environment) -> Result<Self, CommandError> {
         let (openid, ldap) =
             (openid::providers(environment)?, ldap::Directory::decide(environment)?);
-        Ok(Self { openid, ldap })
+        Ok(Self { openid, ldap, unusable: None })
+    }
+
+    /// As [`Self::decide`], but leaves out the providers whose settings are invalid.
+    pub fn usable(environment: &Environment) -> Self {
+        let mut unusable = None;
+        let mut reject = |error: CommandError| unusable = Some(error.one_line());
+        let openid = openid::usable_providers(environment, &mut reject);
+        let ldap = ldap::Directory::decide(environment).map_err(reject).ok().flatten();
+        Self { openid, ldap, unusable }
+    }
+
+    /// As [`Self::standing`], but fails if the user's provider may be one that was left out.
+    pub fn checked_standing(
+        &self,
+        guest: &FederatedUser,
+    ) -> identity::Result<Option<PolicySource>> {
+        match (self.standing(guest), &self.unusable) {
+            (None, Some(reason)) => Err(identity::Error::Unclear {
+                what: "the identity provider settings".to_owned(),
+                reason: reason.clone(),
+            }),
+            (standing, _) => Ok(standing),
+        }
     }
 
     /// The source of the user's policies; `None` if its provider no longer exists.

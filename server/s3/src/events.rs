@@ -85,7 +85,8 @@ impl Notifier {
     pub(crate) fn needs_rules(&self, request: &Request) -> bool {
         use Operation as O;
         let has_targets = self.targets.is_active();
-        let may_have_targets = has_targets || self.settings.are_unread();
+        let may_have_targets =
+            has_targets || self.settings.are_unread() || self.settings.has_unusable_targets();
         match request.operation {
             // These can do without the drives that have the settings, and wait for them only at a start.
             O::GetObject | O::HeadObject => has_targets,
@@ -102,7 +103,7 @@ impl Notifier {
         if self.settings.are_unread() {
             event_context.rules = Box::pin(self.rules_while_awaiting_settings(bucket)).await;
         }
-        if self.targets.is_active() {
+        if self.targets.is_active() || self.settings.has_unusable_targets() {
             event_context.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
                 Err(failure) if failure.code == Code::NoSuchBucket => None,
@@ -242,7 +243,7 @@ impl Notifier {
         for target in event_context.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
             if !is_durable {
                 targets.send_to(target, event.document());
-            } else if targets.have(target) || self.settings.are_unread() {
+            } else if self.may_exist(target) || self.settings.are_unread() {
                 let set = self.store.registers().place(bucket, key.as_bytes()).set;
                 self.outbox.publish(set, target, event.document(), &event_context.pending);
             }

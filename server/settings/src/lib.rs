@@ -7,12 +7,14 @@
 //! ([`Identities::providers`]).
 
 pub mod dynamic;
+mod usable;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_config::catalog;
 use basalt_config::environment::Environment;
 use basalt_config::stored::{SecretCipher, Stored, text};
 use basalt_engine::seam::{Clock, Moment, Random};
@@ -49,7 +51,15 @@ pub struct Settings {
     base_config: Arc<BaseConfig>,
     /// Set from the core's start until it has applied the stored settings.
     unread_since: Rc<Cell<Option<Moment>>>,
-    are_unusable: Rc<Cell<bool>>,
+    unusable_targets: Rc<RefCell<UnusableTargets>>,
+}
+
+/// The stored event targets whose settings this core cannot use.
+#[derive(Default)]
+struct UnusableTargets {
+    names: Vec<String>,
+    /// The settings cannot be decoded, so they may define any target.
+    are_unknown: bool,
 }
 
 impl Settings {
@@ -59,7 +69,7 @@ impl Settings {
             identities,
             base_config,
             unread_since: Rc::default(),
-            are_unusable: Rc::default(),
+            unusable_targets: Rc::default(),
         }
     }
 
@@ -68,9 +78,16 @@ impl Settings {
         self.unread_since.get().is_some()
     }
 
-    /// Whether this core has rejected the current stored settings, and runs with other values.
-    pub fn are_unusable(&self) -> bool {
-        self.are_unusable.get()
+    /// Whether the stored settings may define an event target that this core could not load.
+    pub fn has_unusable_targets(&self) -> bool {
+        let targets = self.unusable_targets.borrow();
+        targets.are_unknown || !targets.names.is_empty()
+    }
+
+    /// As [`Self::has_unusable_targets`], for one target.
+    pub fn is_unusable_target(&self, name: &str) -> bool {
+        let targets = self.unusable_targets.borrow();
+        targets.are_unknown || targets.names.iter().any(|target| target == name)
     }
 
     /// Waits until the stored settings are applied, or until a timeout.
@@ -148,8 +165,10 @@ impl Settings {
 
     /// The event targets that these lines name and would leave enabled.
     pub async fn enabled_event_targets(&self, text: &str) -> Result<Vec<Target>> {
-        let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
-        let mut targets = self.base_config.consider(&stored).map_err(Error::Refused)?.events;
+        let held = self.stored().await?;
+        let stored = held.with(text).map_err(Error::Refused)?;
+        let mut targets =
+            self.base_config.check_change(&held, &stored).map_err(Error::Refused)?.events;
         targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
         Ok(targets)
     }
@@ -244,7 +263,7 @@ impl Settings {
             let before = self.store.values().get_for_update(CURRENT).await?;
             let held = decode(before.bytes.clone())?;
             let mut stored = change(&held).map_err(Error::Refused)?;
-            self.base_config.consider(&stored).map_err(Error::Refused)?;
+            self.base_config.check_change(&held, &stored).map_err(Error::Refused)?;
             if stored.has_open_secrets() {
                 let keys = self.identities.keys().await?;
                 stored.seal(&*keys);
@@ -282,6 +301,7 @@ fn follow<'a>(
         let Settings { store, base_config, unread_since, .. } = &settings;
         unread_since.set(Some(store.runtime().now()));
         let mut seen: Option<Bytes> = None;
+        let mut applied = Stored::default();
         loop {
             let value = store.values().get(CURRENT).await;
             if matches!(value, Ok(None)) {
@@ -297,14 +317,24 @@ fn follow<'a>(
                 // If the keyring could not be read, the next poll tries again.
                 if !matches!(opened, Err(Error::Store(_))) {
                     let opened = opened.map_err(|error| format!("{error:?}"));
-                    let dynamic = opened.and_then(|stored| base_config.consider(&stored));
-                    settings.are_unusable.set(dynamic.is_err());
-                    match dynamic {
-                        Ok(dynamic) => apply(dynamic),
+                    let mut unusable = UnusableTargets::default();
+                    match opened.and_then(|stored| base_config.usable(&stored, &applied)) {
+                        Ok(usable) => {
+                            for (item, reason) in usable.rejected {
+                                tracing::warn!("a stored setting has no effect: {item}: {reason}");
+                                if item.starts_with(catalog::SUBSYSTEM) {
+                                    unusable.names.push(item);
+                                }
+                            }
+                            applied = usable.stored;
+                            apply(usable.config);
+                        }
                         Err(reason) => {
-                            tracing::warn!("the stored settings have no effect: {reason}")
+                            tracing::warn!("the stored settings have no effect: {reason}");
+                            unusable.are_unknown = true;
                         }
                     }
+                    settings.unusable_targets.replace(unusable);
                     seen = value;
                     unread_since.set(None);
                 }

@@ -100,3 +100,24 @@ fn secrets_go_on_with_new_root_credentials() {
         assert_eq!(password(&new.0.opened().await.expect("read")).as_deref(), Some("word"));
     });
 }
+
+#[test]
+fn an_invalid_item_keeps_its_previous_value_and_the_others_apply() {
+    let stored = |text| Stored::default().with(text).expect("known");
+    let previous =
+        stored("storage_class standard=EC:2 rrs=EC:2\naudit_webhook:a endpoint=http://a");
+    let now = stored(
+        "storage_class standard=EC:3 rrs=EC:1\napi requests_max=5\n\
+         audit_webhook:a endpoint=ftp://a batch_size=2\naudit_webhook:b endpoint=http://b",
+    );
+    let usable = base_config(&[]).usable(&now, &previous).expect("the previous ones are valid");
+    assert_eq!(
+        Vec::from_iter(usable.rejected.keys()),
+        ["audit_webhook:a", "storage_class standard"]
+    );
+    let expected = stored(
+        "storage_class standard=EC:2 rrs=EC:1\napi requests_max=5\n\
+         audit_webhook:a endpoint=http://a\naudit_webhook:b endpoint=http://b",
+    );
+    assert_eq!(Ok(usable.config), base_config(&[]).consider(&expected));
+}

@@ -181,7 +181,7 @@ impl<'a> Call<'a> {
 
     fn providers(&self, stored: &Stored, environment: &Environment) -> Providers {
         // What cannot be used is not switched on.
-        Providers::decide(&environment.over(stored.as_variables())).unwrap_or_default()
+        Providers::usable(&environment.over(stored.as_variables()))
     }
 }
 

@@ -43,8 +43,8 @@ impl Identities {
                 let keys = self.keys().await?;
                 stored.open(&*keys);
             }
-            let providers = Providers::decide(&self.environment.over(stored.as_variables()));
-            let providers = Rc::new(providers.map_err(|error| unclear(error.one_line()))?);
+            let providers =
+                Rc::new(Providers::usable(&self.environment.over(stored.as_variables())));
             self.known.keep_providers(generation, &providers);
             Ok(providers)
         })
@@ -69,7 +69,7 @@ impl Identities {
         &self,
         guest: &FederatedUser,
     ) -> Result<Option<Vec<String>>> {
-        let entries = match self.providers().await?.standing(guest) {
+        let entries = match self.providers().await?.checked_standing(guest)? {
             None => return Ok(None),
             Some(PolicySource::Policies(names)) => return Ok(Some(names)),
             Some(PolicySource::Entries(entries)) => entries,

@@ -125,7 +125,9 @@ impl Identities {
         expires_ms: u64,
     ) -> Result<Option<FederatedUser>> {
         let providers = self.providers().await?;
-        if expires_ms <= self.store.runtime().wall().0 || providers.standing(guest).is_none() {
+        if expires_ms <= self.store.runtime().wall().0
+            || providers.checked_standing(guest)?.is_none()
+        {
             return Ok(None);
         }
         if let Some(stored) = self.read::<StoredSignIn>(&name_of(guest)).await? {

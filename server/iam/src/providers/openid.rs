@@ -76,11 +76,27 @@ impl From<TokenError> for Error {
 /// The enabled providers. At most one may lack a role, because a request could not select among
 /// several.
 pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, CommandError> {
+    let mut first_error = None;
+    let providers = usable_providers(environment, |error| {
+        first_error.get_or_insert(error);
+    });
+    first_error.map_or(Ok(providers), Err)
+}
+
+/// The providers whose settings are valid, or none if they conflict with each other.
+pub(super) fn usable_providers(
+    environment: &Environment,
+    mut reject: impl FnMut(CommandError),
+) -> Vec<Provider> {
     let subsystem = subsystem(SUBSYSTEM).expect("it is there");
     let mut providers = Vec::new();
     for name in Stored::default().targets(subsystem, environment) {
-        providers.extend(Provider::decide(environment, &name)?);
+        providers.extend(Provider::decide(environment, &name).map_err(&mut reject).ok().flatten());
     }
+    require_distinct(providers).map_err(reject).unwrap_or_default()
+}
+
+fn require_distinct(providers: Vec<Provider>) -> Result<Vec<Provider>, CommandError> {
     let mut clients = BTreeSet::new();
     for provider in &providers {
         if !clients.insert(&provider.client_id) {

@@ -77,11 +77,13 @@ impl Notifier {
         let before = self.store.buckets().setting(bucket, SETTING).await?;
         self.require_targets().await?;
         // Without usable settings, only the stored rules show which other targets exist.
-        let stored = match self.settings.are_unusable() {
+        let stored = match self.settings.has_unusable_targets() {
             true => self.kept_rules(bucket).await?,
             false => Rules::default(),
         };
-        let is_target = |target: &str| self.targets.have(target) || stored.has_target(target);
+        let is_target = |target: &str| {
+            self.targets.have(target) || (self.may_exist(target) && stored.has_target(target))
+        };
         let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
         let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
         if kept.is_none() && before.is_none() {
@@ -99,9 +101,9 @@ impl Notifier {
         Ok(())
     }
 
-    /// A node that cannot use the stored settings does not know which targets they define.
-    fn may_exist(&self, target: &str) -> bool {
-        self.targets.have(target) || self.settings.are_unusable()
+    /// A target that this node cannot load may work on other nodes, or once its settings are corrected.
+    pub(super) fn may_exist(&self, target: &str) -> bool {
+        self.targets.have(target) || self.settings.is_unusable_target(target)
     }
 
     /// Fails while this core does not know the stored targets.

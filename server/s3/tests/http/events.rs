@@ -3,6 +3,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::units::SetIndex;
 use basalt_fixture::admin::{ROOT, ask, put_sealed, put_text};
 use basalt_fixture::form::TestForm;
 use basalt_fixture::world::{Response, World, crc32, etag, refused, world};
@@ -326,6 +327,49 @@ fn rules_survive_a_round_trip_through_a_node_that_cannot_use_the_settings() {
         assert_eq!(world.ask("PUT", "/bucket?notification", &[], &rules.body).status, 200);
         let unknown = rules.text().replace(":hook:webhook", ":unknown:webhook");
         assert_eq!(world.ask("PUT", "/bucket?notification", &[], unknown.as_bytes()).status, 400);
+    }
+}
+
+/// Stores settings without validation, as a node with other variables or another release may.
+fn store_settings(world: &World, settings: &Value) {
+    let (store, text) = (world.store.clone(), Bytes::from(settings.to_string()));
+    world.simulation.block_on(&world.runtime, async move {
+        let before = store.values().get_for_update(CURRENT).await.unwrap();
+        store.values().update(before, Some(text)).await.unwrap();
+    });
+}
+
+#[test]
+fn an_invalid_stored_setting_stops_neither_events_nor_other_changes() {
+    let world = world();
+    let arrived = hook(&world);
+    let settings = json!({
+        "storage_class": {"standard": "EC:9"},
+        "notify_webhook:broken": {"endpoint": "no URL"},
+        "notify_webhook:hook": {"endpoint": "http://hook.example", "auth_token": "word"},
+    });
+    restarted(&world, || store_settings(&world, &settings));
+    world.simulation.run_for(Duration::from_secs(2));
+    done(&world, "PUT", "/bucket/a", "");
+    assert_eq!(short(&arrived()), "Put a");
+    let change = |line| put_text(&world, ("PUT", "set-config-kv"), line).status;
+    assert_eq!(change("api requests_max=100"), 200);
+    assert_eq!(change("storage_class standard=EC:8"), 400);
+    assert_eq!(change("storage_class standard=EC:1"), 200);
+}
+
+#[test]
+fn events_are_stored_for_a_target_that_the_node_cannot_load() {
+    for settings in [json!({"notify_webhook:hook": {"endpoint": "no URL"}}), json!("undecodable")] {
+        let world = world();
+        let _arrived = hook(&world);
+        restarted(&world, || store_settings(&world, &settings));
+        world.simulation.run_for(Duration::from_secs(2));
+        done(&world, "PUT", "/bucket/a", "");
+        let mut queue = world.store.event_queue().scan(SetIndex(0), "notify_webhook:hook");
+        let batch =
+            world.simulation.block_on(&world.runtime, async move { queue.next_batch().await });
+        assert_eq!(batch.unwrap().map(|batch| batch.events), Some(1), "{settings}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! OpenID Connect as providers and SDKs use it: outages, tokens from files, long lists of groups, many tenants.
 
 use basalt_engine::seam::Spawn;
+use basalt_iam::identity::stored_settings::CURRENT;
 
 use super::*;
 
@@ -177,4 +178,33 @@ fn a_key_of_one_tenant_signs_for_no_other() {
     add_policy(&world, "tenants", &json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"}));
     let status = |tenant| sign_in(&world, &of_tenant(&provider, tenant, &json!(tenant)), "").status;
     assert_eq!(["a-1", "b-2"].map(status), [200, 400]);
+}
+
+#[test]
+fn an_invalid_provider_stops_only_its_own_users() {
+    let (world, provider) = begin();
+    set_up(&world, "");
+    let session =
+        Session::of(&sign_in(&world, &provider.token(&json!({"policy": "readonly"})), ""));
+    // Stores a value without validation, as a node with other variables or another release may.
+    let store_unchecked = |section: &'static str, key: &'static str| {
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let before = store.values().get_for_update(CURRENT).await.unwrap();
+            let mut settings: Value =
+                serde_json::from_slice(before.bytes.as_ref().unwrap()).unwrap();
+            settings[section][key] = "not valid".into();
+            store.values().update(before, Some(settings.to_string().into())).await.unwrap();
+        });
+        add_policy(
+            &world,
+            "publishes",
+            &json!({"Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}),
+        );
+    };
+    store_unchecked("identity_ldap", "server_addr");
+    store_unchecked("identity_openid:other", "config_url");
+    assert!(session.reads(&world, "key"));
+    store_unchecked("identity_openid:dex", "config_url");
+    assert_eq!(session.ask(&world, "GET", "/bucket/key").0 / 100, 5, "it is not taken for removed");
 }

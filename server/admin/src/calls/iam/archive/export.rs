@@ -51,7 +51,7 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
             None => (None, None),
             // The archive has no place for the provider, with which such a key ends.
             Some(FederatedUser { source: Source::OpenId { .. }, .. }) => continue,
-            Some(guest) if providers.standing(&guest).is_none() => {
+            Some(guest) if providers.checked_standing(&guest)?.is_none() => {
                 without_directory += 1;
                 continue;
             }
