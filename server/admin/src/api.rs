@@ -125,13 +125,9 @@ impl AdminApi {
             traced.is_signed_by(Some(administrator.signer()));
         }
         let form = authorize_body(&administrator, &asked, &target.query)?;
-        // Only these calls can report a late error: clients parse their response as JSON.
-        let keep_alive = match asked {
-            AdminRoute::OfBuckets(calls::buckets::Call::Import)
-            | AdminRoute::OfIdentities(calls::iam::Call::ImportAndTell) => {
-                std::mem::take(&mut body.keep_alive)
-            }
-            _ => KeepAlive::default(),
+        let keep_alive = match asked.is_kept_alive() {
+            true => std::mem::take(&mut body.keep_alive),
+            false => KeepAlive::default(),
         };
         let sent = AdminBody { headers, payload: administrator.payload.clone(), body, watch };
         let mut body = self.carried(form, sent, &administrator.secret).await?;
@@ -233,13 +229,18 @@ impl AdminApi {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
             }
             AdminRoute::OfSites(call) => {
-                Box::pin(self.sites.manage_sites((call, &target.query, &body), &asking)).await
+                let work = Box::pin(self.sites.manage_sites((call, &target.query, &body), &asking));
+                keep_alive.during(work, head).await
             }
             AdminRoute::OfTiers(call) => {
                 Box::pin(self.manage_tiers(call, &target.query, &body)).await
             }
             AdminRoute::OfProviders(call) => self.provide((call, &body), secret).await,
             AdminRoute::OfIdentities(call) => {
+                // A retry would start again from the first record, and time out again.
+                if call == calls::iam::Call::Import {
+                    watch.finish_despite_disconnect();
+                }
                 let call = (call, &target.query, body);
                 let work = Box::pin(self.manage(call, (&asking, secret), arrival.now_ms, turn));
                 keep_alive.during(work, head).await

@@ -65,6 +65,22 @@ pub enum PoolCall {
 }
 
 impl<'a> AdminRoute<'a> {
+    /// Whether the call may take long and can report a late error, because clients parse its response as
+    /// plain JSON. White space would corrupt an encrypted response or an archive.
+    pub(crate) fn is_kept_alive(&self) -> bool {
+        use calls::Call as Sites;
+        matches!(
+            self,
+            Self::OfBuckets(buckets::Call::Import)
+                | Self::OfIdentities(
+                    iam::Call::ImportAndTell | iam::Call::ListGroups | iam::Call::ListPolicies
+                )
+                | Self::OfSites(
+                    Sites::Add | Sites::Status | Sites::Remove | Sites::Update | Sites::Resync
+                )
+        )
+    }
+
     pub fn of(method: &str, path: &'a str) -> Self {
         if let Some(below) = path.strip_prefix(KMS_PATH_PREFIX) {
             let operation = below.strip_prefix(VERSION_OF_MASTER_KEYS).unwrap_or_default();

@@ -9,16 +9,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::{Clock, Random};
+use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::keep_alive::KeepAlive;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_wire::admin::paths;
 use basalt_wire::xml::DECLARATION;
 use bytes::Bytes;
+use futures_channel::oneshot;
 use futures_util::future::{Either, LocalBoxFuture, pending, select};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderName};
 use http::request::Parts;
 use http::{Method, Request};
 use http_body_util::BodyExt;
@@ -30,6 +31,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Many releases of minio-go take any XML for the result of a copy, and `mc mv` would then delete
 /// the source. They do fail on a date that they cannot parse.
 const LATE_ERROR_END: &str = "<LastModified>never: the request failed</LastModified></Error>";
+/// Clients read only the status of this admin call, so it cannot be kept alive.
+const SILENT_IMPORT: &str = "import-iam";
 
 impl Server {
     /// Responds to a request from a connection.
@@ -40,7 +43,7 @@ impl Server {
         watch: &Rc<ConnectionWatchdog>,
     ) -> S3Response {
         let (parts, mut body) = request.into_parts();
-        match may_take_long(&parts) && !is_conditional(&parts) {
+        match may_take_long(&parts) {
             true => Box::pin(self.respond_in_time(parts, body, peer, Rc::clone(watch))).await,
             false => self.respond(parts, &mut body, peer, watch).await,
         }
@@ -57,10 +60,17 @@ impl Server {
         let page = cors::CorsRequest::of(method, uri, headers, &self.endpoint().domains);
         let is_beside_console = self.is_at_origin_of_console(headers);
         let closes = headers.contains_key(EXPECT);
+        let is_put = method == Method::PUT;
+        let detachable =
+            (paths::operation(uri.path()) == Some(SILENT_IMPORT)).then(|| Rc::clone(&watch));
         let (server, id) = (self.clone(), self.runtime().random_u64());
         let (keep_alive, head) = KeepAlive::new(self.runtime());
         let work = async move {
             server.respond_as((id, keep_alive), parts, &mut body, peer, &watch).await
+        };
+        let work = match detachable {
+            Some(watch) => spawn_detachable(self.runtime(), work.boxed_local(), watch),
+            None => work.boxed_local(),
         };
         let head = pin!(async {
             let Ok(mut head) = head.await else { return pending().await };
@@ -68,7 +78,7 @@ impl Server {
             self.add_browser_headers(&mut head, is_beside_console, page).await;
             head
         });
-        let (mut head, work) = match select(work.boxed_local(), head).await {
+        let (mut head, work) = match select(work, head).await {
             Either::Left((response, _)) => return response,
             Either::Right(running) => running,
         };
@@ -78,7 +88,7 @@ impl Server {
         }
         // XML allows no white space before its declaration.
         let first = stream::iter([Bytes::from(if is_xml(&head) { DECLARATION } else { " " })]);
-        let body = first.chain(spaces_then_result(work, self.runtime().clone()));
+        let body = first.chain(spaces_then_result(work, self.runtime().clone(), is_put));
         head.map(|_| S3ResponseBody::endless(body.boxed_local()))
     }
 }
@@ -97,13 +107,30 @@ fn may_take_long(head: &Parts) -> bool {
                 || head.uri.query().is_some_and(names_source)
                 || paths::operation(head.uri.path()).is_some()
         }
+        Method::GET => paths::operation(head.uri.path()).is_some(),
         _ => false,
     }
 }
 
-/// Clients recognise a failed condition by its status, so that must not be sent early.
-fn is_conditional(head: &Parts) -> bool {
-    head.headers.contains_key(IF_MATCH) || head.headers.contains_key(IF_NONE_MATCH)
+/// Runs `work` in its own task. Dropping the result cancels it, unless its handler has asked to finish.
+fn spawn_detachable(
+    runtime: &RuntimeHandle,
+    work: LocalBoxFuture<'static, S3Response>,
+    watch: Rc<ConnectionWatchdog>,
+) -> LocalBoxFuture<'static, S3Response> {
+    let (mut sender, receiver) = oneshot::channel();
+    runtime.spawn(async move {
+        match select(work, sender.cancellation()).await {
+            Either::Left((response, _)) => drop(sender.send(response)),
+            Either::Right(((), work)) if watch.must_finish() => drop(work.await),
+            Either::Right(_) => {}
+        }
+    });
+    // The task is dropped only together with its core.
+    Box::pin(async move {
+        let Ok(response) = receiver.await else { return pending().await };
+        response
+    })
 }
 
 fn is_xml(response: &S3Response) -> bool {
@@ -113,17 +140,18 @@ fn is_xml(response: &S3Response) -> bool {
 fn spaces_then_result(
     work: LocalBoxFuture<'static, S3Response>,
     runtime: RuntimeHandle,
+    is_put: bool,
 ) -> impl Stream<Item = Bytes> {
-    stream::unfold(Some((work, runtime)), async |running| {
+    stream::unfold(Some((work, runtime)), move |running| async move {
         let (work, runtime) = running?;
         Some(match select(work, pin!(runtime.sleep(INTERVAL))).await {
-            Either::Left((response, _)) => (late_document(response).await, None),
+            Either::Left((response, _)) => (late_document(response, is_put).await, None),
             Either::Right(((), work)) => (Bytes::from(" "), Some((work, runtime.clone()))),
         })
     })
 }
 
-async fn late_document(response: S3Response) -> Bytes {
+async fn late_document(response: S3Response, is_put: bool) -> Bytes {
     let (is_xml, status) = (is_xml(&response), response.status());
     let body = response.into_body().collect().await.expect("a document is in memory").to_bytes();
     let document = body.strip_prefix(DECLARATION.as_bytes()).unwrap_or(&body);
@@ -131,9 +159,10 @@ async fn late_document(response: S3Response) -> Bytes {
         return body.slice_ref(document);
     }
     let mut error = String::from_utf8_lossy(document).into_owned();
-    // After status 200, clients decide by the code alone whether to retry.
+    // After status 200, clients decide by the code alone whether to retry. Arrow's object_store takes
+    // a copy with any other code for a success. The retry gets the real error with its status.
     if is_xml
-        && status.is_server_error()
+        && (is_put || status.is_server_error())
         && let Some((start, end)) = error.find("<Code>").zip(error.find("</Code>"))
     {
         error.replace_range(start..end, "<Code>InternalError");

@@ -1,13 +1,18 @@
 //! Operations that take longer than a client's read timeout.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_admin::calls::archive;
+use basalt_engine::seam::Clock;
 use basalt_engine::sim::RunEnd;
+use basalt_fixture::admin::{self, ROOT};
 use basalt_fixture::requests::{begin, content_md5, keyed, put_part};
 use basalt_fixture::world::{RequestSpec, World, etag, is_kept_alive, refused, world};
 use basalt_s3::testing::{Pipe, bytes};
+use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use basalt_wire::xml::DECLARATION;
+use serde_json::{Map, Value, json};
 
 const SOURCE: (&str, &str) = ("x-amz-copy-source", "/bucket/source");
 const ENCRYPTION: (&str, &str) = ("x-amz-server-side-encryption", "AES256");
@@ -130,4 +135,119 @@ fn long_deletes_and_imports_send_white_space_until_they_end() {
         let response = world.end(pipe);
         assert!(response.status == 200 && response.text().contains(result), "{response:?}");
     }
+}
+
+#[test]
+fn every_late_error_of_a_copy_asks_for_a_retry() {
+    let world = versioned();
+    let id = begin(&world, "key", &[]);
+    let target = format!("/bucket/key?partNumber=1&uploadId={id}");
+    let pipe = begin_slowly(&world, ("PUT", &target, &[SOURCE], b""));
+    assert_eq!(world.ask("DELETE", &format!("/bucket/key?uploadId={id}"), &[], b"").status, 204);
+    let late = world.end(pipe);
+    assert!(is_kept_alive(&late) && late.element("Code") == "InternalError", "{late:?}");
+    refused(&world.ask("PUT", &target, &[SOURCE], b""), 404, "NoSuchUpload");
+}
+
+#[test]
+fn a_conditional_completion_is_kept_alive_only_after_its_commit() {
+    let parts = format!(
+        "<Complete><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></Complete>",
+        etag(b"part")
+    );
+    for world in [keyed(), versioned()] {
+        for (status, is_early) in [(200, true), (412, false)] {
+            let id = begin(&world, "key", &[]);
+            assert_eq!(put_part(&world, "key", &id, 1, b"part").status, 200);
+            let (target, absent) = (format!("/bucket/key?uploadId={id}"), [("if-none-match", "*")]);
+            let pipe = begin_slowly(&world, ("POST", &target, &absent, parts.as_bytes()));
+            assert_eq!(world.ask("HEAD", "/bucket/key", &[], b"").status, 200);
+            let response = world.end(pipe);
+            assert_eq!((response.status, is_kept_alive(&response)), (status, is_early));
+        }
+    }
+}
+
+#[test]
+fn plain_listings_are_kept_alive_and_encrypted_ones_are_not() {
+    for (call, is_plain) in
+        [("groups", true), ("list-canned-policies", true), ("list-users", false)]
+    {
+        let world = world();
+        world.delay_requests(Duration::from_millis(800));
+        // Listings wait for each other.
+        let target = format!("/minio/admin/v3/{call}");
+        let pipes: Vec<_> = (0..40).map(|_| world.begin("GET", &target, &[], b"")).collect();
+        let responses: Vec<_> = pipes.into_iter().map(|pipe| world.end(pipe)).collect();
+        assert_eq!(responses.iter().any(is_kept_alive), is_plain, "{call}");
+        let expected = admin::document(&responses[0], ROOT.1);
+        for response in &responses {
+            assert_eq!((response.status, &admin::document(response, ROOT.1)), (200, &expected));
+        }
+    }
+}
+
+#[test]
+fn adding_a_slow_site_is_kept_alive_and_its_late_error_is_not_a_result() {
+    let world = keyed();
+    let runtime = world.runtime.clone();
+    world.connect_to_slow(move |request| {
+        let (clock, runtime) = (runtime.clone(), runtime.clone());
+        request.progress.attach(Rc::new(move || Some(clock.wall().0)));
+        Box::pin(async move {
+            runtime.sleep(Duration::from_secs(90)).await;
+            None
+        })
+    });
+    let sites =
+        json!([{"name": "a", "endpoints": "http://a.test", "accessKey": "k", "secretKey": "s"}]);
+    let body = encrypt_admin_body_fast(ROOT.1, sites.to_string().as_bytes());
+    let pipe = world.begin("PUT", "/minio/admin/v3/site-replication/add", &[], &body);
+    for seconds in [26, 6, 6] {
+        await_bytes(&world, &pipe, seconds);
+    }
+    let late: Value = serde_json::from_slice(&world.end(pipe).body).unwrap();
+    assert!(late[0]["Code"].is_string(), "{late}");
+}
+
+/// Disconnects from a request that has run on slow drives for 20 s, and lets the server go on.
+fn abandon(world: &World, (method, target, headers, body): RequestSpec<'_>) {
+    world.delay_requests(Duration::from_millis(800));
+    let pipe = world.begin(method, target, headers, body);
+    world.simulation.run_for(Duration::from_secs(20));
+    assert!(pipe.peek(<[u8]>::is_empty));
+    pipe.close();
+    world.delay_requests(Duration::ZERO);
+    world.simulation.run_for(Duration::from_secs(60));
+}
+
+#[test]
+fn an_import_that_cannot_be_kept_alive_finishes_without_its_client() {
+    let world = world();
+    let count = || {
+        admin::ask(&world, ROOT, "GET", "list-canned-policies").document.as_object().unwrap().len()
+    };
+    let policy =
+        json!({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}});
+    let policies: Map<_, _> =
+        (0..300).map(|number| (format!("p{number}"), policy.clone())).collect();
+    let file = ("iam-assets/policies.json".to_owned(), serde_json::to_vec(&policies).unwrap());
+    let before = count();
+    abandon(&world, ("PUT", "/minio/admin/v3/import-iam", &[], &archive::write([file])));
+    assert_eq!(count(), before + policies.len());
+}
+
+/// A force delete that continued could remove what the client writes after its retry has succeeded.
+#[test]
+fn a_force_delete_stops_with_its_client_and_a_retry_resumes_it() {
+    let world = versioned();
+    for _ in 0..40 {
+        assert_eq!(world.ask("PUT", "/bucket/key", &[], b"").status, 200);
+    }
+    let force = [("x-minio-force-delete", "true")];
+    abandon(&world, ("DELETE", "/bucket", &force, b""));
+    let left =
+        world.ask("GET", "/bucket?prefix=key&versions", &[], b"").elements("VersionId").len();
+    assert!((1..40).contains(&left), "{left}");
+    assert_eq!(world.ask("DELETE", "/bucket", &force, b"").status, 204);
 }

@@ -110,6 +110,7 @@ pub struct ConnectionWatchdog {
     linger_since: Cell<Option<Moment>>,
     /// The server stops: no answer goes on for ever.
     is_stopping: Cell<bool>,
+    must_finish: Cell<bool>,
     body_waker: Cell<Option<Waker>>,
     body_timed_out: Cell<bool>,
 }
@@ -132,6 +133,7 @@ impl ConnectionWatchdog {
             has_rest: Cell::new(false),
             linger_since: Cell::new(None),
             is_stopping: Cell::new(false),
+            must_finish: Cell::new(false),
             body_waker: Cell::new(None),
             body_timed_out: Cell::new(false),
             runtime,
@@ -193,6 +195,17 @@ impl ConnectionWatchdog {
         self.head_since.set(None);
         self.body_allowance.set(self.timeouts.body);
         self.write_allowance.set(self.timeouts.write);
+        self.must_finish.set(false);
+    }
+
+    /// From now on the current request continues if its client disconnects. This has an effect only on
+    /// requests that the HTTP server runs in their own task.
+    pub fn finish_despite_disconnect(&self) {
+        self.must_finish.set(true);
+    }
+
+    pub fn must_finish(&self) -> bool {
+        self.must_finish.get()
     }
 
     pub(crate) fn answer_begins(&self, keep_alive: Option<Box<dyn Fn()>>) {

@@ -15,7 +15,7 @@ use super::Objects;
 use super::extension::check_extension;
 use super::routed::{RoutedKey, WritableKey};
 use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Bucket, Put, Source, Versioning, Written};
+use crate::api::{Bucket, Condition, Put, Source, Versioning, Written};
 use crate::bucket::quota::{QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
@@ -95,7 +95,8 @@ impl Objects {
         prepared: &PreparedPut,
         operation: OperationId,
     ) -> Option<ExternalVersionId> {
-        let preview = self.preview()?;
+        // The condition is decided at the commit, and clients recognise its failure by the status.
+        let preview = self.preview().filter(|_| put.condition == Condition::None)?;
         let has_id = prepared.bucket.versioning_of(&put.key) == Versioning::Enabled;
         // A set without generations may have nodes that cannot read external IDs.
         if has_id && self.sets().generation(prepared.home.place.set) == 0 {

@@ -59,7 +59,11 @@ impl Uploads {
     ) -> Result<Written> {
         let begun = self.runtime().now();
         let (mut home, mut names) = self.upload_to_complete(bucket, key, id).await?;
-        if let Some(preview) = self.preview().filter(|_| names.versioning != Versioning::Enabled) {
+        // Only the commit decides a version ID or a condition.
+        if let Some(preview) = self.preview()
+            && names.versioning != Versioning::Enabled
+            && condition == Condition::None
+        {
             preview.offer(Expected::default());
         }
         if self.minio().is_attached() {
