@@ -82,3 +82,25 @@ fn completion_and_tagging_succeed_without_a_spare_shard_and_do_not_trim() {
         });
     }
 }
+
+#[test]
+fn tagging_a_small_object_stores_its_copies_on_online_drives() {
+    for offline in 0..3 {
+        tell(1, Setting { drives: 3, parity: 1, ..Setting::default() }, async move |story| {
+            let (places, key) = (&story.machine.places[0], Bytes::from_static(b"key"));
+            story.put("key", 100).await.expect("all drives are online");
+            story.pass(MINUTE).await;
+            places[offline].unplug();
+            story.pass(MINUTE).await;
+            let tags = vec![("name".to_owned(), "value".to_owned())];
+            assert_eq!(story.store().objects().set_tags(BUCKET, &key, None, &tags).await, Ok(None));
+
+            // The offline drive returns too late to be healed before another one fails.
+            places[(offline + 1) % 3].unplug();
+            places[offline].plug_in();
+            story.restart().await;
+            story.pass(MINUTE).await;
+            assert_eq!(story.read("key", 1, 100).await, Ok(()));
+        });
+    }
+}

@@ -6,7 +6,6 @@
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId};
 use bytes::Bytes;
 
@@ -172,18 +171,14 @@ impl WritableKey {
             None => self.payload_io().whole_payload(key, layout).await?,
         };
         let (payload, place) = (layout::payload_of(fields.operation), self.place);
-        *layout = match layout.set == place.set.0 {
+        let online = self.registers().online_drives(place.set, key).await?;
+        *layout = match layout.set == place.set.0 && layout.drives().is_subset(online) {
             true => Layout { payload, ..layout.clone() },
-            // The key has moved, and its copies have not.
+            // The key has moved without its copies, or one of their drives is offline.
             false => {
                 let class = StorageClass::from_stored(fields.class);
-                let everybody = DriveSet::all(self.sets().drive_count(place.set));
-                layout::choose(
-                    payload,
-                    layout.bytes,
-                    layout.part,
-                    self.stager().layout_params(place, class, everybody)?,
-                )
+                let params = self.stager().layout_params(place, class, online)?;
+                layout::choose(payload, layout.bytes, layout.part, params)
             }
         };
         Ok(Some(SmallShard::copy(layout.payload, bytes)))

@@ -126,21 +126,42 @@ impl Registers {
         key: &Key,
         start: DriveIndex,
     ) -> Result<KeyRead> {
-        let (all, all_online_at) = (
-            DriveSet::all(self.sets().drive_count(set)),
-            &self.state.all_online_at[usize::from(set.0)],
-        );
-        let is_healthy = || self.sets().voting_drives(set) - self.sets().backed_off(set) == all;
-        let is_recent = |at| self.runtime().now().since(at) < ONLINE_LASTS;
-        if all_online_at.get().is_some_and(is_recent) && is_healthy() {
+        if self.is_known_online(set) {
             let mut read = self.read_head(set, key, start, false).await?;
-            if is_healthy() && self.assignment_cache().known().moves().is_empty() {
+            if self.is_healthy(set) && self.assignment_cache().known().moves().is_empty() {
+                let all = DriveSet::all(self.sets().drive_count(set));
                 (read.answered, read.found.answered) = (all, all);
                 return Ok(read);
             }
         }
-        let read = Box::pin(self.read_key(set, key)).await;
-        all_online_at
+        Box::pin(self.read_key_noting_drives(set, key)).await
+    }
+
+    /// The drives on which a write of `key` can place a payload.
+    pub(crate) async fn online_drives(&self, set: SetIndex, key: &Key) -> Result<DriveSet> {
+        if self.is_known_online(set) {
+            return Ok(DriveSet::all(self.sets().drive_count(set)));
+        }
+        Ok(Box::pin(self.read_key_noting_drives(set, key)).await?.answered)
+    }
+
+    fn is_healthy(&self, set: SetIndex) -> bool {
+        let usable = self.sets().voting_drives(set) - self.sets().backed_off(set);
+        usable == DriveSet::all(self.sets().drive_count(set))
+    }
+
+    /// Whether the set is healthy, and all its drives have just replied.
+    fn is_known_online(&self, set: SetIndex) -> bool {
+        let is_recent = |at| self.runtime().now().since(at) < ONLINE_LASTS;
+        self.state.all_online_at[usize::from(set.0)].get().is_some_and(is_recent)
+            && self.is_healthy(set)
+    }
+
+    /// As [`Self::read_key`], and notes for [`Self::is_known_online`] whether all drives replied.
+    async fn read_key_noting_drives(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        let all = DriveSet::all(self.sets().drive_count(set));
+        let read = self.read_key(set, key).await;
+        self.state.all_online_at[usize::from(set.0)]
             .set(read.as_ref().ok().filter(|read| read.answered == all).and_then(|read| read.at));
         read
     }
