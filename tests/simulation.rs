@@ -17,7 +17,9 @@ use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
 use basalt_tests::world::revocation::{self, Came};
-use basalt_tests::world::{self, Ran, bit_rot, decommission, late_mounts, set_outages};
+use basalt_tests::world::{
+    self, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages, takeover,
+};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
@@ -44,6 +46,8 @@ const OUTAGES: u64 = 4;
 const LOSSES: u64 = 150;
 const SET_OUTAGES: u64 = 40;
 const SERVICES: u64 = 20;
+/// For the workers whose runs take longest.
+const SLOW_SERVICES: u64 = 10;
 /// Seeds that have failed once, and in which test.
 const FOUND: &str = include_str!("seeds.txt");
 /// One seed of so many is run twice, to see that nothing but the seed decides.
@@ -118,7 +122,7 @@ fn drives_that_are_mounted_late_keep_everything() {
 
 #[test]
 fn a_takeover_from_minio_keeps_every_version() {
-    hold("a_takeover_from_minio_keeps_every_version", TAKEOVERS, world::takeover::run);
+    hold("a_takeover_from_minio_keeps_every_version", TAKEOVERS, takeover::run);
 }
 
 /// More drives than there is parity return wrong bytes, and later the right ones again.
@@ -398,6 +402,45 @@ fn forgotten_uploads_end() {
 #[test]
 fn lifecycle_and_replication_continue_without_one_node() {
     hold("lifecycle_and_replication_continue_without_one_node", SERVICES, services::run);
+}
+
+#[test]
+fn events_are_delivered_without_one_node() {
+    hold("events_are_delivered_without_one_node", SERVICES, services::run_events);
+}
+
+#[test]
+fn transitions_and_restores_continue_without_one_node() {
+    hold("transitions_and_restores_continue_without_one_node", SERVICES, services::run_tiers);
+}
+
+#[test]
+fn sites_synchronise_without_one_node() {
+    hold("sites_synchronise_without_one_node", SLOW_SERVICES, services::run_sites);
+}
+
+#[test]
+fn ldap_sync_continues_without_one_node() {
+    hold("ldap_sync_continues_without_one_node", SLOW_SERVICES, services::run_ldap);
+}
+
+#[test]
+fn revocations_are_finished_without_one_node() {
+    hold("revocations_are_finished_without_one_node", SERVICES, pending_revocation::run);
+}
+
+#[test]
+fn conversion_continues_without_its_node() {
+    hold(
+        "conversion_continues_without_its_node",
+        SLOW_SERVICES,
+        takeover::run_without_converting_node,
+    );
+}
+
+#[test]
+fn a_scrub_that_is_cut_off_keeps_its_findings() {
+    hold("a_scrub_that_is_cut_off_keeps_its_findings", SERVICES, scrub::run);
 }
 
 /// A user's access is granted and revoked while nodes fail.

@@ -1,4 +1,5 @@
-//! Adds an HTTP server and its workers to each simulated node, and owns their clocks and faults.
+//! Adds an HTTP server and its workers to each simulated node, and owns their clocks, faults and
+//! the requests to them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,43 +11,58 @@ use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_config::pacing::ExpiryPace;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
-use basalt_fixture::admin::ROOT;
-use basalt_fixture::node::{incoming, send_to, server_over};
-use basalt_fixture::requests::master;
-use basalt_fixture::world::{RequestSpec, Response, plain};
+use basalt_fixture::admin::{ROOT, Signer};
+use basalt_fixture::node::{send_to, server_over};
+use basalt_fixture::requests::{content_md5, master};
+use basalt_fixture::world::{RequestSpec, Response, adjust, plain};
 use basalt_http::server::Server;
 use basalt_net::node::NodeIndex;
-use basalt_services::lifecycle;
+use basalt_s3::testing::TestRequest;
+use basalt_services::{events, lifecycle};
 use basalt_store::DAY_MS;
 use basalt_tests::world::clients::Shared;
 use basalt_tests::world::node::{Machine, Node};
-use basalt_tests::world::processes;
+use basalt_tests::world::node_failure::{self, DETECTION, Failure};
 use basalt_tests::world::scripted::ScriptedCluster;
-use basalt_transport::outbound::testing::Mock;
-use basalt_transport::outbound::{self, Transport};
+use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use basalt_wire::date;
+use futures_util::FutureExt;
 
-const START_MAX: Duration = Duration::from_secs(60);
+use super::outside::Outside;
+
+/// The host name of a load balancer over the healthy nodes.
+pub(super) const HOST: &str = "cluster.test";
+/// Allows for the longest backoff of replication and webhooks, and then several lifecycle intervals.
+pub(super) const WORK_MAX: Duration = Duration::from_secs(300);
 /// Short enough to find a worker in the middle of its work.
 const WORKER_POLL: Duration = Duration::from_millis(5);
+/// Spreads the faults over the steps of the work.
+const FAULT_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// The error describes a failed request.
+pub(super) type Outcome<T> = Result<T, String>;
 
 pub(super) struct Cluster {
     pub world: SimRuntime,
-    pub is_target_offline: Cell<bool>,
+    pub outside: Rc<Outside>,
     pub requests: Cell<u64>,
+    pub faults: Cell<u64>,
     machine: Machine,
     shared: Rc<Shared>,
     /// The nodes that run, by number.
     servers: RefCell<BTreeMap<usize, (Server, Runner)>>,
     faulty: Cell<Option<usize>>,
     skew: Cell<WallSkew>,
+    settings: Cell<&'static [(&'static str, &'static str)]>,
 }
 
 impl Cluster {
     pub(super) async fn start(stores: &ScriptedCluster) -> Rc<Self> {
         let cluster = Rc::new(Self {
             world: stores.world.clone(),
-            is_target_offline: Cell::default(),
+            outside: Outside::new(&stores.world),
+            faults: Cell::default(),
+            settings: Cell::default(),
             requests: Cell::default(),
             machine: stores.machine.clone(),
             shared: stores.shared.clone(),
@@ -54,31 +70,38 @@ impl Cluster {
             faulty: Cell::default(),
             skew: Cell::default(),
         });
+        let balanced = Rc::downgrade(&cluster);
+        cluster.outside.add_host(HOST, move |head, body| {
+            let cluster = balanced.upgrade();
+            let response = cluster.map(|it| send_to(it.server(it.any_node()), &head, &body));
+            async move { response?.await }.boxed_local()
+        });
         // A run starts at noon, so only `skip_days` changes the day.
         cluster.advance_clocks(DAY_MS + DAY_MS / 2 - cluster.world.wall().0 % DAY_MS);
         cluster.recover().await;
         cluster
     }
 
-    /// Opens all links and starts whatever does not run.
-    pub(super) async fn recover(self: &Rc<Self>) {
+    /// Opens all links, starts whatever does not run, and waits until the nodes have noticed.
+    pub(super) async fn recover(&self) {
         let skews = Rc::new(vec![self.skew.get(); self.machine.nodes()]);
         let machine = Machine { skews, ..self.machine.clone() };
-        machine.wires.fleet.network.calm();
-        for node in 0..machine.nodes() {
-            processes::launch_if_down(&machine, &self.shared, &self.world, node);
-        }
-        processes::all_serve(&self.shared, &self.world, START_MAX).await;
+        node_failure::recover(&machine, &self.shared, &self.world).await;
         for node in self.shared.serving() {
             self.servers.borrow_mut().entry(node.number).or_insert_with(|| self.serve(&node));
         }
         self.faulty.set(None);
+        self.outside.cut_off.set(None);
+        self.world.sleep(DETECTION).await;
     }
 
     /// Starts the workers as the server's `node::drives` and `node::services` do.
-    fn serve(self: &Rc<Self>, node: &Node) -> (Server, Runner) {
+    fn serve(&self, node: &Node) -> (Server, Runner) {
         let (core, store, here) = (&node.cores[0], &node.stores[0], NodeIndex(node.number as u16));
-        let server = server_over(store, self.transport(), ROOT, master(1, &[]));
+        let (transport, directory) =
+            (self.outside.transport(Some(node.number)), &self.outside.directory);
+        let server = server_over(store, transport, directory, ROOT, master(1, &[]));
+        adjust(&server, self.settings.get());
         core.spawn(store.keyring().rewrap_at_start());
         core.spawn(server.identities().clone().renew_keys_at_start());
 
@@ -90,80 +113,148 @@ impl Cluster {
         let nodes_of = |set| self.machine.wires.fleet.seats.of_set(set);
         let nodes = store.sets().indexes().map(nodes_of).collect();
         let ownership = deployment_ownership(&runner, store, nodes, here);
+        let ldap = ownership.clone();
+        core.spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
+        server.site_replicator().start(&runner, ownership.clone());
         server.replicator().start_until_upgraded(&runner, ownership.clone());
         start_lifecycle(Scope::Deployment, ownership);
         for set in store.sets().indexes() {
             let positions = SetPositions::new(nodes_of(set), here);
             let ownership = positions.spread_ownership(&runner, store, set);
             server.replicator().start_for_set(&runner, set, ownership);
-            start_lifecycle(Scope::Set(set), positions.ownership(&runner, store, set));
+            let ownership = positions.ownership(&runner, store, set);
+            events::start(&runner, ownership.clone(), store, set, &server.notifier());
+            start_lifecycle(Scope::Set(set), ownership);
         }
         (server, runner)
     }
 
-    /// Delivers each outbound request to any healthy node, as a load balancer would.
-    fn transport(self: &Rc<Self>) -> Rc<dyn Transport> {
-        let cluster = Rc::downgrade(self);
-        Mock::transport(move |request| {
-            let cluster = cluster.upgrade().filter(|cluster| !cluster.is_target_offline.get());
-            let response = cluster.map(|cluster| {
-                send_to(cluster.server(cluster.any_node()), &incoming(request), &request.body)
-            });
-            async move {
-                let Response { status, headers, body } = response?.await?;
-                let status = status.try_into().expect("a status");
-                Some(outbound::Response { status, headers, body: body.into() })
-            }
-        })
+    /// Sets environment variables on all nodes, also for their later starts.
+    pub(super) fn set_environment(&self, settings: &'static [(&'static str, &'static str)]) {
+        self.settings.set(settings);
+        self.servers.borrow().values().for_each(|(server, _)| adjust(server, settings));
+    }
+
+    fn sign(&self, by: Signer, request: RequestSpec<'_>) -> TestRequest {
+        let ((method, target, headers, body), now) = (request, date::compact(self.world.wall().0));
+        let mut head = plain(method, target, headers, body).with("x-amz-date", &now);
+        head.scope.timestamp = now;
+        head.by(by).sign()
     }
 
     /// Sends a request as root. Returns `None` if the node is killed before it responds.
     pub(super) async fn send(&self, node: usize, request: RequestSpec<'_>) -> Option<Response> {
-        let ((method, target, headers, body), now) = (request, date::compact(self.world.wall().0));
-        let mut head = plain(method, target, headers, body).with("x-amz-date", &now);
-        head.scope.timestamp = now;
+        self.send_to(self.server(node), ROOT, request).await
+    }
+
+    /// As [`Self::send`], for any user and any server.
+    pub(super) async fn send_to(
+        &self,
+        server: Server,
+        by: Signer,
+        request: RequestSpec<'_>,
+    ) -> Option<Response> {
+        let (method, target, _, body) = request;
         self.requests.update(|count| count + 1);
-        let response = send_to(self.server(node), &head.sign(), body).await;
+        let response = send_to(server, &self.sign(by, request), body).await;
         let status = response.as_ref().map(|response| response.status);
-        tracing::debug!(now = ?self.world.now(), node, status, "{method} {target}");
+        tracing::debug!(now = ?self.world.now(), status, "{method} {target}");
         response
     }
 
-    /// Kills or partitions the next node that expires, or that replicates, a version.
-    pub(super) async fn fail_busy_node(&self) {
-        let worker = ["lifecycle", "replication"][self.below(2)];
-        let node = self.next_busy_node(worker).await.unwrap_or_else(|| self.any_node());
-        self.faulty.set(Some(node));
-        if self.below(3) == 0 {
-            tracing::debug!(node, worker, "killing a node");
-            processes::kill(&self.machine, &self.shared, node, self.below(2) == 0);
-            self.servers.borrow_mut().remove(&node);
-            return;
-        }
-        let (mut others, is_outbound) = (self.healthy_nodes(), self.below(2) == 0);
-        for _ in 0..=self.below(others.len()) {
-            let other = others.swap_remove(self.below(others.len()));
-            let direction = if is_outbound { (node, other) } else { (other, node) };
-            tracing::debug!(node, worker, ?direction, "blocking a link");
-            self.machine.wires.fleet.network.block(direction, true);
+    /// Sends a request as root to a random healthy node.
+    pub(super) async fn request(&self, request: RequestSpec<'_>) -> Outcome<Response> {
+        self.request_at(self.server(self.any_node()), request).await
+    }
+
+    pub(super) async fn request_at(
+        &self,
+        server: Server,
+        request: RequestSpec<'_>,
+    ) -> Outcome<Response> {
+        let (method, target, ..) = request;
+        match self.send_to(server, ROOT, request).await {
+            Some(response) if response.status < 300 => Ok(response),
+            Some(response) => Err(format!("{method} {target}: {}", response.text())),
+            None => Err(format!("{method} {target}: no response")),
         }
     }
 
-    /// Waits for up to one lifecycle interval until `worker` makes progress on a node.
-    async fn next_busy_node(&self, worker: &str) -> Option<usize> {
+    pub(super) async fn put(&self, target: &str, body: &[u8]) -> Response {
+        let md5 = content_md5(body);
+        let response = self.request(("PUT", target, &[("content-md5", &md5)], body)).await;
+        response.expect("nodes with a quorum accept writes")
+    }
+
+    /// Makes an admin call with an encrypted body.
+    pub(super) async fn admin(&self, method: &'static str, path: &str, document: &str) -> Response {
+        self.admin_at(self.server(self.any_node()), (method, path), document).await
+    }
+
+    pub(super) async fn admin_at(
+        &self,
+        server: Server,
+        (method, path): (&'static str, &str),
+        document: &str,
+    ) -> Response {
+        let body = match document {
+            "" => Vec::new(),
+            _ => encrypt_admin_body_fast(ROOT.1, document.as_bytes()),
+        };
+        let target = format!("/minio/admin/v3/{path}");
+        let response = self.request_at(server, (method, &target, &[], &body)).await;
+        response.expect("nodes with a quorum accept admin calls")
+    }
+
+    /// Waits for up to [`WORK_MAX`] until `is_done`.
+    pub(super) async fn await_work(&self, work: &str, is_done: impl AsyncFnMut() -> bool) {
+        node_failure::await_work(&self.world, work, WORK_MAX, is_done).await;
+    }
+
+    /// Fails the next node on which `worker` makes progress.
+    pub(super) async fn fail_busy_node(&self, worker: &str) {
         let processed = |node: usize| -> u64 {
             let statuses = self.servers.borrow()[&node].1.statuses();
             statuses.iter().filter(|one| one.name == worker).map(|one| one.progress.processed).sum()
         };
-        let before: Vec<u64> = (0..self.machine.nodes()).map(processed).collect();
+        self.fail_next(processed).await;
+    }
+
+    /// Fails the next node that sends a request with `method` to another host.
+    pub(super) async fn fail_next_caller(&self, method: &'static str) {
+        self.fail_next(|node| self.outside.requests_from(node, method)).await;
+    }
+
+    /// Waits for up to one lifecycle interval until `count` rises for a node, and fails that or any node.
+    async fn fail_next(&self, count: impl Fn(usize) -> u64) {
+        let before: Vec<u64> = (0..self.machine.nodes()).map(&count).collect();
         let deadline = self.world.now().plus(ExpiryPace::default().interval);
         while self.world.now() < deadline {
             self.world.sleep(WORKER_POLL).await;
-            if let Some(node) = (0..before.len()).find(|node| processed(*node) > before[*node]) {
-                return Some(node);
+            if let Some(node) = (0..before.len()).find(|node| count(*node) > before[*node]) {
+                self.world.sleep(self.world.delay(Duration::ZERO..FAULT_DELAY_MAX)).await;
+                return self.fail(node);
             }
         }
-        None
+        self.fail(self.any_node());
+    }
+
+    /// Kills or partitions `node` until [`Self::recover`].
+    pub(super) fn fail(&self, node: usize) {
+        self.faulty.set(Some(node));
+        self.faults.update(|count| count + 1);
+        match node_failure::fail(&self.machine, &self.shared, &self.world, node) {
+            Failure::Killed => drop(self.servers.borrow_mut().remove(&node)),
+            Failure::Isolated { is_outbound } if self.below(2) == 0 => {
+                self.outside.cut_off.set(Some((node, is_outbound)));
+            }
+            Failure::Isolated { .. } | Failure::Partial => {}
+        }
+    }
+
+    /// How far all wall clocks have been moved.
+    pub(super) fn clock_offset_ms(&self) -> i64 {
+        self.skew.get().offset_ms
     }
 
     pub(super) fn today(&self) -> u64 {
@@ -185,6 +276,17 @@ impl Cluster {
         (0..self.machine.nodes()).filter(|node| Some(*node) != self.faulty.get()).collect()
     }
 
+    /// The faulty node is among them unless it was killed.
+    pub(super) fn running_nodes(&self) -> Vec<usize> {
+        self.servers.borrow().keys().copied().collect()
+    }
+
+    pub(super) fn random_body(&self) -> Vec<u8> {
+        // The largest size needs shards and several encrypted packages.
+        let words = [1, 40, 500, 18_000][self.below(4)];
+        self.world.draw(|prng| (0..words).flat_map(|_| prng.next_u64().to_le_bytes()).collect())
+    }
+
     /// A random healthy node.
     pub(super) fn any_node(&self) -> usize {
         let nodes = self.healthy_nodes();
@@ -195,7 +297,7 @@ impl Cluster {
         self.world.draw(|prng| prng.index(limit))
     }
 
-    fn server(&self, node: usize) -> Server {
+    pub(super) fn server(&self, node: usize) -> Server {
         self.servers.borrow()[&node].0.clone()
     }
 }

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_fixture::admin::ROOT;
-use basalt_fixture::requests::content_md5;
-use basalt_fixture::world::{RequestSpec, Response};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
+use basalt_fixture::world::Response;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Outcome, WORK_MAX};
 
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const STATUS: &str = "x-amz-replication-status";
@@ -24,13 +22,8 @@ const LIFECYCLE: &str = "<LifecycleConfiguration>\
     </Rule></LifecycleConfiguration>";
 /// The rules' one day, rounded up to the next midnight.
 const DAYS_UNTIL_DUE: u64 = 2;
-/// Allows for replication's longest backoff and then several lifecycle intervals.
-const WORK_MAX: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-
-/// The error describes a failed request.
-type Outcome<T> = Result<T, String>;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Expected {
@@ -60,23 +53,16 @@ pub(super) struct Objects<'a> {
 impl<'a> Objects<'a> {
     /// Gives `source` its lifecycle rules, and replicates it to `target`.
     pub(super) async fn configure(cluster: &'a Cluster) -> Self {
-        let objects = Self { cluster, all: Vec::new() };
-        let put = async |target: &str, body: &[u8]| {
-            let md5 = content_md5(body);
-            let response = objects.request(("PUT", target, &[("content-md5", &md5)], body)).await;
-            response.expect("a cluster without faults accepts settings")
-        };
         for bucket in ["/source", "/target"] {
-            put(bucket, b"").await;
-            put(&format!("{bucket}?versioning"), VERSIONING.as_bytes()).await;
+            cluster.put(bucket, b"").await;
+            cluster.put(&format!("{bucket}?versioning"), VERSIONING.as_bytes()).await;
         }
         let (access, secret) = ROOT;
         let target = format!(
             r#"{{"endpoint": "cluster.test", "targetbucket": "target", "type": "replication",
                 "credentials": {{"accessKey": "{access}", "secretKey": "{secret}"}}}}"#
         );
-        let target = encrypt_admin_body_fast(secret, target.as_bytes());
-        let arn = put("/minio/admin/v3/set-remote-target?bucket=source", &target).await;
+        let arn = cluster.admin("PUT", "set-remote-target?bucket=source", &target).await;
         let rules = format!(
             "<ReplicationConfiguration><Rule><Status>Enabled</Status><Priority>1</Priority>\
              <DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>\
@@ -84,9 +70,9 @@ impl<'a> Objects<'a> {
              <Destination><Bucket>{}</Bucket></Destination></Rule></ReplicationConfiguration>",
             arn.text().trim().trim_matches('"')
         );
-        put("/source?replication", rules.as_bytes()).await;
-        put("/source?lifecycle", LIFECYCLE.as_bytes()).await;
-        objects
+        cluster.put("/source?replication", rules.as_bytes()).await;
+        cluster.put("/source?lifecycle", LIFECYCLE.as_bytes()).await;
+        Self { cluster, all: Vec::new() }
     }
 
     /// Writes new keys: one for each lifecycle rule, one to delete and one to keep. Stops at the
@@ -107,7 +93,7 @@ impl<'a> Objects<'a> {
         let key = format!("deleted/{batch}");
         let (deleted, version) = self.write(&key).await?;
         let path = if self.cluster.below(2) == 0 { key } else { version };
-        self.request(("DELETE", &format!("/source/{path}"), &[], b"")).await?;
+        self.cluster.request(("DELETE", &format!("/source/{path}"), &[], b"")).await?;
         self.all[deleted].expected = Expected::Deleted;
 
         let (kept, _) = self.write(&format!("kept/{batch}")).await?;
@@ -119,16 +105,12 @@ impl<'a> Objects<'a> {
     async fn write(&mut self, key: &str) -> Outcome<(usize, String)> {
         let cluster = self.cluster;
         cluster.world.sleep(cluster.world.delay(Duration::ZERO..PAUSE_MAX)).await;
-        // The largest size needs shards and several encrypted packages.
-        let words = [1, 40, 500, 18_000][cluster.below(4)];
-        let body: Vec<u8> = cluster
-            .world
-            .draw(|prng| (0..words).flat_map(|_| prng.next_u64().to_le_bytes()).collect());
+        let body = cluster.random_body();
         let encryption = ["AES256", "aws:kms"][cluster.below(2)];
         let (target, headers) = (format!("/source/{key}"), [(ENCRYPTION, encryption)]);
         let response = match cluster.below(4) {
             0 => self.upload(&target, &headers, &body).await,
-            _ => self.request(("PUT", &target, &headers, &body)).await,
+            _ => self.cluster.request(("PUT", &target, &headers, &body)).await,
         };
         let (index, versions) = (self.all.len(), format!("{key}?versionId="));
         // After a failed overwrite, the key may have either body.
@@ -145,26 +127,18 @@ impl<'a> Objects<'a> {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Outcome<Response> {
-        let upload = self.request(("POST", &format!("{target}?uploads"), headers, b"")).await?;
+        let upload =
+            self.cluster.request(("POST", &format!("{target}?uploads"), headers, b"")).await?;
         let target = format!("{target}?uploadId={}", upload.element("UploadId"));
         let mut parts = String::new();
         for (number, part) in (1..).zip(body.chunks(body.len() / 2)) {
             let target = format!("{target}&partNumber={number}");
-            let response = self.request(("PUT", &target, &[], part)).await?;
+            let response = self.cluster.request(("PUT", &target, &[], part)).await?;
             let etag = response.header("etag");
             parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
         }
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        self.request(("POST", &target, &[], document.as_bytes())).await
-    }
-
-    async fn request(&self, request: RequestSpec<'_>) -> Outcome<Response> {
-        let (method, target, ..) = request;
-        match self.cluster.send(self.cluster.any_node(), request).await {
-            Some(response) if response.status < 300 => Ok(response),
-            Some(response) => Err(format!("{method} {target}: {}", response.text())),
-            None => Err(format!("{method} {target}: no response")),
-        }
+        self.cluster.request(("POST", &target, &[], document.as_bytes())).await
     }
 
     /// Waits until everything is replicated, and everything that is due has expired.

@@ -166,7 +166,7 @@ pub async fn payload_blocks(runtime: &SimRuntime, disk: &SimDisk) -> Result<Vec<
 }
 
 /// What is not at rest, and every shard that is not as it was written.
-async fn what_is_wrong(
+pub(super) async fn what_is_wrong(
     runtime: &SimRuntime,
     machine: &Machine,
     shared: &Rc<Shared>,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use basalt_cluster::supervisor::Sizes;
 use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::seam::{Clock, Spawn};
-use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{
@@ -20,10 +20,12 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use futures_util::stream::{self, StreamExt};
 
+use super::Ran;
 use super::clients::{Shared, Workload};
 use super::drive_location::Place;
 use super::mailbox::{Tamper, Wire, Wires};
 use super::node::{self, Growth, Machine, SimStore};
+use super::node_failure::{self, await_work};
 use super::processes::{self, Fleet, Spread};
 
 pub const BUCKET: &str = "bucket";
@@ -166,6 +168,32 @@ impl ScriptedCluster {
 
     pub async fn pass(&self, time: Duration) {
         self.world.sleep(time).await;
+    }
+
+    /// Waits until `is_done`. Panics if that takes longer than `limit`.
+    pub async fn await_work(
+        &self,
+        work: &str,
+        limit: Duration,
+        is_done: impl AsyncFnMut() -> bool,
+    ) {
+        await_work(&self.world, work, limit, is_done).await;
+    }
+
+    /// Opens all links, and starts the nodes that do not run.
+    pub async fn recover(&self) {
+        node_failure::recover(&self.machine, &self.shared, &self.world).await;
+    }
+
+    /// What a run with `strikes` faults came to.
+    pub fn ran(&self, strikes: u64) -> Ran {
+        Ran {
+            // Every simulated delay advances this sequence.
+            event_hash: self.world.draw(Prng::next_u64) ^ self.world.now().0,
+            took: self.world.now().since(Moment(0)),
+            strikes,
+            ..Ran::default()
+        }
     }
 
     pub async fn put(&self, key: &str, bytes: usize) -> Result<(), String> {

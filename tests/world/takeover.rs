@@ -29,6 +29,7 @@ use super::convergence::come_to_rest;
 use super::mailbox::Wire;
 use super::nemesis::{self, Fault, Nemesis};
 use super::node::Machine;
+use super::node_failure::{self, DETECTION, Failure};
 use super::scripted::run_on;
 use super::{Options, Ran};
 use client::{BUCKETS, Client, Expected, KEYS};
@@ -38,6 +39,8 @@ use model::{KeyModel, MARKER};
 const SECOND: Duration = Duration::from_secs(1);
 /// Conversion ends within this after the last fault.
 const CONVERSION_MAX: Duration = Duration::from_secs(900);
+/// How long the converting node stays failed, at most.
+const OUTAGE: Duration = Duration::from_secs(300);
 const FAULTS: [Fault; 8] = [
     Fault::Kill,
     Fault::PowerCut,
@@ -49,7 +52,23 @@ const FAULTS: [Fault; 8] = [
     Fault::Loss,
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Faults {
+    /// Any faults, which end before conversion has to.
+    Random,
+    /// The node that converts fails for as long as the others can work without it.
+    OfConvertingNode,
+}
+
 pub fn run(seed: u64) -> Ran {
+    run_with(seed, Faults::Random)
+}
+
+pub fn run_without_converting_node(seed: u64) -> Ran {
+    run_with(seed, Faults::OfConvertingNode)
+}
+
+fn run_with(seed: u64, faults: Faults) -> Ran {
     let mut prng = Prng::new(seed ^ 0x7a6e_0000);
     let mut options = Options::draw_cluster(&mut prng);
     let (drives, parity) = [(4, 2), (4, 2), (5, 2), (6, 3)][prng.index(4)];
@@ -60,6 +79,11 @@ pub fn run(seed: u64) -> Ran {
     options.wire = Wire { slow: Duration::ZERO..SECOND / 10, ..options.wire };
     options.purge_pause = Some(basalt_cluster::workers::purge::PAUSE);
     options.lost_after = basalt_store::LOST_AFTER;
+    if faults == Faults::OfConvertingNode {
+        options.shape(4, options.sets, 4, 2);
+        (options.faults, options.strikes, options.shaky_start) = (Vec::new(), 0, false);
+        options.wire = Wire::sound();
+    }
     let expected = Rc::new(Expected::default());
     // Wrapped keys come from the kernel, so only runs without them write the same bytes when replayed.
     let encryptions = [Encryption::Customer(CUSTOMER_KEY), Encryption::S3, Encryption::Kms];
@@ -75,7 +99,7 @@ pub fn run(seed: u64) -> Ran {
         async move |world, machine, shared, options, prng| {
             let machine = Machine { minio: Some(files.clone()), ..machine };
             Rc::new(Run { world, machine, shared, files, expected: of_run })
-                .script(options, prng)
+                .script(options, faults, prng)
                 .await;
         },
     );
@@ -125,6 +149,7 @@ fn generate(
             .map(|(id, files)| (id, (files.clone(), Rc::new(Drive::new(files)))))
             .collect(),
         latency: Duration::from_millis([1, 20, 100][prng.index(3)]),
+        remover: Cell::default(),
     })
 }
 
@@ -157,7 +182,7 @@ struct Run {
 }
 
 impl Run {
-    async fn script(self: Rc<Self>, options: Options, mut prng: Prng) {
+    async fn script(self: Rc<Self>, options: Options, faults: Faults, mut prng: Prng) {
         let victims: Vec<usize> = (0..options.sets).map(|_| prng.index(options.drives)).collect();
         for (places, victim) in self.machine.places.iter().zip(&victims) {
             places[*victim].may_fail.set(true);
@@ -190,13 +215,16 @@ impl Run {
             let limit = prng.coin().then_some(500_000);
             self.insist(&mut prng, async move |store| store.minio().start_conversion(limit).await)
                 .await;
+            if faults == Faults::OfConvertingNode {
+                self.fail_converting_node(&mut prng).await;
+            }
             while !is_calm.get() {
                 self.world.sleep(SECOND).await;
             }
         };
         futures_util::future::join(clients, operator).await;
 
-        self.await_conversion(&mut prng).await;
+        self.await_conversion(&mut prng, CONVERSION_MAX).await;
         assert_eq!(self.remaining_files(), Vec::<Bytes>::new());
         self.read_all().await;
         come_to_rest(&self.world, &self.shared, &self.machine).await;
@@ -206,6 +234,30 @@ impl Run {
         let (lost, judged) = self.shared.observer.verdict();
         self.shared.note_judged(judged);
         self.shared.note_lost(lost);
+    }
+
+    /// Fails the first node that removes files. Conversion needs all drives of a set, so it has to end
+    /// during the fault only if some node still reaches them.
+    async fn fail_converting_node(&self, prng: &mut Prng) {
+        let deadline = self.world.now().plus(CONVERSION_MAX);
+        let node = loop {
+            match self.files.remover.get() {
+                Some(node) => break node,
+                None => assert!(self.world.now() < deadline, "conversion does not start"),
+            }
+            self.world.sleep(SECOND / 1000).await;
+        };
+        match node_failure::fail(&self.machine, &self.shared, &self.world, node) {
+            Failure::Partial => self.await_conversion(prng, OUTAGE).await,
+            Failure::Killed | Failure::Isolated { .. } => self.world.sleep(OUTAGE).await,
+        }
+        self.shared.strikes.update(|count| count + 1);
+        self.world.sleep(DETECTION).await;
+        for other in self.shared.serving().iter().filter(|other| other.number != node) {
+            self.read_all_on(other.stores[0].clone()).await;
+        }
+        node_failure::recover(&self.machine, &self.shared, &self.world).await;
+        self.world.sleep(DETECTION).await;
     }
 
     /// Without those of replaced drives.
@@ -255,8 +307,8 @@ impl Run {
         }
     }
 
-    async fn await_conversion(&self, prng: &mut Prng) {
-        let deadline = self.world.now().plus(CONVERSION_MAX);
+    async fn await_conversion(&self, prng: &mut Prng, limit: Duration) {
+        let deadline = self.world.now().plus(limit);
         loop {
             let status = self.insist(prng, async |store| store.converter().status().await).await;
             if (status.phase, status.kept_keys) == (Phase::Converted, 0) {
@@ -271,7 +323,10 @@ impl Run {
     }
 
     async fn read_all(&self) {
-        let store = self.shared.serving()[0].stores[0].clone();
+        self.read_all_on(self.shared.serving()[0].stores[0].clone()).await;
+    }
+
+    async fn read_all_on(&self, store: Store) {
         let client = Client { world: self.world.clone(), store, expected: self.expected.clone() };
         client.read_all().await.expect("everything is readable");
     }

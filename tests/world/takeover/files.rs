@@ -1,6 +1,7 @@
 //! MinIO's files on the simulated drives. Requests share the nodes, links and faults of Basalt's own
 //! drives, and a removal proceeds file by file, so a crash can interrupt it anywhere.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
@@ -27,6 +28,8 @@ pub struct MinioFiles {
     pub drives: BTreeMap<DriveId, (MemoryFiles, Rc<Drive<MemoryFiles>>)>,
     /// The longest time that one file operation takes.
     pub latency: Duration,
+    /// The node that last asked to remove files.
+    pub remover: Cell<Option<usize>>,
 }
 
 /// One core's access to the files.
@@ -130,6 +133,7 @@ impl FileRemover for Access {
         drive: DriveId,
         removal: Removal,
     ) -> LocalBoxFuture<'static, Result<(), DriveError>> {
+        self.files.remover.set(Some(self.node));
         let files = self.files.drives[&drive].0.clone();
         self.on_drive(drive, async move |local| {
             for step in basalt_store::testing::minio::removal_steps(removal) {

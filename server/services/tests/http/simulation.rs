@@ -14,7 +14,6 @@ mod operator;
 mod options;
 mod rounds;
 mod snapshot;
-mod tier;
 mod webhook;
 mod world;
 

@@ -15,6 +15,7 @@ use basalt_engine::sim::SimRuntime;
 use basalt_fixture::admin::Signer;
 use basalt_fixture::node::Node;
 use basalt_fixture::requests::{content_md5, master};
+use basalt_fixture::tier::Tier;
 use basalt_fixture::world::{Response, adjust, plain};
 use basalt_http::server::Server;
 use basalt_net::reachability::Reachability;
@@ -28,7 +29,6 @@ use super::canaries::Canary;
 use super::history::History;
 use super::network::{self, Network};
 use super::options::{Options, pick};
-use super::tier::Tier;
 use super::webhook::{self, Webhook};
 
 pub(super) const ROOTS: [Signer; 3] =
