@@ -70,12 +70,13 @@ async fn advance(store: &Store, request: &mut (impl Future + Unpin), steps: u32)
 }
 
 /// Of three versions, the second is deleted slowly. Meanwhile the third is deleted, and a slow PUT
-/// on the condition of the second begins. Returns whether a reader saw the first .
+/// on the condition of the second begins. Returns whether a reader saw the first while `offline`
+/// drives were missing.
 async fn race_deletes_with_a_put(
     store: &Store,
     slow: &Store,
     (before, after): (u32, u32),
-    delay: Duration,
+    (delay, offline): (Duration, u8),
 ) -> bool {
     store.buckets().create(BUCKET).await.unwrap();
     enable_versioning(store).await;
@@ -94,7 +95,14 @@ async fn race_deletes_with_a_put(
     let read = async {
         store.runtime().sleep(delay).await;
         advance(store, &mut slow_delete, after).await;
-        store.objects().head(BUCKET, &KEY, None).await.unwrap().version
+        store.test_mailbox().off.replace((0..offline).map(DriveIndex).collect());
+        let head = store.objects().head(BUCKET, &KEY, None).await;
+        store.test_mailbox().off.take();
+        match head {
+            // A slot of the PUT may be undecided.
+            Err(Error::Unavailable { .. }) if offline > 0 => None,
+            head => head.unwrap().version,
+        }
     };
     let (written, seen) = join(slow.objects().put(put, &mut body), read).await;
     if seen == first.name {
@@ -104,8 +112,7 @@ async fn race_deletes_with_a_put(
     seen == first.name
 }
 
-#[test]
-fn a_conditional_write_does_not_match_a_version_that_was_deleted_as_it_became_current() {
+fn race_deletes_with_puts(offline: u8) {
     let mut races = 0;
     // The slow delete stops early, as if its node had died, or runs to its end.
     for steps in (2..6).flat_map(|before| [(before, 1), (before, 20)]) {
@@ -113,11 +120,21 @@ fn a_conditional_write_does_not_match_a_version_that_was_deleted_as_it_became_cu
             let world = TestStore::with_small_sets(1, BlockCount(1 << 14)).upgraded();
             let (store, slow) = (world.store.clone(), world.distant_core(SECOND));
             races += u32::from(world.simulation.block_on(&world.runtime, async move {
-                Box::pin(race_deletes_with_a_put(&store, &slow, steps, delay)).await
+                Box::pin(race_deletes_with_a_put(&store, &slow, steps, (delay, offline))).await
             }));
         }
     }
     assert!(races > 0);
+}
+
+#[test]
+fn a_conditional_write_does_not_match_a_version_that_was_deleted_as_it_became_current() {
+    race_deletes_with_puts(0);
+}
+
+#[test]
+fn a_conditional_write_does_not_match_a_version_that_a_read_only_set_showed_as_deleted() {
+    race_deletes_with_puts(2);
 }
 
 /// Only the first two drives, a read quorum, are asked to close a bucket.

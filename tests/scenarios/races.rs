@@ -5,21 +5,23 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::record::Kind;
+use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{Digest, Reply, Request, SmallShard};
 use basalt_engine::seam::Clock;
-use basalt_engine::units::{Ballot, BlockCount, DriveIndex, Key, Keyspace, SetIndex, Slot};
-use basalt_jobs::Jobs;
+use basalt_engine::units::{
+    Ballot, BlockCount, DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex, Slot,
+};
+use basalt_jobs::{Jobs, Purge};
 use basalt_minio::testing::{Generator, keys, layout};
 use basalt_minio::{DriveError, DriveId};
 use basalt_store::minio::{FileRemover, Removal};
 use basalt_store::testing::minio::import;
-use basalt_store::testing::{DRIVES, TestStore, bare_record};
+use basalt_store::testing::{DRIVES, TestStore, bare_record, free_orphans, settle_all};
 use basalt_store::{
-    Condition, Deletion, ListVersions, ListedVersion, Store, VersionName, Versioning,
-    VersioningExclusions,
+    Condition, Deletion, Error, ListVersions, ListedVersion, Put, StorageClass, Store, VersionName,
+    Versioning, VersioningExclusions,
 };
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, put_on};
+use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Whole, put_on};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, poll_immediate};
 
@@ -244,6 +246,56 @@ fn deleting_a_null_version_that_is_being_replaced_affects_no_other_record() {
             Some(())
         });
     }
+}
+
+/// Makes the second of three versions current again. Returns it, and a PUT on its condition.
+async fn uncover_version(store: &Store, bytes: usize) -> (VersionName, Put) {
+    set_versioning(store, Versioning::Enabled).await;
+    put(store, 1).await;
+    let second = put_on(store, BUCKET, NAME, bytes).await.unwrap();
+    delete(store, put(store, 3).await).await;
+    let (bucket, key, class) = (BUCKET.to_owned(), KEY.clone(), StorageClass::Standard);
+    let condition = Condition::Matches(second.etag.to_string());
+    let put =
+        Put { bucket, key, size: 0, class, metadata: Vec::new(), tags: Vec::new(), condition };
+    (second.name.unwrap(), put)
+}
+
+#[test]
+fn a_version_keeps_its_data_when_a_conditional_write_fences_its_deletes() {
+    for (bytes, is_moved) in [(2, false), (2, true), (BYTES, false), (BYTES, true)] {
+        run(async move |store| {
+            let (second, put) = uncover_version(store, bytes).await;
+            if is_moved {
+                move_key(store).await;
+            }
+            let written = store.objects().put(put, &mut Whole::new(Bytes::new())).await.unwrap();
+            drain_source(store).await;
+            settle_all(store).await;
+            free_orphans(store).await;
+            delete(store, written.name.unwrap()).await;
+            assert_eq!(versions(store).await[1..], [second]);
+            assert_eq!(ScriptedCluster::read_on(store, NAME, 1, bytes).await, Ok(()));
+        });
+    }
+}
+
+#[test]
+fn a_conditional_write_replaces_a_version_whose_data_is_unreadable() {
+    run(async |store| {
+        let (_, put) = uncover_version(store, BYTES).await;
+        let key = store.objects().object(BUCKET, &KEY, None, false).await.unwrap().key;
+        let (slot, record) = store.registers().decide_head(SOURCE, &key).await.unwrap().unwrap();
+        let mut fields = Fields { operation: OperationId(1), ..record.fields() };
+        fields.payloads[0].payload = PayloadId(1);
+        let (epoch, slot) = (store.sets().epoch(SOURCE), slot.next());
+        for drive in 0..DRIVES {
+            let (key, record) = (key.clone(), Record::encode(&fields));
+            ask(store, drive, Request::Learn { epoch, key, slot, record, copy: None }).await;
+        }
+        ScriptedCluster::read_on(store, NAME, 1, BYTES).await.unwrap_err();
+        store.objects().put(put, &mut Whole::new(Bytes::new())).await.unwrap();
+    });
 }
 
 #[test]

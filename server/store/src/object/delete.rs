@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::record::{Kind, Lineage, Record};
+use basalt_engine::record::{Kind, Lineage};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId};
 use bytes::Bytes;
@@ -274,33 +274,19 @@ impl WritableKey {
             let is_weighed = version.record.kind().is_live() || standing.is_some();
             condition.check(Some(&version.record).filter(|_| is_weighed))?;
             let now_ms = self.runtime().wall().0;
-            let judged = standing.map(|_| version.record.operation());
-            let is_covered = move |record: &Record| {
-                deleter.earlier().is_some_and(|earlier| {
-                    earlier.covers(
-                        record.extension().protection,
-                        VersionReplication::of(record.metadata()).stamps,
-                        now_ms,
-                    )
-                })
-            };
-            let check = move |record: &Record| match judged {
-                None if is_covered(record) => Ok(()),
-                Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
-                _ => check_removal(record.extension().protection, may_bypass_governance, now_ms),
-            };
-            check(&version.record)?;
-            let (rules, object, own_name) = (rules.cloned(), key.clone(), version.name());
-            let removal_of = move |record: &Record| {
-                Some(PendingRemoval::of(
-                    (object.name(), own_name),
-                    record,
-                    rules.as_ref()?,
-                    deleter,
-                    now_ms,
-                ))
-            };
-            if let Some(removal) = removal_of(&version.record)
+            let record = &version.record;
+            let protection = record.extension().protection;
+            let is_covered = standing.is_none()
+                && deleter.earlier().is_some_and(|earlier| {
+                    let stamps = VersionReplication::of(record.metadata()).stamps;
+                    earlier.covers(protection, stamps, now_ms)
+                });
+            if !is_covered {
+                check_removal(protection, may_bypass_governance, now_ms)?;
+            }
+            let names = (key.name(), version.name());
+            if let Some(removal) =
+                rules.map(|rules| PendingRemoval::of(names, record, rules, deleter, now_ms))
                 && !queued.suffices_for(&removal)
             {
                 Box::pin(self.replication_queue().queue_removal(
@@ -320,13 +306,7 @@ impl WritableKey {
             let removed = if is_current {
                 self.remove_current(key, &read, &version).await
             } else {
-                let queued = queued.clone();
-                let check = move |record: &Record| {
-                    check(record)?;
-                    let is_queued = removal_of(record).is_none_or(|one| queued.suffices_for(&one));
-                    if is_queued { Ok(()) } else { Err(Error::Busy) }
-                };
-                self.registers().delete_noncurrent(self.place.set, key, &version, check).await
+                self.registers().delete_noncurrent(self.place.set, key, &version).await
             };
             if matches!(removed, Err(Error::Busy)) {
                 // Another write came in between.

@@ -1,12 +1,11 @@
 //! Finds a key's current version, and checks preconditions against it. See
 //! `docs/internals/protocol.md`, "Deleting a version".
 //!
-//! Invariant: no request sees the current version change while a conditional write that was checked
-//! against the former one can still win its slot. A delete that began while its version was
-//! noncurrent takes no slot of the key, so the first request to notice it takes one. The
-//! exception is a read that finds no write quorum.
+//! Invariant: the current version does not change while a conditional write that was checked against
+//! it can still win its slot. A delete that began while its version was noncurrent takes no slot of
+//! the key, so the write first takes the slot that such a delete needs in the version's own key.
 
-use basalt_engine::record::{Kind, Lineage};
+use basalt_engine::record::{Fields, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId, SetIndex};
@@ -33,7 +32,7 @@ enum Purpose {
 }
 
 /// The noncurrent version that the head names as current.
-fn named_by(read: &KeyRead) -> Option<VersionSelector> {
+pub(super) fn named_by(read: &KeyRead) -> Option<VersionSelector> {
     Removal::of(&read.head()?.1)?.current
 }
 
@@ -80,13 +79,64 @@ impl Registers {
     ) -> Result<()> {
         let current = self.current_version(set, key, read, false).await?;
         let current = current.as_ref().map(|version| &version.record);
-        condition.check(current.filter(|record| record.kind().is_live()))?;
-        if *condition != Condition::None && read.head().is_some_and(|(_, head)| is_late(head)) {
-            // This head names no version, so no request would notice its deletion. The caller loses
-            // its slot to a head that names one, and checks again.
+        condition.check(current.filter(|record| record.kind().is_live()))
+    }
+
+    /// As [`Self::check_condition`], just before a proposal in the slot after `read`. The condition
+    /// then holds until that slot is decided.
+    pub(crate) async fn secure_condition(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        condition: &Condition,
+    ) -> Result<()> {
+        self.check_condition(set, key, read, condition).await?;
+        if *condition == Condition::None {
+            return Ok(());
+        }
+        let is_secure = match named_by(read) {
+            Some(named) => {
+                let archive = named.archive(key, read.slot().generation);
+                Box::pin(self.fence_deletes(set, &archive, named)).await?
+            }
+            // A late head names no version, so a delete could not tell that its version is current.
+            None => !read.head().is_some_and(|(_, head)| is_late(head)),
+        };
+        if !is_secure {
+            // The caller loses its slot to a head that names the current version, and checks again.
             self.name_current(set, key, read).await?;
         }
         Ok(())
+    }
+
+    /// Has the next slot of a version key decided, so that every delete in flight reads the head of
+    /// the object's key again. Returns whether the version still exists.
+    async fn fence_deletes(
+        &self,
+        set: SetIndex,
+        archive: &Key,
+        which: VersionSelector,
+    ) -> Result<bool> {
+        let version_in = |read: &KeyRead| {
+            read.head().map(|(_, record)| record.clone()).filter(|one| one.kind().is_version())
+        };
+        let before = self.read_key(set, archive).await?;
+        let Some(record) = version_in(&before) else { return Ok(false) };
+        let again = Record::encode(&Fields {
+            operation: OperationId(self.runtime().random_u128()),
+            lineage: record.lineage().map(|lineage| which.after_update(lineage)),
+            ..record.fields()
+        });
+        match self.write_key(set, Write::repeated(archive.clone(), again, &before)).await {
+            Ok(()) => Ok(true),
+            // Any record in that slot will do, even one whose data cannot be read.
+            Err(Error::Busy | Error::Unknown { .. }) => {
+                let now = self.head_since(set, archive, &before).await?.ok_or(Error::Busy)?;
+                Ok(version_in(&now).is_some())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Decides a head that names `current` and deletes nothing: it gives its own slot as the deleted

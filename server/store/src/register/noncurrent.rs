@@ -6,7 +6,7 @@
 //! further work. Every lookup reads the head first, because a version moves from the head to its
 //! archive key and never back.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
+use super::current::named_by;
 use super::head::KeyRead;
 use super::range::Range;
 use super::write::Write;
@@ -442,25 +443,29 @@ impl Registers {
         })
     }
 
-    /// Ends a version in its archive, if it is alive there as it was read. Fails where `check` does by then.
+    /// Deletes a noncurrent version. Fails with [`Error::Busy`] if its record has changed since it
+    /// was read, or if it has become current and a conditional write may rely on it.
     pub(crate) async fn delete_noncurrent(
         &self,
         set: SetIndex,
         key: &Key,
         version: &Version,
-        check: impl Fn(&Record) -> Result<()> + 'static,
     ) -> Result<()> {
         let read = version.archived.as_ref().expect("the version is archived");
         let (at, _) = read.head().expect("it was read there");
-        // The record that the tombstone would follow counts, not the one that was read.
-        let refusal = Rc::new(RefCell::new(Ok(())));
-        let refused = Rc::clone(&refusal);
+        // The slot may be the fence of a conditional write that is newer than the caller's head.
+        let was_rewritten = *at != Slot::first(at.generation);
+        if was_rewritten && named_by(&self.read_key(set, key).await?) == Some(version.which) {
+            return Err(Error::Busy);
+        }
+        let (operation, has_changed) = (version.record.operation(), Rc::new(Cell::new(false)));
+        let changed = Rc::clone(&has_changed);
         let may_end = move |record: &Record| {
-            *refused.borrow_mut() = check(record);
-            refused.borrow().is_ok()
+            changed.set(record.operation() != operation);
+            !changed.get()
         };
         self.end_if(set, &version.key(key.clone()), read, *at, may_end).await?;
-        refusal.replace(Ok(()))
+        if has_changed.get() { Err(Error::Busy) } else { Ok(()) }
     }
 
     /// Where the head of the key says that nothing is current and no version is left, it becomes a

@@ -130,6 +130,11 @@ impl Write {
         Self { restates: true, ..Self::shared(key, record, before) }
     }
 
+    /// A record that repeats the one in `before`, only to take the next slot.
+    pub(crate) fn repeated(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self { reused: record.payloads().collect(), ..Self::seal(key, record, before) }
+    }
+
     /// Deletes a forwarding record whose payloads are no longer needed.
     pub fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
         Self { ends_forwarding: true, ..Self::shared(key, tombstone, before) }
@@ -336,7 +341,7 @@ impl Registers {
             if is_forwarded(read.head()) {
                 return Err(Error::Moved);
             }
-            self.check_condition(set, key, &read, &condition).await?;
+            self.secure_condition(set, key, &read, &condition).await?;
             let versioning = self.versioning_after(key, &read, versioning).await?;
             let is_null = versioning != Versioning::Enabled;
             let fields = self.next_version_fields((set, key), &read, versioning, &record).await?;

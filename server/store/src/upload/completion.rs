@@ -111,7 +111,7 @@ impl Uploads {
                 };
                 let head = home.registers().read_key(names.place.set, &names.object).await?;
                 home.registers()
-                    .check_condition(names.place.set, &names.object, &head, condition)
+                    .secure_condition(names.place.set, &names.object, &head, condition)
                     .await?;
                 let replaced = replaced_bytes(names.versioning, head.live());
                 let bytes = chosen.iter().map(|part| part.record.size()).sum::<u64>();
@@ -288,7 +288,7 @@ impl Uploads {
         let versioning =
             self.registers().versioning_after(&names.object, head, names.versioning).await?;
         let allowed =
-            match self.registers().check_condition(set, &names.object, head, condition).await {
+            match self.registers().secure_condition(set, &names.object, head, condition).await {
                 Ok(()) => {
                     self.registers()
                         .next_version_fields((set, &names.object), head, versioning, record)
