@@ -335,6 +335,66 @@ fn a_move_leaves_no_undecided_write_at_the_source() {
     }
 }
 
+/// The write may have been chosen, so no forwarding record can take its slot.
+#[test]
+fn an_undecided_write_without_data_does_not_keep_a_move_open() {
+    let record = run(async |store| {
+        put(store, BYTES).await;
+        digest(store, 0).await.slots.remove(0).accepted.unwrap().1
+    });
+    run(async move |store| {
+        for drive in 0..DRIVES {
+            let accept = Request::Accept {
+                epoch: store.sets().map(SOURCE).epoch,
+                key: stored_key(store).await,
+                slot: Slot::first(store.sets().generation(SOURCE)),
+                ballot: if drive == 0 { Ballot { round: 1, proposer: 1 } } else { Ballot::FAST },
+                base: None,
+                record: record.clone(),
+                copy: None,
+                fresh: true,
+            };
+            assert!(matches!(ask(store, drive, accept).await, Reply::Accepted { .. }));
+        }
+        open_move(store).await;
+        let open = store.registers().current_assignment().await.unwrap();
+        assert_eq!(store.rebalancer().move_logs(&open.moves()[0], drop).await.unwrap().failed, 1);
+
+        // The first pass of healing suspects the loss, and the second decides the write.
+        let key = stored_key(store).await;
+        store.repair().settle_key(SOURCE, &key).await.unwrap_err();
+        store.repair().fence_lost_writers(SOURCE).await.unwrap();
+        // The forwarding record is decided too, but cannot be acknowledged without the data.
+        let settled = store.repair().settle_key(SOURCE, &key).await;
+        assert!(matches!(settled, Err(Error::Unknown { .. })), "{settled:?}");
+        move_logs(store).await;
+        assert_eq!(store.registers().current_assignment().await.unwrap().moves(), []);
+        put(store, 1).await;
+    });
+}
+
+#[test]
+fn a_set_that_has_its_share_purges_while_a_move_of_others_stays_open() {
+    run(async |store| {
+        put(store, BYTES).await;
+        move_key(store).await;
+        drain_source(store).await;
+        settle_all(store).await;
+        store.rebalancer().begin_moves().await.unwrap();
+        let seen = store.registers().current_assignment().await.unwrap();
+        assert!(!seen.is_moving(SOURCE));
+        store.rebalancer().open_move(&seen, &seen.moves()[0]).await.unwrap();
+
+        let mut purge = Purge::new(&store.purger(), SOURCE);
+        for _ in 0..3 {
+            purge.round().await.unwrap();
+        }
+        assert_eq!(digest(store, 0).await.slots.len(), 0);
+        assert_eq!(ScriptedCluster::read_on(store, NAME, 1, BYTES).await, Ok(()));
+        assert_eq!(versions(store).await, [VersionName::Null]);
+    });
+}
+
 #[test]
 fn a_drive_stores_no_corrupt_copy_of_a_small_object() {
     let (slot, record) = run(async |store| {

@@ -246,12 +246,7 @@ impl Purger {
             return Ok(false);
         }
         let now = self.store.registers().current_assignment().await?;
-        // A set has to purge the keys that left it before their partitions can return.
-        let is_affected = match now.has_decommissions() {
-            true => now.is_moving(set) || now.surplus(set) > 0,
-            false => now.has_moves_left(),
-        };
-        Ok(is_affected || now.sets() < usize::from(self.store.sets().count()))
+        Ok(now.takes_part(set) || now.sets() < usize::from(self.store.sets().count()))
     }
 }
 

@@ -121,10 +121,12 @@ impl Repair {
             let candidates = &self.state.loss_candidates;
             let first = candidates.borrow_mut().note((set, key.clone()), miss, newest.decided);
             let is_fenced = self.sets().epoch(set) == epoch && first.what.is_certain(&what);
-            // A new drive cannot vote until the slot is decided, and no other record can take it.
-            let blocks_drive =
-                !newest.decided && self.sets().voting_drives(set) != self.sets().occupied(set);
-            let is_due = blocks_drive || now.since(first.since) >= self.state.lost_after;
+            // A new drive cannot vote and a move cannot end until the slot is decided, and no other
+            // record can take it.
+            let has_learner = self.sets().voting_drives(set) != self.sets().occupied(set);
+            let is_moving = self.registers().assignment_cache().known().is_moving(set);
+            let blocks_others = !newest.decided && (has_learner || is_moving);
+            let is_due = blocks_others || now.since(first.since) >= self.state.lost_after;
             match loss::judge(newest.decided, left == RemainingShards::TooFew, is_fenced, is_due) {
                 LossVerdict::Wait => return Ok(false),
                 LossVerdict::Decide => {

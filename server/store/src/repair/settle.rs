@@ -91,7 +91,13 @@ impl Repair {
         key: &'a Key,
     ) -> LocalBoxFuture<'a, Result<SettleOutcome>> {
         Box::pin(async move {
-            self.registers().hand_over(set, key).await?;
+            match self.registers().hand_over(set, key).await {
+                // An undecided record without its data is in the way of the forwarding record.
+                Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
+                    self.registers().hand_over(set, key).await?;
+                }
+                handed_over => handed_over?,
+            }
             if key.space() == Keyspace::Versions {
                 self.registers().reconcile_noncurrent(set, key).await?;
             }

@@ -126,6 +126,17 @@ impl Assignment {
             || (0..self.sets() as u16).any(|set| self.surplus(SetIndex(set)) > 0)
     }
 
+    /// Whether partitions are moving to or from the set, or are about to.
+    pub fn takes_part(&self, set: SetIndex) -> bool {
+        let at = usize::from(set.0);
+        // After a decommission, a set has to purge the keys that left it before their partitions can return.
+        let is_due = match self.has_decommissions() {
+            true => self.surplus(set) > 0,
+            false => self.has_moves_left() && self.counts().get(at) != self.wanted().get(at),
+        };
+        self.is_moving(set) || is_due
+    }
+
     /// The most partitions that each set has from now until the decommission ends.
     pub fn counts_at_most(&self) -> Vec<u16> {
         self.counts().into_iter().zip(self.wanted()).map(|(now, wanted)| now.max(wanted)).collect()
