@@ -38,6 +38,7 @@ use basalt_net::reader::{Head, QuorumRead};
 use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
+use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::tier_stub::{restore_of, set_restore};
 use crate::sets::query::STEP_DEADLINE;
@@ -142,8 +143,9 @@ impl Repair {
         })
     }
 
-    /// Whether a payload of the record has too few intact shards on `set`, even if every drive that
-    /// does not reply has its own.
+    /// Whether a payload of the record has too few intact shards on the drives of `set` that reply.
+    /// If more drives are missing than the parity, that is true of every object and proves nothing,
+    /// so the others are assumed to have their shards.
     pub(super) async fn is_unrecoverable(&self, set: SetIndex, key: &Key, record: &Record) -> bool {
         let listed = self.payload_io().payloads_of(key, record).await;
         let mut layouts = listed.unwrap_or_else(|_| record.payloads().collect());
@@ -151,7 +153,11 @@ impl Repair {
         let drives = DriveSet::all(self.sets().drive_count(set));
         let holds = || Request::Holds { payloads: layouts.iter().map(|one| one.payload).collect() };
         let replies = self.sets().poll(set, drives, STEP_DEADLINE, holds).await;
-        let assumed = vec![true; layouts.len()];
+        let replied = replies.iter().filter(|(_, reply)| matches!(reply, Reply::Holds(_)));
+        let online: DriveSet = replied.map(|(drive, _)| *drive).collect();
+        let missing = (drives - online) | (drives - self.sets().voting_drives(set));
+        let parity = self.sets().parity(set, StorageClass::Standard);
+        let assumed = vec![missing.len() > usize::from(parity); layouts.len()];
         let mut census = ShardCensus::of(layouts);
         for drive in drives.iter() {
             match replies.iter().find(|(from, _)| *from == drive) {
