@@ -39,13 +39,15 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     let file_max = drives::file_max(&settings.environment)?;
     // A probe's thread may outlive the start, and must not receive the signal to stop.
     let signals = node::block_signals().map_err(refusal_of)?;
-    let responding = hung::responding(&paths, || signals.is_pending()).ok_or_else(|| {
-        CommandError::machine(
-            "the node cannot start",
-            "it received a stop signal while it waited for its drives to respond",
-            "check dmesg for device errors, and start it again",
-        )
-    })?;
+    let has_peers = settings.topology.nodes.len() > 1;
+    let responding =
+        hung::responding(&paths, has_peers, || signals.is_pending()).ok_or_else(|| {
+            CommandError::machine(
+                "the node cannot start",
+                "it received a stop signal while it waited for its drives to respond",
+                "check dmesg for device errors, and start it again",
+            )
+        })?;
     let is_first_start = drives::is_first_start(&paths);
     let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
     let mut doubts = settings.doubts.clone();

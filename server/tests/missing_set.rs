@@ -6,6 +6,7 @@
 #![cfg(test)]
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use basalt_bench::s3::text_of;
@@ -236,4 +237,20 @@ fn a_cluster_serves_without_the_first_of_two_sets() {
 #[test]
 fn a_single_node_serves_without_its_first_set() {
     Deployment::new(1, 4).lose_drives(0);
+}
+
+#[test]
+fn a_node_whose_drives_all_hang_starts_and_serves_the_other_sets() {
+    let mut deployment = Deployment::new(2, 2);
+    deployment.cluster.stop(1);
+    // A named pipe blocks its reader until there is a writer.
+    let pipes = [1, 2].map(|drive| deployment.cluster.path(&format!("set1/d{drive}/basalt.minio")));
+    assert!(Command::new("mkfifo").args(&pipes).status().unwrap().success());
+    deployment.start(&[1]);
+    deployment.check(Some(1));
+    for pipe in pipes {
+        let _writer = fs::File::options().write(true).open(&pipe).unwrap();
+        fs::remove_file(pipe).unwrap();
+    }
+    deployment.check_return(1);
 }

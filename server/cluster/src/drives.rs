@@ -540,7 +540,7 @@ fn set_terms(drives: &mut [Drive], root_device: u64) {
 
 /// Where no drive is ours yet, every drive must be fit: a deployment is formed with all of them.
 fn check_first_start(drives: &[Drive]) -> Result<(), CommandError> {
-    if drives.iter().any(|drive| drive.state == State::Ours) {
+    if drives.iter().any(|drive| drive.state == State::Ours || hung::was_hung(drive)) {
         return Ok(());
     }
     let mut refused = drives.iter().filter_map(|drive| match &drive.state {

@@ -9,11 +9,13 @@ use std::sync::{Mutex, MutexGuard, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use super::{DriveRequirements, Fault, State, current_state, label};
+use super::{Drive, DriveRequirements, Fault, State, current_state, label};
 use crate::takeover::marker::Marker;
 
 /// How long a start waits for a drive after the others have responded.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a cluster node waits while none of its formatted drives responds.
+const TIMEOUT_WITHOUT_DRIVE: Duration = Duration::from_secs(30);
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 fn probing() -> MutexGuard<'static, BTreeSet<PathBuf>> {
@@ -29,15 +31,25 @@ pub(super) fn fault() -> Fault {
     Fault::new("its reads hang", "it is opened when they complete. Check dmesg for device errors")
 }
 
-/// Probes all `paths`, and returns those that respond. The timeout applies only once one of them has shown a drive,
-/// so a hung drive never makes a restart look like a first start. Returns `None` if `must_stop` ends the wait.
-pub fn responding(paths: &[PathBuf], must_stop: impl Fn() -> bool) -> Option<Vec<PathBuf>> {
-    responding_within(paths, TIMEOUT, must_stop)
+/// Whether the start has left this drive out.
+pub(super) fn was_hung(drive: &Drive) -> bool {
+    drive.state == State::Refused(fault())
+}
+
+/// Probes all `paths`, and returns those that respond. A node without peers has nothing to serve until one of them
+/// has shown a drive, and waits for that without a timeout. Returns `None` if `must_stop` ends the wait.
+pub fn responding(
+    paths: &[PathBuf],
+    has_peers: bool,
+    must_stop: impl Fn() -> bool,
+) -> Option<Vec<PathBuf>> {
+    let without_drive = if has_peers { TIMEOUT_WITHOUT_DRIVE } else { Duration::MAX };
+    responding_within(paths, (TIMEOUT, without_drive), must_stop)
 }
 
 pub(super) fn responding_within(
     paths: &[PathBuf],
-    timeout: Duration,
+    (with_drive, without_drive): (Duration, Duration),
     must_stop: impl Fn() -> bool,
 ) -> Option<Vec<PathBuf>> {
     let (sender, states) = mpsc::channel();
@@ -47,7 +59,7 @@ pub(super) fn responding_within(
     }
     drop(sender);
     let (mut has_drive, mut waited) = (false, Duration::ZERO);
-    while !has_drive || waited <= timeout {
+    while waited <= if has_drive { with_drive } else { without_drive } {
         match states.recv_timeout(STOP_CHECK_INTERVAL) {
             Ok(state) => (has_drive, waited) = (has_drive || state == State::Ours, Duration::ZERO),
             Err(mpsc::RecvTimeoutError::Disconnected) => break,

@@ -55,11 +55,19 @@ impl LocalDriveLocation {
         }
     }
 
-    /// As [`DriveLocation::look`], but a location that hangs is unusable.
+    /// As [`DriveLocation::look`], but a location that hangs is unusable. So is an empty one that hung
+    /// at the start: it has missed the checks that precede the formatting of a new set.
     pub async fn look_with_timeout(&self) -> LocationContents {
         let timeout = std::pin::pin!(self.runtime.sleep(LOOK_TIMEOUT));
         if let Either::Left((contents, _)) = select(Box::pin(self.look()), timeout).await {
-            return contents;
+            return match contents {
+                LocationContents::Blank if hung::was_hung(&self.place) => {
+                    LocationContents::Unusable(
+                        "it did not respond when its node started; restart that node".to_owned(),
+                    )
+                }
+                contents => contents,
+            };
         }
         hung::probe(&self.place.path, drop);
         LocationContents::Unusable(hung::fault().to_string())

@@ -254,10 +254,8 @@ fn a_hung_drive_is_left_out_until_its_read_returns() {
     // A named pipe blocks its reader until there is a writer.
     let pipe = paths[0].join(crate::takeover::marker::MARKER_FILE);
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
-    assert_eq!(
-        hung::responding_within(&paths, std::time::Duration::ZERO, || false).unwrap(),
-        paths[1..]
-    );
+    let timeouts = (std::time::Duration::ZERO, std::time::Duration::MAX);
+    assert_eq!(hung::responding_within(&paths, timeouts, || false).unwrap(), paths[1..]);
     assert_eq!(states(&examined(&paths).unwrap()), [State::Refused(hung::fault()), State::Ours]);
 
     fs::write(&pipe, b"").unwrap();
