@@ -11,6 +11,7 @@ mod ldap_sync;
 mod records;
 mod retired_keys;
 mod revocation;
+mod scan;
 mod sessions;
 mod sign_ins;
 mod site_tokens;
@@ -27,8 +28,8 @@ use std::sync::Arc;
 use basalt_config::environment::Environment;
 use basalt_config::stored::SecretCipher;
 use basalt_engine::units::Incarnation;
+use basalt_store::Store;
 use basalt_store::wrapping::WrappingKeys;
-use basalt_store::{Restrictions, Store, Values};
 use bytes::Bytes;
 
 use crate::providers::ldap;
@@ -38,6 +39,7 @@ pub use keyring::Keys;
 pub use records::{
     AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
 };
+pub use scan::Records;
 pub use sessions::{Session, Sessions};
 pub use site_tokens::SiteTokenKey;
 pub use sites::{Address, EncryptedSiteEntry, LinkOptions, Membership, Site};
@@ -124,7 +126,7 @@ impl Identities {
         wrapping: WrappingKeys,
         environment: Arc<Environment>,
     ) -> Self {
-        let (wrapping, known) = (Rc::new(wrapping), Rc::default());
+        let (wrapping, known) = (Rc::new(wrapping), Rc::new(IamCache::new(&store.shared_memory())));
         Self {
             store,
             root: root.into(),
@@ -176,49 +178,6 @@ impl Identities {
             self.note_restriction();
         }
         Ok(restrictions.apply(NO_BUCKET, &name, values.get(&name).await?))
-    }
-
-    async fn scan(&self, folder: &'static str) -> Result<Scan> {
-        let restrictions = self.store.values().records().restrictions().await?;
-        Ok(Scan { folder, restrictions, values: self.store.values().scan(folder) })
-    }
-
-    /// All records of a kind, by name. Secrets are not decrypted and are left empty.
-    pub async fn list<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
-        while let Some((name, bytes)) = values.next(&self.store).await? {
-            let (one, _) = decode(&name, &bytes, &self.root)?;
-            found.push((name, one));
-        }
-        Ok(found)
-    }
-
-    /// As [`Self::list`], for the records that contain one of these strings anywhere. Other records
-    /// are not decoded, which keeps large lists cheap.
-    pub async fn list_with<T: IamRecord>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
-        let written = |text: &&str| serde_json::to_vec(text).expect("a text");
-        // Root's records may be stored under an earlier name of root.
-        let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
-        let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
-        let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);
-        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
-        while let Some((name, bytes)) = values.next(&self.store).await? {
-            if texts.iter().any(|text| holds(&bytes, text)) {
-                let (one, _) = decode(&name, &bytes, &self.root)?;
-                found.push((name, one));
-            }
-        }
-        Ok(found)
-    }
-
-    /// As [`Self::list`], with their secrets.
-    pub async fn list_decrypted<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut values) = (Vec::new(), self.scan(T::FOLDER).await?);
-        while let Some((name, bytes)) = values.next(&self.store).await? {
-            let one = self.open(&name, &bytes).await?;
-            found.push((name, one));
-        }
-        Ok(found)
     }
 
     /// Replaces a record with the result of `change`; `None` removes it. `change` runs again after
@@ -317,25 +276,6 @@ impl Identities {
             None => None,
         };
         Ok(records::encode(&value, sealed))
-    }
-}
-
-/// Iterates over the records of one kind, with their pending restrictions applied.
-struct Scan {
-    folder: &'static str,
-    restrictions: Restrictions,
-    values: Values,
-}
-
-impl Scan {
-    async fn next(&mut self, store: &Store) -> Result<Option<(String, Bytes)>> {
-        while let Some((name, bytes)) = self.values.next(&store.values()).await? {
-            let full_name = format!("{}{name}", self.folder);
-            if let Some(bytes) = self.restrictions.apply(NO_BUCKET, &full_name, Some(bytes)) {
-                return Ok(Some((name, bytes)));
-            }
-        }
-        Ok(None)
     }
 }
 

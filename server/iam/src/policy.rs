@@ -107,6 +107,19 @@ impl Policy {
         Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.at(document))? })
     }
 
+    /// An estimate for caches. A parsed policy takes up to some twenty times the length of its text.
+    pub fn memory_bytes(&self) -> u64 {
+        let of_statement = |statement: &Statement| {
+            let patterns = statement.resources.iter().chain(&statement.master_keys);
+            2 * size_of::<Statement>()
+                + 8 * statement.actions.len()
+                + statement.principals.as_ref().map_or(0, principal::Principals::memory_bytes)
+                + patterns.map(pattern::Pattern::memory_bytes).sum::<usize>()
+                + statement.conditions.iter().map(condition::Condition::memory_bytes).sum::<usize>()
+        };
+        self.statements.iter().map(of_statement).sum::<usize>() as u64
+    }
+
     fn verdict(&self, question: &AccessRequest<'_>) -> Verdict {
         let path = question.resource.path();
         let applies = |effect: Effect| {

@@ -150,15 +150,17 @@ impl FederatedUser {
         }
     }
 
-    /// How many groups, policy names and claim values it has: a measure of its size in memory.
-    pub fn values(&self) -> usize {
-        let said = self.says.values().map(|said| match said {
-            ClaimValue::Text(_) => 1,
-            ClaimValue::Texts(texts) => texts.len(),
+    /// An estimate for caches.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        const BYTES_PER_TEXT: usize = 64;
+        let claims = self.says.values().flat_map(|claim| match claim {
+            ClaimValue::Text(text) => std::slice::from_ref(text),
+            ClaimValue::Texts(texts) => texts.as_slice(),
         });
         let (Source::OpenId { policies: names, .. } | Source::Ldap { groups: names, .. }) =
             &self.source;
-        names.len() + said.sum::<usize>()
+        let texts = claims.chain(names).chain(self.says.keys()).chain([&self.name]);
+        (size_of::<Self>() + texts.map(|text| BYTES_PER_TEXT + text.len()).sum::<usize>()) as u64
     }
 
     pub fn facts(&self) -> ConditionValues {

@@ -2,10 +2,13 @@
 
 use std::collections::VecDeque;
 
+use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+
 pub(crate) struct Ring<T> {
     entries: VecDeque<Entry<T>>,
     bytes: usize,
     bytes_max: usize,
+    memory: Option<Charge>,
 }
 
 struct Entry<T> {
@@ -16,14 +19,26 @@ struct Entry<T> {
 
 impl<T> Ring<T> {
     pub(crate) const fn new(bytes_max: usize) -> Self {
-        Self { entries: VecDeque::new(), bytes: 0, bytes_max }
+        Self { entries: VecDeque::new(), bytes: 0, bytes_max, memory: None }
+    }
+
+    /// A ring that is shorter while the streams' part of `pool` is full.
+    pub(crate) fn within(pool: &SharedMemory, bytes_max: usize) -> Self {
+        let memory = Some(pool.for_purpose(Purpose::Streams).charge(0));
+        Self { entries: VecDeque::new(), bytes: 0, bytes_max, memory }
+    }
+
+    fn fits(&mut self) -> bool {
+        let bytes = (self.bytes + self.entries.len() * size_of::<Entry<T>>()) as u64;
+        self.bytes <= self.bytes_max
+            && self.memory.as_mut().is_none_or(|memory| memory.try_resize(bytes))
     }
 
     /// `at` is no less than that of any entry before.
     pub(crate) fn push(&mut self, at: u64, bytes: usize, what: T) {
         self.entries.push_back(Entry { at, bytes, what });
         self.bytes += bytes;
-        while self.bytes > self.bytes_max {
+        while !self.fits() {
             let Some(oldest) = self.entries.pop_front() else { break };
             self.bytes -= oldest.bytes;
         }
@@ -38,12 +53,26 @@ impl<T> Ring<T> {
     pub(crate) fn clear(&mut self) {
         self.entries = VecDeque::new();
         self.bytes = 0;
+        if let Some(memory) = &mut self.memory {
+            memory.resize(0);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ring_stays_within_its_part_of_shared_memory() {
+        let pool = SharedMemory::new(8 << 20);
+        let mut ring = Ring::within(&pool, 4 << 20);
+        (1..=100).for_each(|at| ring.push(at, 100_000, ()));
+        assert_eq!(ring.after(0).map(|(at, ())| at).collect::<Vec<_>>(), Vec::from_iter(91..=100));
+        assert!((1_000_000..1 << 20).contains(&pool.used_bytes()));
+        ring.clear();
+        assert_eq!(pool.used_bytes(), 0);
+    }
 
     #[test]
     fn the_oldest_goes_when_there_is_no_room() {

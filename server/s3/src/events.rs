@@ -58,7 +58,8 @@ impl Notifier {
         targets: Webhooks,
         node: String,
     ) -> Self {
-        let (listeners, rules, sequencer, listening) = Default::default();
+        let (rules, sequencer, listening) = Default::default();
+        let listeners = Rc::new(Listeners::new(&auth.store.shared_memory()));
         let targets = Rc::new(targets);
         Self {
             outbox: Outbox::new(auth.store.clone(), Rc::clone(&targets)),

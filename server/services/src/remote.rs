@@ -143,13 +143,15 @@ impl RemoteError {
     }
 
     fn of_answer(answer: &Response) -> Option<Self> {
-        let error = xml::parse(&answer.body, "Error").ok();
+        // A longer body is no error document, and parsing it would take many times its length.
+        let body = if answer.body.len() <= ANSWER_BYTES_MAX { &answer.body[..] } else { &[] };
+        let error = xml::parse(body, "Error").ok();
         // S3 may say 200 before it knows.
         if answer.status.is_success() && error.is_none() {
             return None;
         }
         // Administration refuses in JSON.
-        let json: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| {
             let said = error.as_ref().and_then(|error| error.child_text(name));
             said.or(json[name].as_str()).unwrap_or_default()

@@ -14,7 +14,7 @@ use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
 
 /// What a connection takes beside the buffers that [`super::memory::Allowance`] grants.
-const CONNECTION_BYTES: u64 = 32 << 10;
+pub(super) const CONNECTION_BYTES: u64 = 32 << 10;
 const SERVED_MIN: u64 = 1024;
 const SERVED_MAX: u64 = 5120;
 const PENDING_MAX: usize = 256;

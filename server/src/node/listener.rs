@@ -19,6 +19,7 @@ use basalt_net::link::Stream;
 use basalt_net::reachability::Reachability;
 use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
+use basalt_store::shared_memory::SharedMemory;
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::Acceptor;
 use futures_channel::oneshot::{self, Receiver, Sender};
@@ -26,7 +27,7 @@ use futures_util::future::{Either, FutureExt, Shared, select};
 use rustix::process::{Resource, getrlimit};
 
 use super::NodeConfig;
-use super::admission::{Admissions, Eviction, Limits, Slot};
+use super::admission::{Admissions, CONNECTION_BYTES, Eviction, Limits, Slot};
 use super::memory::Allowance;
 use super::peer_service::RunningPeerService;
 
@@ -57,6 +58,7 @@ pub(super) struct CoreListener<F> {
     peers_closed: Shared<Receiver<()>>,
     clients: Admissions,
     buffers: Allowance,
+    shared_memory: SharedMemory,
 }
 
 impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
@@ -95,6 +97,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
             peers_closed,
             clients,
             buffers,
+            shared_memory: config.shared_memory.clone(),
         })
     }
 
@@ -154,6 +157,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
     }
 
     async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _slot: Slot) {
+        let _memory = self.shared_memory.charge(CONNECTION_BYTES);
         let (from, grant) = (stream.peer_address().ip(), self.buffers.grant());
         let bytes = grant.buffer_bytes();
         let Some(acceptor) = &self.acceptor else {
@@ -167,6 +171,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
 
     /// `slot` counts the connection among the clients, until it has proved to be a peer.
     async fn enter(self, stream: TcpStream, slot: Slot) {
+        let _memory = self.shared_memory.charge(CONNECTION_BYTES);
         let from = stream.peer_address().ip();
         match (&self.acceptor, &self.peers) {
             (Some(acceptor), peers) => match acceptor.accept(stream).await {

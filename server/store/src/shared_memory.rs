@@ -1,7 +1,8 @@
 //! The part of a node's memory budget that workers, queues and large admin calls share, across cores.
 //!
 //! Each consumer, such as one core's uploads to one tier, has an [`Account`]. An account grows only
-//! to half of the memory that the others leave, so consumers slow down as the pool fills.
+//! to half of the memory that the others leave, so consumers slow down as the pool fills. A consumer
+//! that cannot wait has a [`Charge`] instead, which its [`Purpose`] may limit.
 //!
 //! Invariant: an account that holds nothing gets its next lease at once. A stalled consumer therefore
 //! cannot stop another, and a task may wait on one account while it holds a lease of another.
@@ -23,34 +24,93 @@ use futures_util::future::{Either, select};
 /// How soon a waiting task notices memory that another account has released.
 const RECHECK: Duration = Duration::from_secs(1);
 
+/// A kind of consumer with a limit for the whole node. The limit does not depend on how full the pool is.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// Users and policies, which every request needs. No other cache may displace them.
+    IdentityCaches,
+    VersionCaches,
+    /// What workers can find again in a later pass.
+    WorkerLists,
+    /// Traces, log lines and events that wait for their subscribers.
+    Streams,
+    /// Identity listings and exports, while they are built.
+    Listings,
+    WebhookQueues,
+}
+
+impl Purpose {
+    const COUNT: usize = Self::WebhookQueues as usize + 1;
+
+    /// Whether a consumer may grow by `bytes` to `grown`, if all of this purpose hold `used` so far.
+    fn allows(self, capacity: u64, used: u64, bytes: u64, grown: u64) -> bool {
+        match self {
+            // These may stay idle for long, so each takes only half of what the others leave.
+            Self::IdentityCaches | Self::VersionCaches | Self::WorkerLists | Self::Streams => {
+                used + bytes + grown <= capacity / 4
+            }
+            Self::Listings | Self::WebhookQueues => used + bytes <= capacity,
+        }
+    }
+}
+
+/// A charge of this size is never refused.
+pub const CHARGE_BYTES_MIN: u64 = 64 << 10;
+
 /// A node's pool. Clones share it.
 #[derive(Clone, Debug)]
 pub struct SharedMemory {
+    counters: Arc<Counters>,
+    purpose: Option<Purpose>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
     capacity: u64,
-    used: Arc<AtomicU64>,
+    used: AtomicU64,
+    used_for: [AtomicU64; Purpose::COUNT],
 }
 
 impl SharedMemory {
     pub fn new(capacity: u64) -> Self {
-        Self { capacity, used: Arc::default() }
+        Self { counters: Arc::new(Counters { capacity, ..Counters::default() }), purpose: None }
     }
 
     pub fn unlimited() -> Self {
         Self::new(u64::MAX)
     }
 
+    /// The same pool. Charges and leases through this handle also count towards the limit of `purpose`.
+    #[must_use]
+    pub fn for_purpose(&self, purpose: Purpose) -> Self {
+        Self { counters: Arc::clone(&self.counters), purpose: Some(purpose) }
+    }
+
+    pub fn capacity_bytes(&self) -> u64 {
+        self.counters.capacity
+    }
+
     pub fn used_bytes(&self) -> u64 {
-        self.used.load(Relaxed)
+        self.counters.used.load(Relaxed)
     }
 
     pub fn free_bytes(&self) -> u64 {
-        self.capacity.saturating_sub(self.used_bytes())
+        self.capacity_bytes().saturating_sub(self.used_bytes())
+    }
+
+    /// Whether the limit of this handle's purpose lets a consumer that holds `held` take `bytes` more.
+    pub fn allows(&self, held: u64, bytes: u64) -> bool {
+        self.purpose.is_none_or(|purpose| {
+            let used = self.counters.used_for[purpose as usize].load(Relaxed);
+            purpose.allows(self.capacity_bytes(), used, bytes, held + bytes)
+        })
     }
 
     /// Counts memory that has a limit of its own and cannot wait. Accounts shrink to make room.
     pub fn charge(&self, bytes: u64) -> Charge {
-        self.used.fetch_add(bytes, Relaxed);
-        Charge { used: Arc::clone(&self.used), bytes }
+        let mut charge = Charge { pool: self.clone(), bytes: 0 };
+        charge.resize(bytes);
+        charge
     }
 
     /// Opens an account that grows to at most `limit_bytes`.
@@ -69,7 +129,7 @@ impl SharedMemory {
 
 /// Memory that counts against the pool until this is dropped, on any thread.
 pub struct Charge {
-    used: Arc<AtomicU64>,
+    pool: SharedMemory,
     bytes: u64,
 }
 
@@ -80,9 +140,37 @@ impl Charge {
 
     pub fn resize(&mut self, bytes: u64) {
         if bytes != self.bytes {
-            self.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            let (counters, change) = (&self.pool.counters, bytes.wrapping_sub(self.bytes));
+            counters.used.fetch_add(change, Relaxed);
+            if let Some(purpose) = self.pool.purpose {
+                counters.used_for[purpose as usize].fetch_add(change, Relaxed);
+            }
             self.bytes = bytes;
         }
+    }
+
+    pub fn grow(&mut self, bytes: u64) {
+        self.resize(self.bytes + bytes);
+    }
+
+    /// Grows unless that exceeds the limit of the charge's purpose.
+    #[must_use]
+    pub fn try_grow(&mut self, bytes: u64) -> bool {
+        let fits = self.bytes + bytes <= CHARGE_BYTES_MIN || self.pool.allows(self.bytes, bytes);
+        if fits {
+            self.grow(bytes);
+        }
+        fits
+    }
+
+    /// As [`Self::try_grow`], to a total. Shrinking always succeeds.
+    #[must_use]
+    pub fn try_resize(&mut self, bytes: u64) -> bool {
+        if bytes > self.bytes {
+            return self.try_grow(bytes - self.bytes);
+        }
+        self.resize(bytes);
+        true
     }
 }
 
@@ -206,6 +294,30 @@ mod tests {
         assert_eq!(leases.each_ref().map(Option::is_some), [true, true, false]);
         drop((held, import, leases));
         assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_purpose_has_its_own_limit_and_counts_in_the_pool() {
+        const MIB: u64 = 1 << 20;
+        let pool = SharedMemory::new(64 * MIB);
+        let workers = pool.charge(64 * MIB);
+        let fill = |purpose| {
+            let mut charge = pool.for_purpose(purpose).charge(0);
+            while charge.try_grow(MIB) {}
+            charge
+        };
+        let mut held = [
+            Purpose::IdentityCaches,
+            Purpose::IdentityCaches,
+            Purpose::Listings,
+            Purpose::Listings,
+        ]
+        .map(fill);
+        assert_eq!(held.each_ref().map(|charge| charge.bytes() / MIB), [8, 4, 64, 0]);
+        assert_eq!(pool.used_bytes(), 140 * MIB);
+        assert!(held[3].try_grow(CHARGE_BYTES_MIN) && !held[3].try_grow(1));
+        drop((workers, held));
+        assert_eq!((pool.used_bytes(), fill(Purpose::IdentityCaches).bytes()), (0, 8 * MIB));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::StreamBatch;
+use basalt_notify::subscription::unsent_lines;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_wire::duration::nanos;
@@ -47,13 +48,14 @@ impl AdminApi {
         action: Action,
     ) -> S3Response {
         let told = (self.poll_nodes)(view.topic, Vec::new()).await;
-        let begin = BLANK.to_owned() + &view.begin(&told);
+        let begin =
+            unsent_lines(BLANK.to_owned() + &view.begin(&told), &self.store.shared_memory());
         let subscriber =
             AdminSubscriber { api: self.clone(), signed, action, view, seen: moments(&told) };
         let news = stream::unfold(subscriber, |mut subscriber| async move {
             Some((subscriber.next().await?, subscriber))
         });
-        let begin = stream::once(std::future::ready(Bytes::from(begin)));
+        let begin = stream::once(std::future::ready(begin));
         let mut answer = Response::new(S3ResponseBody::endless(begin.chain(news).boxed_local()));
         response::set(&mut answer, CONTENT_TYPE, "text/event-stream");
         response::set(&mut answer, CACHE_CONTROL, "no-cache");
@@ -143,7 +145,7 @@ impl AdminSubscriber {
             self.seen = moments(&told);
             let lines = self.view.go_on(&told);
             if !lines.is_empty() {
-                return Some(lines.into());
+                return Some(unsent_lines(lines, &self.api.store.shared_memory()));
             }
         }
         Some(Bytes::from_static(BLANK.as_bytes()))

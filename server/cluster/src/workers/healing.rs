@@ -16,6 +16,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, SetIndex};
 use basalt_store::Store;
 use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::shared_memory::Charge;
 
 use crate::connectivity::Connectivity;
 use crate::positions::SetPositions;
@@ -64,6 +65,13 @@ pub struct Healer {
     jobs: Jobs,
     report: Report,
     cycle: Cycle,
+    /// Of the current page and the keys that `triage` remembers.
+    memory: Charge,
+}
+
+fn memory_of<'a>(keys: impl Iterator<Item = &'a Key>) -> u64 {
+    const ENTRY_BYTES: usize = 160;
+    keys.map(|key| ENTRY_BYTES + key.name().len()).sum::<usize>() as u64
 }
 
 impl Worker for Healer {
@@ -100,6 +108,7 @@ impl Healer {
             jobs: Jobs::new(store.clone(), set),
             report: Report::new(set, now),
             cycle: Cycle::default(),
+            memory: store.shared_memory().charge(0),
             store,
             set,
         }
@@ -118,6 +127,7 @@ impl Healer {
         }
         let now = self.store.runtime().now();
         self.triage.end_cycle(now);
+        self.memory.resize(memory_of(self.triage.keys()));
         let full = self.triage.waiting_for_space();
         self.report.warn_if_full(full, now);
         Cycle { full, ..std::mem::take(&mut self.cycle) }
@@ -133,6 +143,7 @@ impl Healer {
             let page = self.scanner.page(after.as_ref()).await;
             let now = self.store.runtime().now();
             self.triage.note_drives(page.drives, is_first && after.is_none());
+            self.memory.resize(memory_of(self.triage.keys().chain(page.entries.keys())));
             let idle = page.entries.iter().filter(|(key, _)| !self.jobs.is_running(key));
             let due: Vec<_> =
                 idle.filter(|(key, entry)| self.triage.is_due(key, entry, now)).collect();

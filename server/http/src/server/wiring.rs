@@ -13,7 +13,7 @@ use basalt_cluster::health::{Health, HealthResponse};
 use basalt_iam::identity::Identities;
 use basalt_iam::providers::{ldap, openid};
 use basalt_iam::users_file::User;
-use basalt_notify::subscription::PollNodes;
+use basalt_notify::subscription::{self, PollNodes};
 use basalt_notify::trace::TraceSubscribers;
 use basalt_notify::webhook::{CoreShare, Webhooks};
 use basalt_s3::api::S3Api;
@@ -93,8 +93,11 @@ pub struct NodeServices {
 }
 
 impl Server {
-    pub fn new(store: Store, configured: ServerSettings, node: NodeServices) -> Self {
+    pub fn new(store: Store, configured: ServerSettings, mut node: NodeServices) -> Self {
         let runtime = store.runtime().clone();
+        let account = || store.shared_memory().account(u64::MAX, &runtime);
+        node.lines = ldap::counted(Rc::clone(&node.lines), account());
+        node.poll_nodes = subscription::counted(Rc::clone(&node.poll_nodes), account());
         let auth = Rc::new(authorizer(&store, &configured, &node));
         let identities = auth.identities.clone();
         let settings = basalt_settings::Settings::new(
@@ -147,7 +150,7 @@ impl Server {
             request_memory: memory::RequestMemory::new(configured.request_bytes, &shared),
             origins: RefCell::new(configured.origins),
             counters: Rc::default(),
-            trace_subscribers: Rc::new(TraceSubscribers::new(part.node)),
+            trace_subscribers: Rc::new(TraceSubscribers::new(part.node, &shared)),
             freeze: freeze::FreezeGate::default(),
             takeover: Default::default(),
         };

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_store::Error;
+use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use futures_util::future::LocalBoxFuture;
 use sha2::{Digest, Sha256};
 
 use super::keyring::Keys;
-use super::subject::Subject;
+use super::subject::{Rights, Subject};
 use super::{Identities, Result};
 use crate::policy::Policy;
 use crate::providers::Providers;
@@ -34,12 +35,9 @@ const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
 /// A change whose maker failed before it wrote the revision binds after this and a lease.
 const REMEMBERED_FOR: Duration = Duration::from_secs(59);
 const SUBJECTS_MAX: usize = 100_000;
-/// Limits the groups and claims of all cached federated users together. Each session has its own
-/// copy.
-const FEDERATED_VALUES_MAX: usize = 100_000;
-const POLICIES_MAX: usize = 10_000;
+/// The memory of a map entry, beside its name and what it points to.
+const ENTRY_BYTES: u64 = 96;
 
-#[derive(Default)]
 pub(super) struct IamCache {
     /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
     generation: Cell<u64>,
@@ -53,13 +51,49 @@ pub(super) struct IamCache {
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` caches an unknown key.
     subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
-    /// Counts towards [`FEDERATED_VALUES_MAX`].
-    federated_values: Cell<usize>,
     /// By name.
     policies: RefCell<BTreeMap<String, Rc<Policy>>>,
+    /// Of `subjects` and `policies`.
+    memory: RefCell<Charge>,
+}
+
+/// The memory of a cached subject, with those of its policies that `is_counted` selects.
+fn entry_bytes(
+    access_key: &str,
+    subject: Option<&Subject>,
+    is_counted: impl Fn(&Rc<Policy>) -> bool,
+) -> u64 {
+    let of_subject = |subject: &Subject| {
+        let policies = match &subject.rights {
+            Rights::All => &[][..],
+            Rights::Of(policies) => policies.as_slice(),
+        };
+        let counted = policies.iter().filter(|policy| is_counted(policy)).chain(&subject.bounds);
+        let own = 2 * size_of::<Subject>() + subject.name.len() + subject.secret.reveal().len();
+        (own + size_of_val(policies)) as u64
+            + counted.map(|policy| policy.memory_bytes()).sum::<u64>()
+            // Its condition values repeat the groups and claims.
+            + subject.guest.as_ref().map_or(0, |guest| 3 * guest.memory_bytes())
+    };
+    ENTRY_BYTES + access_key.len() as u64 + subject.map_or(0, of_subject)
 }
 
 impl IamCache {
+    pub(super) fn new(pool: &SharedMemory) -> Self {
+        Self {
+            generation: Cell::default(),
+            revision: RefCell::default(),
+            read_at: Cell::default(),
+            since: Cell::default(),
+            is_renewing: Cell::default(),
+            keys: RefCell::default(),
+            providers: RefCell::default(),
+            subjects: RefCell::default(),
+            policies: RefCell::default(),
+            memory: RefCell::new(pool.for_purpose(Purpose::IdentityCaches).charge(0)),
+        }
+    }
+
     pub(super) fn generation(&self) -> u64 {
         self.generation.get()
     }
@@ -89,8 +123,12 @@ impl IamCache {
     }
 
     pub(super) fn keep_policy(&self, generation: u64, name: &str, policy: &Rc<Policy>) {
+        let bytes = ENTRY_BYTES + name.len() as u64 + policy.memory_bytes();
         let mut policies = self.policies.borrow_mut();
-        if generation == self.generation.get() && policies.len() < POLICIES_MAX {
+        if generation == self.generation.get()
+            && !policies.contains_key(name)
+            && self.memory.borrow_mut().try_grow(bytes)
+        {
             policies.insert(name.to_owned(), Rc::clone(policy));
         }
     }
@@ -100,20 +138,19 @@ impl IamCache {
     }
 
     fn keep_subject(&self, generation: u64, access_key: &str, subject: &Option<Rc<Subject>>) {
-        if generation != self.generation.get() {
+        if generation != self.generation.get() || self.subjects.borrow().contains_key(access_key) {
             return;
         }
-        let mut subjects = self.subjects.borrow_mut();
-        let guest = subject.as_ref().and_then(|subject| subject.guest.as_ref());
-        let values = guest.map_or(0, |guest| guest.values());
-        if subjects.len() >= SUBJECTS_MAX
-            || self.federated_values.get() + values > FEDERATED_VALUES_MAX
-        {
-            subjects.clear();
-            self.federated_values.set(0);
+        // A policy with another owner is in `policies`, and counted there.
+        let bytes =
+            entry_bytes(access_key, subject.as_deref(), |policy| Rc::strong_count(policy) == 1);
+        let is_full = self.subjects.borrow().len() >= SUBJECTS_MAX
+            || !self.memory.borrow_mut().try_grow(bytes);
+        if is_full {
+            self.clear_entries();
+            self.memory.borrow_mut().grow(entry_bytes(access_key, subject.as_deref(), |_| true));
         }
-        self.federated_values.set(self.federated_values.get() + values);
-        subjects.insert(access_key.to_owned(), subject.clone());
+        self.subjects.borrow_mut().insert(access_key.to_owned(), subject.clone());
     }
 
     fn forget(&self) {
@@ -121,9 +158,13 @@ impl IamCache {
         self.read_at.set(None);
         *self.keys.borrow_mut() = None;
         *self.providers.borrow_mut() = None;
+        self.clear_entries();
+    }
+
+    fn clear_entries(&self) {
         self.subjects.borrow_mut().clear();
-        self.federated_values.set(0);
         self.policies.borrow_mut().clear();
+        self.memory.borrow_mut().resize(0);
     }
 
     /// The revision was read, beginning at `began`.
@@ -252,22 +293,49 @@ mod tests {
     use basalt_wire::secret::Secret;
 
     use super::*;
-    use crate::identity::subject::{Owner, Rights};
+    use crate::identity::subject::{Owner, parse};
     use crate::providers::{FederatedUser, Source};
+
+    /// How many of 1,000 such subjects a cache holds at most, if it may take 1 MiB.
+    fn most_cached(subject: impl Fn() -> Subject) -> usize {
+        let pool = SharedMemory::new(8 << 20);
+        let cache = IamCache::new(&pool);
+        let keep = |number: usize| {
+            cache.keep_subject(0, &number.to_string(), &Some(Rc::new(subject())));
+            assert!(cache.subject(&number.to_string()).is_some());
+            assert!((1..=1 << 20).contains(&pool.used_bytes()));
+            cache.subjects.borrow().len()
+        };
+        let most = (0..1000).map(keep).max().unwrap();
+        cache.forget();
+        assert_eq!(pool.used_bytes(), 0);
+        most
+    }
+
+    fn owner(policies: Vec<Rc<Policy>>, guest: Option<Rc<FederatedUser>>) -> Owner {
+        Owner { name: String::new(), rights: Rights::Of(policies), guest }
+    }
 
     #[test]
     fn the_cache_holds_a_bounded_number_of_groups() {
         let groups = vec![String::new(); 1000];
         let source = Source::Ldap { directory: String::new(), user: String::new(), groups };
-        let guest =
-            Some(Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() }));
-        let owner = Owner { name: String::new(), rights: Rights::Of(Vec::new()), guest };
-        let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), IamCache::default());
-        for session in 0..FEDERATED_VALUES_MAX / 1000 {
-            known.keep_subject(0, &session.to_string(), &subject);
-        }
-        assert!(known.subject("0").is_some());
-        known.keep_subject(0, "next", &subject);
-        assert!(known.subject("0").is_none() && known.subject("next").is_some());
+        let guest = Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() });
+        assert_eq!(most_cached(|| owner(Vec::new(), Some(guest.clone())).by(Secret::default())), 5);
+    }
+
+    #[test]
+    fn a_policy_counts_for_each_subject_that_has_its_own_copy() {
+        let document = format!(
+            r#"{{"Statement":{{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::b/{}"}}}}"#,
+            "a".repeat(19_000)
+        );
+        let policy = || Rc::new(parse("p", &document).unwrap());
+        let key =
+            || owner(Vec::new(), None).by_derived_key(Secret::default(), Some(policy()), None);
+        assert_eq!(most_cached(key), 3);
+        assert_eq!(most_cached(|| owner(vec![policy()], None).by(Secret::default())), 3);
+        let shared = policy();
+        assert_eq!(most_cached(|| owner(vec![shared.clone()], None).by(Secret::default())), 1000);
     }
 }

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_store::shared_memory::Purpose;
 use futures_util::future::LocalBoxFuture;
 
 use super::records::AccessKey;
@@ -48,11 +49,21 @@ impl Identities {
             return Ok(());
         }
         let mut people = BTreeMap::new();
-        let keys = self.list::<AccessKey>().await?;
-        let keys = keys
-            .iter()
-            .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
-        for (was, key) in signed_in_users.iter().map(|guest| (guest, None)).chain(keys) {
+        let mut memory = self.store.shared_memory().for_purpose(Purpose::WorkerLists).charge(0);
+        let (mut sign_ins, mut keys) =
+            (signed_in_users.into_iter(), self.records::<AccessKey>().await?);
+        loop {
+            let (was, key) = match sign_ins.next() {
+                Some(user) => (user, None),
+                None => match keys.next().await? {
+                    Some((name, AccessKey { guest: Some(user), enabled, .. })) => {
+                        (user, Some((name, enabled)))
+                    }
+                    Some(_) => continue,
+                    None => break,
+                },
+            };
+            let was = &was;
             let Source::Ldap { directory: signed_in_at, user, .. } = &was.source else { continue };
             if providers.standing(was).is_none() {
                 continue;
@@ -61,6 +72,12 @@ impl Identities {
                 let known = client.known(directory, user).await.inspect_err(|error| {
                     tracing::warn!(user, %error, "LDAP sync failed for a user, whose access keys and sessions are unchanged");
                 });
+                let found = known.as_ref().ok().and_then(Option::as_ref);
+                let bytes = found.unwrap_or(was).memory_bytes();
+                if !memory.try_grow(bytes) {
+                    people.clear();
+                    memory.resize(bytes);
+                }
                 people.insert(user.clone(), known);
             }
             let Ok(known) = &people[user] else { continue };
@@ -76,7 +93,7 @@ impl Identities {
             match key {
                 _ if now == Some(was) => {}
                 Some((_, false)) if now.is_none() => {}
-                Some((name, _)) => self.let_follow(name, was, now).await?,
+                Some((name, _)) => self.let_follow(&name, was, now).await?,
                 None => self.update_sign_in(was, now).await?,
             }
         }

@@ -68,7 +68,8 @@ impl Identities {
         wanted: impl Fn(&str, &Session) -> bool,
     ) -> Result<Vec<(String, Session)>> {
         let (now_ms, mut found) = (self.store.runtime().wall().0, Vec::new());
-        for (name, noted) in self.list::<Sessions>().await? {
+        let mut holders = self.records::<Sessions>().await?;
+        while let Some((name, noted)) = holders.next().await? {
             for one in noted.sessions {
                 if wanted(&name, &one)
                     && now_ms < one.expires_ms

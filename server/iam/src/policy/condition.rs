@@ -124,6 +124,20 @@ fn family(name: &str) -> Option<(Family, bool)> {
 }
 
 impl Condition {
+    pub(super) fn memory_bytes(&self) -> usize {
+        let values = match &self.test {
+            Test::Text(patterns) | Test::FoldedText(patterns) => {
+                patterns.iter().map(Pattern::memory_bytes).sum()
+            }
+            Test::Arn(arns) => arns.iter().flatten().map(Pattern::memory_bytes).sum(),
+            Test::Number(_, numbers) | Test::Date(_, numbers) => size_of_val(&numbers[..]),
+            Test::Flag(flags) | Test::Absent(flags) => flags.len(),
+            Test::Bytes(values) => values.iter().map(|one| size_of_val(one) + one.len()).sum(),
+            Test::Address(networks) => size_of_val(&networks[..]),
+        };
+        size_of::<Self>() + self.key.tag_bytes() + values
+    }
+
     pub(super) fn parse(
         operator: &str,
         key: &str,

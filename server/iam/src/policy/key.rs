@@ -140,6 +140,14 @@ impl Key {
         Name::ALL.iter().find(same).map(|name| Self::Named(*name))
     }
 
+    /// The length of the tag name, if the key has one.
+    pub(super) fn tag_bytes(&self) -> usize {
+        match self {
+            Self::ExistingObjectTag(tag) | Self::RequestObjectTag(tag) => tag.len(),
+            Self::Named(_) | Self::TypeOfCredentials => 0,
+        }
+    }
+
     /// Whether `text` is the key's exact spelling.
     pub(crate) fn is_written(&self, text: &str) -> bool {
         matches!(self, Self::Named(name) if name.text() == text)

@@ -18,10 +18,14 @@ enum Piece {
     One,
     /// `*`: any number of them.
     Any,
-    Variable {
-        key: Key,
-        default: Option<String>,
-    },
+    /// Boxed, because a pattern has a piece for each character.
+    Variable(Box<Variable>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Variable {
+    key: Key,
+    default: Option<String>,
 }
 
 /// Which special syntax is enabled in a pattern.
@@ -53,7 +57,21 @@ impl Pattern {
             });
             rest = &rest[character.len_utf8()..];
         }
+        pieces.shrink_to_fit();
         Ok(Self { pieces })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let boxed = |piece: &Piece| match piece {
+            Piece::Variable(variable) => {
+                let default = variable.default.as_ref().map_or(0, String::len);
+                size_of::<Variable>() + variable.key.tag_bytes() + default
+            }
+            Piece::Character(_) | Piece::One | Piece::Any => 0,
+        };
+        size_of::<Self>()
+            + self.pieces.capacity() * size_of::<Piece>()
+            + self.pieces.iter().map(boxed).sum::<usize>()
     }
 
     /// Whether the pattern matches exactly one string.
@@ -62,12 +80,11 @@ impl Pattern {
     }
 
     pub(super) fn has_variable(&self) -> bool {
-        self.pieces.iter().any(|piece| matches!(piece, Piece::Variable { .. }))
+        self.pieces.iter().any(|piece| matches!(piece, Piece::Variable(_)))
     }
 
     pub(super) fn uses_existing_tags(&self) -> bool {
-        let is_tag =
-            |piece: &Piece| matches!(piece, Piece::Variable { key: Key::ExistingObjectTag(_), .. });
+        let is_tag = |piece: &Piece| matches!(piece, Piece::Variable(variable) if matches!(variable.key, Key::ExistingObjectTag(_)));
         self.pieces.iter().any(is_tag)
     }
 
@@ -173,7 +190,7 @@ impl Pattern {
         let mut count = 0;
         while let Some(part) = inner.next() {
             if inner.peek().is_some() && part.contains(&Piece::One) {
-                let is_variable = |piece: &Piece| matches!(piece, Piece::Variable { .. });
+                let is_variable = |piece: &Piece| matches!(piece, Piece::Variable(_));
                 count += (!part.iter().any(is_variable)).then_some(part.len())?;
             }
         }
@@ -189,8 +206,8 @@ impl Pattern {
 impl Piece {
     /// What a variable stands for.
     fn value(&self, facts: &ConditionValues) -> Option<String> {
-        let Self::Variable { key, default } = self else { return None };
-        facts.text_of(key).or_else(|| default.clone())
+        let Self::Variable(variable) = self else { return None };
+        facts.text_of(&variable.key).or_else(|| variable.default.clone())
     }
 
     /// What stands between `${` and `}`.
@@ -209,7 +226,9 @@ impl Piece {
             }
         };
         match Key::parse(name.trim()) {
-            Some(key) if key.kind() != Kind::Texts => Ok(Self::Variable { key, default }),
+            Some(key) if key.kind() != Kind::Texts => {
+                Ok(Self::Variable(Box::new(Variable { key, default })))
+            }
             Some(_) => Err(format!("the variable ${{{inside}}} has several values")),
             None => Err(format!("the variable ${{{inside}}} is unknown")),
         }

@@ -52,6 +52,15 @@ enum PrincipalSet {
 }
 
 impl Principals {
+    pub(super) fn memory_bytes(&self) -> usize {
+        match &self.who {
+            PrincipalSet::Anybody => 0,
+            PrincipalSet::Users(names) => {
+                names.iter().map(|one| size_of_val(one) + one.len()).sum()
+            }
+        }
+    }
+
     pub(super) fn parse(value: &Json, negated: bool, effect: Effect) -> Result<Self, String> {
         if negated && effect == Effect::Allow {
             return Err("NotPrincipal is allowed only with the effect Deny".to_owned());

@@ -9,6 +9,7 @@
 
 mod dn;
 mod filter;
+mod memory;
 mod message;
 mod session;
 
@@ -38,6 +39,7 @@ use filter::{Filter, User};
 use session::{LdapSession, Scope, SearchEntry};
 
 pub use dn::Dn;
+pub use memory::counted;
 
 const SUBSYSTEM: &str = "identity_ldap";
 const PORT: u16 = 636;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::{EventStreamFilter, StreamBatch};
+use basalt_store::shared_memory::SharedMemory;
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -101,13 +102,11 @@ struct BufferedEvent {
     line: String,
 }
 
-impl Default for Listeners {
-    fn default() -> Self {
-        Self { awaited: RefCell::default(), recent: RefCell::new(Ring::new(BYTES_MAX)) }
-    }
-}
-
 impl Listeners {
+    pub fn new(pool: &SharedMemory) -> Self {
+        Self { awaited: RefCell::default(), recent: RefCell::new(Ring::within(pool, BYTES_MAX)) }
+    }
+
     /// Whether any listener exists. Without listeners this check is a request's only cost.
     pub fn is_active(&self) -> bool {
         !self.awaited.borrow().is_empty()

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::TraceStreamFilter;
+use basalt_store::shared_memory::SharedMemory;
 
 use super::{Service, Trace};
 use crate::ring_buffer::Ring;
@@ -47,11 +48,11 @@ impl BufferedTrace {
 }
 
 impl TraceSubscribers {
-    pub fn new(node: String) -> Self {
+    pub fn new(node: String, pool: &SharedMemory) -> Self {
         Self {
             is_active: Cell::new(false),
             wanted_until: Cell::default(),
-            recent: RefCell::new(Ring::new(BYTES_MAX)),
+            recent: RefCell::new(Ring::within(pool, BYTES_MAX)),
             audit: RefCell::default(),
             node,
         }

@@ -12,7 +12,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
 use basalt_engine::units::SetIndex;
 use basalt_store::LastError;
-use basalt_store::shared_memory::{Account, Lease, SharedMemory};
+use basalt_store::shared_memory::{Account, Lease, Purpose, SharedMemory};
 use basalt_transport::outbound::{OutboundClient, OutboundRequest, retry_after};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -47,6 +47,8 @@ struct DeliveryState {
     part: CoreShare,
     /// Of the documents that wait in memory.
     memory: Account,
+    /// Limits all queues of the node together.
+    pool: SharedMemory,
     target: RefCell<Target>,
     /// Where files are, if there are any.
     folder: Option<PathBuf>,
@@ -135,11 +137,13 @@ impl DeliveryQueue {
         target: &Target,
     ) -> Self {
         let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
+        let pool = memory.for_purpose(Purpose::WebhookQueues);
         let way = Rc::new(DeliveryState {
             runtime: runtime.clone(),
             client: Rc::clone(client),
             part: part.clone(),
-            memory: memory.account(u64::MAX, runtime),
+            memory: pool.account(u64::MAX, runtime),
+            pool,
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
             is_dismissed: Cell::new(false),
@@ -215,11 +219,12 @@ impl DeliveryState {
     }
 
     /// A short queue always gets memory, so that busy workers cannot cause the loss of audit entries.
-    /// So does a queue whose size the operator has set.
+    /// So does a queue whose size the operator has set, until the queues alone fill the shared memory.
     fn reserve(&self, bytes: usize) -> Option<Lease> {
         let guaranteed = QUEUE_BYTES_MIN.div_ceil(self.part.cores.into());
-        let is_configured = self.target.borrow().is_queue_configured;
-        match is_configured || self.memory.held_bytes() < guaranteed as u64 {
+        let (held, is_configured) =
+            (self.memory.held_bytes(), self.target.borrow().is_queue_configured);
+        match held < guaranteed as u64 || (is_configured && self.pool.allows(held, bytes as u64)) {
             true => Some(self.memory.take(bytes as u64)),
             false => self.memory.try_reserve(bytes as u64),
         }

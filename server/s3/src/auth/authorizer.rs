@@ -31,8 +31,8 @@ impl Authorizer {
             authenticator,
             identities,
             trusted_proxies,
+            policies: PolicyCache::new(&store.shared_memory()),
             store,
-            policies: PolicyCache::default(),
             scheme,
         }
     }

@@ -15,6 +15,7 @@ use basalt_iam::policy::{
     Resource, Verdict, decide_part,
 };
 use basalt_iam::providers::FederatedUser;
+use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
 use basalt_store::{Error, Tags};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -536,13 +537,19 @@ pub(super) fn new_requester(authenticated: &Authenticated, arrival: Arrival) -> 
 
 /// Caches parsed policies with their source text. An entry is used only if it matches the text just
 /// read.
-#[derive(Default)]
 pub struct PolicyCache {
     parsed: RefCell<BTreeMap<String, (Bytes, Rc<Policy>)>>,
+    /// Includes replaced entries, until the cache is cleared.
+    memory: RefCell<Charge>,
 }
 
 impl PolicyCache {
     const POLICIES_MAX: usize = 64;
+
+    pub(super) fn new(pool: &SharedMemory) -> Self {
+        let memory = RefCell::new(pool.for_purpose(Purpose::IdentityCaches).charge(0));
+        Self { parsed: RefCell::default(), memory }
+    }
 
     fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, S3Error> {
         let mut parsed = self.parsed.borrow_mut();
@@ -561,8 +568,11 @@ impl PolicyCache {
             denied("Access denied: the stored bucket policy cannot be parsed.")
         })?;
         let policy = Rc::new(policy);
-        if parsed.len() >= Self::POLICIES_MAX {
+        let (mut memory, bytes) =
+            (self.memory.borrow_mut(), text.len() as u64 + policy.memory_bytes());
+        if parsed.len() >= Self::POLICIES_MAX || !memory.try_grow(bytes) {
             parsed.clear();
+            memory.resize(bytes);
         }
         parsed.insert(bucket.to_owned(), (text, Rc::clone(&policy)));
         Ok(policy)

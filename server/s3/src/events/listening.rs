@@ -11,6 +11,7 @@ use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::{StreamBatch, Topic};
 use basalt_notify::events::{Filter, Kinds, ListenerFilter};
+use basalt_notify::subscription::unsent_lines;
 use basalt_store::Feature;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -114,7 +115,8 @@ impl Listener {
                     if lines.is_empty() && runtime.now() < due {
                         continue;
                     }
-                    Some(if lines.is_empty() { ping } else { lines.into() })
+                    let pool = self.notifier.store.shared_memory();
+                    Some(if lines.is_empty() { ping } else { unsent_lines(lines, &pool) })
                 }
                 // Nothing is decided: the same events are asked for again.
                 Err(failure) if failure.code.status().is_server_error() => Some(ping),

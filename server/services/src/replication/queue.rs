@@ -18,6 +18,7 @@ use basalt_engine::units::SetIndex;
 use basalt_jobs::{BacklogCursor, Jobs, PendingItem, PendingSubject};
 use basalt_store::Bucket;
 use basalt_store::rules::replication::TargetId;
+use basalt_store::shared_memory::{Charge, Purpose};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
@@ -26,8 +27,9 @@ use futures_util::lock::Mutex;
 use super::link::{Link, WINDOW_MIN};
 use super::scheduler::{INTERVAL, Sender};
 
-/// Items beyond this number are read again in every pass.
+/// Items beyond this number, or without shared memory, are read again in every pass.
 const BACKOFFS_MAX: usize = 250_000;
+const BYTES_PER_BACKOFF: u64 = 64;
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A drive lists a write before it is committed, so an item without work is checked again.
 const FIRST_RECHECK: Duration = Duration::from_millis(20);
@@ -111,6 +113,7 @@ pub(super) struct Queue {
     key_locks: RefCell<BTreeMap<Bytes, Weak<Mutex<()>>>>,
     /// By the item's revision.
     backoffs: RefCell<BTreeMap<u64, Backoff>>,
+    backoffs_memory: RefCell<Charge>,
     next_pruning: Cell<Moment>,
     is_woken: Cell<bool>,
     waker: Cell<Option<Waker>>,
@@ -122,6 +125,7 @@ impl Queue {
         bucket: &Bucket,
         target: Option<TargetId>,
     ) -> (Rc<Self>, Task) {
+        let pool = sender.store().shared_memory().for_purpose(Purpose::WorkerLists);
         let queue = Rc::new(Self {
             sender: Rc::clone(sender),
             bucket: bucket.clone(),
@@ -130,6 +134,7 @@ impl Queue {
             jobs: RefCell::default(),
             key_locks: RefCell::default(),
             backoffs: RefCell::default(),
+            backoffs_memory: RefCell::new(pool.charge(0)),
             next_pruning: Cell::default(),
             is_woken: Cell::new(true),
             waker: Cell::default(),
@@ -145,6 +150,7 @@ impl Queue {
 
     pub(super) fn retry_all(&self) {
         self.backoffs.take();
+        self.backoffs_memory.borrow_mut().resize(0);
     }
 
     /// Stops the transfers of keys that another worker now sends.
@@ -260,8 +266,11 @@ impl Queue {
             backoffs.retain(|_, backoff| now.since(backoff.until) < 5 * RETRY_MAX);
             self.next_pruning.set(now.plus(RETRY_MAX));
         }
-        match Backoff::after(backoffs.remove(&revision), result, now) {
-            Some(backoff) if backoffs.len() < BACKOFFS_MAX => {
+        let next = Backoff::after(backoffs.remove(&revision), result, now);
+        let bytes = (backoffs.len() as u64 + u64::from(next.is_some())) * BYTES_PER_BACKOFF;
+        let has_room = self.backoffs_memory.borrow_mut().try_resize(bytes);
+        match next {
+            Some(backoff) if has_room && backoffs.len() < BACKOFFS_MAX => {
                 backoffs.insert(revision, backoff);
             }
             Some(_) => {}

@@ -11,6 +11,7 @@ use aws_lc_rs::hmac;
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::Amount;
+use basalt_store::shared_memory::Charge;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_transport::outbound::Retries;
 use basalt_wire::admin::error::{AdminError, Reason};
@@ -166,11 +167,12 @@ impl SiteGroup<'_> {
     }
 
     /// Returns the local and remote state of each item in these pages that differs on the other
-    /// site.
+    /// site, and adds them to `memory`.
     pub(super) async fn differences(
         &self,
         site: &Site,
         pages: impl Iterator<Item = u8>,
+        memory: &mut Charge,
     ) -> Result<BTreeMap<Item, [Option<State>; 2]>, RemoteError> {
         let mut differences = BTreeMap::new();
         for page in pages {
@@ -180,9 +182,11 @@ impl SiteGroup<'_> {
             for (item, theirs) in theirs {
                 let ours = ours.remove(&item);
                 if ours.as_ref() != Some(&theirs) {
+                    memory.grow(ours.iter().chain([&theirs]).map(State::memory_bytes).sum());
                     differences.insert(item, [ours, Some(theirs)]);
                 }
             }
+            memory.grow(ours.values().map(State::memory_bytes).sum());
             differences.extend(ours.into_iter().map(|(item, ours)| (item, [Some(ours), None])));
         }
         Ok(differences)

@@ -257,9 +257,13 @@ impl SiteGroup<'_> {
 
     async fn remove_keys(&self, parent: &str) -> Result<(), S3Error> {
         let is_its = |key: &AccessKey| key.parent == parent && is_of_user(key);
-        let keys = self.server.identities.list_with::<AccessKey>(&[parent]).await?;
-        for (name, _) in keys.iter().filter(|(_, key)| is_its(key)) {
-            self.server.update_record(name, |held| Ok(held.filter(|key| !is_its(key)))).await?;
+        let mut keys = self.server.identities.records::<AccessKey>().await?.containing(&[parent]);
+        while let Some((name, key)) = keys.next().await? {
+            if is_its(&key) {
+                self.server
+                    .update_record(&name, |held| Ok(held.filter(|key| !is_its(key))))
+                    .await?;
+            }
         }
         Ok(())
     }

@@ -89,6 +89,12 @@ pub struct State {
 }
 
 impl State {
+    /// An estimate. Most of a small state is one node of its map.
+    pub fn memory_bytes(&self) -> u64 {
+        let fields = self.fields.iter().map(|(name, field)| 128 + name.len() + field.value.len());
+        (1024 + fields.sum::<usize>()) as u64
+    }
+
     /// The field values; `None` if the item is removed.
     pub fn values(&self) -> Option<Values> {
         let set = self.fields.iter().filter(|(_, field)| !field.value.is_empty());

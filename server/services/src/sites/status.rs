@@ -84,10 +84,12 @@ pub(super) async fn status(
     let differences = async |site: &Site| {
         let theirs = site_group.ask(site, None).await.ok()?.summary;
         let pages = (0..=u8::MAX).filter(|page| summary.get(page) != theirs.get(page));
-        site_group.differences(site, pages).await.ok()
+        let mut memory = site_group.server.store.shared_memory().charge(0);
+        Some((site_group.differences(site, pages, &mut memory).await.ok()?, memory))
     };
-    let mut heard = vec![Some(BTreeMap::new())];
-    heard.extend(join_all(site_group.others.values().map(differences)).await);
+    let responses = join_all(site_group.others.values().map(differences)).await;
+    let (mut heard, _memory): (Vec<_>, Vec<_>) = responses.into_iter().map(Option::unzip).unzip();
+    heard.insert(0, Some(BTreeMap::new()));
     let (mut items, mut here) = (BTreeSet::new(), BTreeMap::new());
     let each = |entry: Entry| {
         let Some(found) = entry.found().filter(|_| entry.item.kind != Kind::AccessKey) else {

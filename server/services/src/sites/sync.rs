@@ -40,6 +40,8 @@ const RETRIED_AFTER: Duration = Duration::from_secs(5);
 /// Between two log lines about the same error.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
 const LOGGED_MAX: usize = 100;
+/// The memory for one identity while all are compared with the site metadata.
+const BYTES_PER_FINGERPRINT: u64 = 256;
 
 #[derive(Default)]
 struct SiteSync {
@@ -217,7 +219,7 @@ impl SiteSync {
                         Err(error) => link.finish(server, site, &Err(local_error(error)), reporter),
                     }
                 }
-                Ok(Fetched::Changes(announced, news)) => {
+                Ok(Fetched::Changes(announced, news, _memory)) => {
                     let result =
                         self.apply_changes(site_group, &ticket, &mut link, announced, &news).await;
                     link.finish(server, site, &result, reporter);
@@ -288,6 +290,11 @@ impl SiteSync {
             noted.extend(found.map(|found| (entry.item.clone(), fingerprint(&found))));
         };
         self.read_metadata(site_group, note).await?;
+        let _memory = site_group
+            .server
+            .store
+            .shared_memory()
+            .charge(noted.len() as u64 * BYTES_PER_FINGERPRINT);
         // A failed item does not block the others.
         let mut outcome = Ok(());
         for items in site_group.changed_identities(noted).await?.chunks(ITEMS_IN_FLIGHT) {

@@ -14,6 +14,7 @@ use super::read::ReadAdmission;
 use super::tier::TierRequest;
 use crate::api::Body;
 use crate::error::{Error, Result};
+use crate::shared_memory::Lease;
 use crate::span::Span;
 
 /// A reader gives up its memory after this many bytes. It is a multiple of MinIO's block sizes.
@@ -39,11 +40,14 @@ pub(crate) struct MinioBody {
     window: Option<StoredReader>,
     window_bytes: u64,
     permit: Option<Permit>,
+    /// Counts the last fetch from a tier in shared memory.
+    fetched: Option<Lease>,
 }
 
 impl MinioBody {
     pub(crate) fn new(source: StoredBytes, remaining: Range<u64>, decoder: Decoder) -> Self {
-        Self { source, remaining, decoder, window: None, window_bytes: WINDOW_BYTES, permit: None }
+        let (window, permit, fetched) = (None, None, None);
+        Self { source, remaining, decoder, window, window_bytes: WINDOW_BYTES, permit, fetched }
     }
 
     pub(super) fn payloads(&self) -> Option<&ObjectBody> {
@@ -99,7 +103,7 @@ impl MinioBody {
                     return Ok(body.next().await?.ok_or_else(truncated)?);
                 }
                 (StoredBytes::Tier { tier, name }, _) => {
-                    self.permit = None;
+                    (self.permit, self.fetched) = (None, None);
                     let budgets = payload_io.tier_budget(tier);
                     let budget = match payload_io.is_anonymous() {
                         true => budgets.anonymous_downloads.clone(),
@@ -110,6 +114,7 @@ impl MinioBody {
                         ..*turn
                     };
                     self.permit = turn.wait(end - start, payload_io.runtime()).await?;
+                    self.fetched = Some(budgets.fetches.take(end - start));
                     let fetch =
                         TierRequest::Fetch { name: name.clone(), span: Span { start, end } };
                     let bytes = payload_io.request_tier(tier, fetch).await?;

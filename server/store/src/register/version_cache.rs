@@ -21,12 +21,16 @@ use super::Registers;
 use super::position::Position;
 use super::range::Range;
 use crate::error::Result;
+use crate::shared_memory::{Charge, Purpose, SharedMemory};
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
 /// The archives of a key with no more slots than this are simply listed.
 const FEW: u32 = 8;
-/// Of all keys together. Each takes about 150 bytes.
+/// Of all keys together, if shared memory allows it.
 const VERSIONS_MAX: usize = 1 << 17;
+const BYTES_PER_VERSION: usize = 150;
+/// Beside its name and its versions.
+const BYTES_PER_KEY: usize = 512;
 const KEYS_MAX: usize = 1024;
 const MANIFESTS_MAX: usize = 1 << 15;
 /// After this the archives are listed again, which drops the versions that other cores have removed.
@@ -37,6 +41,8 @@ pub(crate) struct VersionCache {
     keys: RefCell<BTreeMap<Key, SharedIndex>>,
     /// By the id of a manifest, the least and the greatest id that it lists.
     manifests: RefCell<BTreeMap<PayloadId, RangeInclusive<PayloadId>>>,
+    /// Of `keys`, as they were when one last grew.
+    memory: RefCell<Option<Charge>>,
 }
 
 pub(crate) type SharedIndex = Rc<RefCell<Archived>>;
@@ -129,10 +135,19 @@ impl VersionCache {
     }
 
     /// Drops the other keys if `grown` has taken the cache beyond its limit.
-    fn make_room(&self, grown: &Key) {
-        let mut keys = self.keys.borrow_mut();
-        if keys.values().map(|one| one.borrow().by_name.len()).sum::<usize>() > VERSIONS_MAX {
+    fn make_room(&self, grown: &Key, pool: &SharedMemory) {
+        let (mut keys, mut memory) = (self.keys.borrow_mut(), self.memory.borrow_mut());
+        let memory =
+            memory.get_or_insert_with(|| pool.for_purpose(Purpose::VersionCaches).charge(0));
+        let measure = |keys: &BTreeMap<Key, SharedIndex>| {
+            let versions: usize = keys.values().map(|one| one.borrow().by_name.len()).sum();
+            let names: usize = keys.keys().map(|key| BYTES_PER_KEY + key.name().len()).sum();
+            (versions, (names + versions * BYTES_PER_VERSION) as u64)
+        };
+        let (versions, bytes) = measure(&keys);
+        if versions > VERSIONS_MAX || !memory.try_resize(bytes) {
             keys.retain(|key, _| key == grown);
+            memory.resize(measure(&keys).1);
         }
     }
 }
@@ -194,7 +209,7 @@ impl Registers {
             index.complete_below = index.complete_below.max(below);
         }
         if below.sequence > FEW {
-            self.state.version_cache.make_room(key);
+            self.state.version_cache.make_room(key, &self.state.payload_io.shared_memory.borrow());
         }
         Ok(index)
     }
@@ -202,5 +217,25 @@ impl Registers {
     /// Drops the index of a key in which a position has changed.
     pub(crate) fn forget_versions(&self, key: &Key) {
         self.state.version_cache.keys.borrow_mut().remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::{Incarnation, Keyspace};
+
+    use super::*;
+
+    #[test]
+    fn the_cache_stays_within_its_part_of_shared_memory() {
+        let (cache, pool) = (VersionCache::default(), SharedMemory::new(8 << 20));
+        for number in 0..50 {
+            let key = Key::new(Keyspace::Objects, Incarnation(1), &[number]);
+            let index = cache.of_key(&key, 0, Moment::default());
+            index.borrow_mut().by_name.extend((0..1000).map(|name| (name, Slot::default())));
+            cache.make_room(&key, &pool);
+            assert!(cache.keys.borrow().contains_key(&key) && cache.keys.borrow().len() < 8);
+            assert!((150_000..=1 << 20).contains(&pool.used_bytes()));
+        }
     }
 }

@@ -42,6 +42,7 @@ use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::tier_stub::{restore_of, set_restore};
 use crate::sets::query::STEP_DEADLINE;
+use crate::shared_memory::{Charge, SharedMemory};
 use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
@@ -53,7 +54,14 @@ const UNDECIDED_MAX: usize = 4_096;
 
 /// The records that were found without enough shards.
 #[derive(Default)]
-pub(crate) struct LossCandidates(BTreeMap<(SetIndex, Key), LossCandidate>);
+pub(crate) struct LossCandidates {
+    records: BTreeMap<(SetIndex, Key), LossCandidate>,
+    memory: Option<Charge>,
+}
+
+fn entry_bytes(key: &Key) -> u64 {
+    (2 * size_of::<((SetIndex, Key), LossCandidate)>() + key.name().len()) as u64
+}
 
 #[derive(Clone, Copy)]
 struct LossCandidate {
@@ -78,22 +86,30 @@ impl LossCandidates {
         place: (SetIndex, Key),
         now: LossCandidate,
         is_decided: bool,
+        pool: &SharedMemory,
     ) -> LossCandidate {
-        let known = self.0.remove(&place).filter(|known| known.what.is_same(&now.what));
+        let known = self.remove(&place).filter(|known| known.what.is_same(&now.what));
         let first = known.unwrap_or(now);
         let room = if is_decided { DECIDED_MAX } else { DECIDED_MAX + UNDECIDED_MAX };
-        if known.is_some() || self.0.len() < room {
-            self.0.insert(place, first);
+        if known.is_some() || self.records.len() < room {
+            self.memory.get_or_insert_with(|| pool.charge(0)).grow(entry_bytes(&place.1));
+            self.records.insert(place, first);
         }
         first
     }
 
     pub(super) fn forget(&mut self, set: SetIndex, key: &Key) {
-        self.0.remove(&(set, key.clone()));
+        self.remove(&(set, key.clone()));
+    }
+
+    fn remove(&mut self, place: &(SetIndex, Key)) -> Option<LossCandidate> {
+        let (removed, memory) = (self.records.remove(place)?, self.memory.as_mut()?);
+        memory.resize(memory.bytes() - entry_bytes(&place.1));
+        Some(removed)
     }
 
     fn any_since(&self, set: SetIndex, epoch: Epoch) -> bool {
-        self.0.iter().any(|((of, _), known)| (*of, known.what.since) == (set, epoch))
+        self.records.iter().any(|((of, _), known)| (*of, known.what.since) == (set, epoch))
     }
 }
 
@@ -120,7 +136,9 @@ impl Repair {
             let what = SuspectedLoss::of(&newest.head, epoch);
             let miss = LossCandidate { what, since: now };
             let candidates = &self.state.loss_candidates;
-            let first = candidates.borrow_mut().note((set, key.clone()), miss, newest.decided);
+            let pool = self.state.payload_io.shared_memory.borrow().clone();
+            let first =
+                candidates.borrow_mut().note((set, key.clone()), miss, newest.decided, &pool);
             let is_fenced = self.sets().epoch(set) == epoch && first.what.is_certain(&what);
             // A new drive cannot vote and a move cannot end until the slot is decided, and no other
             // record can take it.
@@ -369,14 +387,14 @@ mod tests {
     #[test]
     fn decided_records_leave_room_for_those_that_block_healing() {
         let head = (Slot::first(1), blank(Kind::Tombstone, OperationId(1), 0));
-        let mut candidates = LossCandidates::default();
+        let (mut candidates, pool) = (LossCandidates::default(), SharedMemory::unlimited());
         let mut first_seen = |number: usize, epoch, is_decided| {
             let key = Key::new(Keyspace::Objects, Incarnation(1), number.to_string().as_bytes());
             let now = LossCandidate {
                 what: SuspectedLoss::of(&head, Epoch(epoch)),
                 since: Moment::default(),
             };
-            candidates.note((SetIndex(0), key), now, is_decided).what.since.0
+            candidates.note((SetIndex(0), key), now, is_decided, &pool).what.since.0
         };
         for number in 0..=DECIDED_MAX {
             first_seen(number, 1, true);
@@ -384,5 +402,9 @@ mod tests {
         assert_eq!(first_seen(DECIDED_MAX, 2, false), 2);
         assert_eq!(first_seen(DECIDED_MAX, 3, false), 2);
         assert_eq!(first_seen(0, 3, true), 1);
+        assert_eq!(
+            pool.used_bytes(),
+            candidates.records.keys().map(|(_, key)| entry_bytes(key)).sum::<u64>()
+        );
     }
 }

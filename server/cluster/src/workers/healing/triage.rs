@@ -168,6 +168,10 @@ impl Triage {
         attempts == ATTEMPTS_TO_REPORT && self.are_all_online() && !lacks_space
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.seen.keys().chain(self.retries.keys())
+    }
+
     pub(super) fn waiting_for_space(&self) -> usize {
         self.retries.values().filter(|retry| retry.lacks_space).count()
     }

@@ -10,6 +10,7 @@ use std::task::Poll;
 
 use basalt_engine::seam::Spawn;
 use basalt_iam::identity::{Site, SiteTokenKey};
+use basalt_store::shared_memory::Charge;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
@@ -34,7 +35,7 @@ pub(super) struct Announced {
 
 pub(super) enum Fetched {
     Summary(SyncResponse),
-    Changes(Announced, Vec<(Item, State)>),
+    Changes(Announced, Vec<(Item, State)>, Charge),
 }
 
 type FetchResult = Result<Fetched, RemoteError>;
@@ -99,7 +100,13 @@ impl Fetch {
                 |theirs: &State| ours.as_ref().is_none_or(|ours| ours.merged(theirs) != *ours);
             Some((item, theirs.filter(adds)?))
         };
-        let differences = group.differences(site, announced.pages.keys().copied()).await?;
-        Ok(Fetched::Changes(announced, differences.into_iter().filter_map(if_new).collect()))
+        let mut memory = group.server.store.shared_memory().charge(0);
+        let differences =
+            group.differences(site, announced.pages.keys().copied(), &mut memory).await?;
+        Ok(Fetched::Changes(
+            announced,
+            differences.into_iter().filter_map(if_new).collect(),
+            memory,
+        ))
     }
 }
