@@ -215,7 +215,8 @@ impl AdminApi {
             AdminRoute::Bench(call) => {
                 asking.check(&[Action::HealthInfo])?;
                 let request = (call, &target.query, headers);
-                self.probes.serve(self.store.runtime(), request, &administrator).await
+                let memory = (&self.store.shared_memory(), self.memory.benchmark_bytes_max());
+                self.probes.serve(self.store.runtime(), request, &administrator, memory).await
             }
             AdminRoute::OfSettings(call) => {
                 self.configure((call, &target.query, &body), secret).await

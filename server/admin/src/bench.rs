@@ -13,6 +13,7 @@ use basalt_s3::auth::Administrator;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Query;
+use basalt_store::shared_memory::{Charge, SharedMemory};
 use basalt_transport::certificates::TrustRoots;
 use basalt_wire::duration::nanos;
 use bytes::Bytes;
@@ -63,13 +64,16 @@ impl Probes {
         runtime: &RuntimeHandle,
         (call, query, headers): (Call, &Query, &HeaderMap),
         caller: &Administrator,
+        (pool, run_bytes_max): (&SharedMemory, u64),
     ) -> Result<S3Response, S3Error> {
         let probe = match call {
             Call::Cpu => Probe::Cpu,
             Call::Drives => Probe::Drives(duration(query)?),
             Call::Network => Probe::Network(duration(query)?),
             Call::Run => {
-                return Ok(self.clone().run(runtime, plan(query)?, access(caller, headers)));
+                let plan = plan(query)?;
+                let memory = pool.charge(memory_of(&plan, run_bytes_max)?);
+                return Ok(self.clone().run(runtime, plan, access(caller, headers), memory));
             }
             Call::Data => {
                 let pieces = stream::iter(network::data().map(Bytes::from_static));
@@ -80,7 +84,9 @@ impl Probes {
         let (probes, access) = (self.clone(), access(caller, headers));
         let has_peers = self.node.addresses().len() > 1;
         let contacts_peers = has_peers && (scope == Scope::Cluster || call == Call::Network);
+        let memory = pool.charge(self.node.memory_bytes(probe));
         let work = move || {
+            let _memory = memory;
             let access = probes.prepare_thread(access, contacts_peers)?;
             Ok::<_, String>(probes.node.run(probe, scope, &access))
         };
@@ -89,10 +95,17 @@ impl Probes {
     }
 
     /// Streams the run's JSON lines. The run notices when the response is dropped.
-    fn run(self, runtime: &RuntimeHandle, plan: Plan, access: Access) -> S3Response {
+    fn run(
+        self,
+        runtime: &RuntimeHandle,
+        plan: Plan,
+        access: Access,
+        memory: Charge,
+    ) -> S3Response {
         let (sender, lines) = mpsc::unbounded::<String>();
         let failures = sender.clone();
         let work = move || {
+            let _memory = memory;
             let access = self.prepare_thread(access, true)?;
             let addresses =
                 self.certified_address.map_or_else(|| self.node.addresses(), |only| vec![only]);
@@ -152,6 +165,20 @@ fn plan(query: &Query) -> Result<Plan, S3Error> {
         })?,
         duration: duration(query)?,
     })
+}
+
+fn memory_of(plan: &Plan, bytes_max: u64) -> Result<u64, S3Error> {
+    let bytes = hosted::memory_bytes(plan);
+    if bytes <= bytes_max {
+        return Ok(bytes);
+    }
+    let text = format!(
+        "This benchmark needs {} MiB of the node's memory, and its budget allows {} MiB. Use fewer connections or smaller \
+         objects, raise BASALT_MEMORY, or run `basalt bench` on another machine.",
+        bytes.div_ceil(1 << 20),
+        bytes_max >> 20
+    );
+    Err(S3Error::new(Code::InvalidArgument, text))
 }
 
 fn access(caller: &Administrator, headers: &HeaderMap) -> Access {

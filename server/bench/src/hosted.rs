@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::command::{self, Plan, Runner};
 use crate::probe::Node;
 use crate::progress::{Output, Step};
-use crate::s3::{Client, Request};
+use crate::s3::{CONNECTION_MEMORY_BYTES, Client, Request};
 use crate::{Cluster, Failure, Report};
 
 /// The load generator shares the node's memory and file descriptors.
@@ -21,6 +21,12 @@ pub const CONNECTIONS_MAX: usize = 256;
 /// Bounds the length of a run, which excludes all others.
 pub const SIZES_MAX: usize = 8;
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The memory of the load generator. All connections send one copy of an object.
+pub fn memory_bytes(plan: &Plan) -> u64 {
+    let largest = plan.sizes.iter().max();
+    largest.map_or(0, |bytes| bytes + plan.connections as u64 * CONNECTION_MEMORY_BYTES)
+}
 
 /// `send` returns whether the client is still connected. If not, the run cleans up and ends.
 pub fn run(node: &Node, cluster: Cluster, plan: &Plan, send: &(dyn Fn(String) -> bool + Sync)) {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::load;
-use crate::s3::{Access, Client, Rejection, Request};
+use crate::s3::{Access, CONNECTION_MEMORY_BYTES, Client, Rejection, Request};
 pub use drive::Drive;
 
 /// A probe cannot be cancelled, and a proxy may close a connection that is silent for a minute.
@@ -125,6 +125,17 @@ impl Node {
     /// The addresses of all nodes, beginning with this one's.
     pub fn addresses(&self) -> Vec<String> {
         [&self.address].into_iter().chain(&self.peers).cloned().collect()
+    }
+
+    /// The most memory that a probe takes on this node.
+    pub fn memory_bytes(&self, probe: Probe) -> u64 {
+        let peers = self.peers.len() as u64;
+        let own = match probe {
+            Probe::Cpu => 0,
+            Probe::Drives(_) => self.drives.len() as u64 * drive::MEMORY_BYTES,
+            Probe::Network(_) => (network::CONNECTIONS as u64 + peers) * CONNECTION_MEMORY_BYTES,
+        };
+        own + peers * CONNECTION_MEMORY_BYTES
     }
 
     /// Runs a probe on all nodes of `scope` at the same time, and returns the response's JSON.

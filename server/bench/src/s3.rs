@@ -16,3 +16,5 @@ pub use connection::{Answer, Unanswered};
 pub use sign::{Credentials, sha256_hex};
 pub use stream::Trust;
 pub use xml::text_of;
+
+pub(crate) use connection::MEMORY_BYTES as CONNECTION_MEMORY_BYTES;

@@ -21,17 +21,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long an import waits for workers to release memory. Stalled ones must not prevent it.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 
+const BENCHMARK_BYTES_MIN: u64 = 96 << 20;
+
 /// The limits of a node. Clones share them.
 #[derive(Clone, Debug)]
 pub struct AdminMemory {
     import_bytes_max: u64,
     /// One for each [`Kind`].
-    running: [Arc<Mutex<()>>; 4],
+    running: [Arc<Mutex<()>>; 5],
 }
 
 impl AdminMemory {
     pub fn new(import_bytes_max: u64) -> Self {
         Self { import_bytes_max, running: Default::default() }
+    }
+
+    /// The most that a benchmark's load generator may take. The console's defaults always fit.
+    pub(super) fn benchmark_bytes_max(&self) -> u64 {
+        self.import_bytes_max.max(BENCHMARK_BYTES_MIN)
     }
 }
 
@@ -44,6 +51,8 @@ enum Kind {
     Listing,
     /// A listing that may wait for an LDAP server.
     DirectoryListing,
+    /// Compares all identities with those of the other sites.
+    SiteStatus,
 }
 
 impl Kind {
@@ -68,6 +77,9 @@ impl Kind {
             ) => Some(Self::Listing),
             OfIdentities(Call::DirectoryEntities | Call::ListAccessKeysInDirectory) => {
                 Some(Self::DirectoryListing)
+            }
+            AdminRoute::OfSites(basalt_services::sites::calls::Call::Status) => {
+                Some(Self::SiteStatus)
             }
             _ => None,
         }

@@ -22,6 +22,8 @@ const ALIGN_BYTES: usize = 4 << 10;
 const LARGE: Pattern = Pattern { block_bytes: 1 << 20, threads: 4, is_random: false };
 const SMALL: Pattern = Pattern { block_bytes: 4 << 10, threads: 16, is_random: true };
 const JOURNAL: Pattern = Pattern { block_bytes: 4 << 10, threads: 1, is_random: false };
+/// The buffers and threads of one drive's probe.
+pub(super) const MEMORY_BYTES: u64 = ((LARGE.threads + 1) * LARGE.block_bytes) as u64;
 const PHASES: u32 = 4;
 const REGION_BYTES_MIN: u64 = 16 << 20;
 const REGION_BYTES_MAX: u64 = 1 << 30;

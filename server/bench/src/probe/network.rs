@@ -10,7 +10,7 @@ use crate::load;
 use crate::s3::{Access, Client, Request};
 
 /// Divided among the senders. One connection cannot fill a fast or bonded link.
-const CONNECTIONS: usize = 16;
+pub(super) const CONNECTIONS: usize = 16;
 const PIECE_BYTES: usize = 256 << 10;
 const PIECES: usize = 16;
 const RESPONSE_BYTES: u64 = (PIECES * PIECE_BYTES) as u64;

@@ -79,16 +79,31 @@ fn the_queue_of_an_offline_webhook_takes_half_of_the_pool_but_at_least_its_minim
 }
 
 #[test]
-fn a_configured_queue_size_is_honoured_although_the_pool_is_full() {
-    let (world, pool) = world_with(0);
-    let variables = Environment::of(&[
-        ("MINIO_LOGGER_WEBHOOK_ENDPOINT", "http://logs.test"),
-        ("MINIO_LOGGER_WEBHOOK_QUEUE_SIZE", "100000"),
-    ]);
-    let (webhooks, entry) = (world.server().reports(), Bytes::from(vec![b'a'; 1 << 20]));
-    webhooks.set_targets(&targets("logger_webhook", &variables).unwrap());
-    (0..100).for_each(|_| webhooks.send(&entry));
-    assert_eq!(pool.used_bytes() >> 20, 100);
+fn configured_queues_ignore_workers_but_together_take_at_most_the_pool() {
+    for (pool_mib, queued_mib) in [(256, 200), (64, 64)] {
+        let (world, pool) = world_with(pool_mib << 20);
+        let _workers = pool.charge(pool_mib << 20);
+        let variables = Environment::of(&[
+            ("MINIO_LOGGER_WEBHOOK_ENDPOINT", "http://logs.test"),
+            ("MINIO_LOGGER_WEBHOOK_QUEUE_SIZE", "100000"),
+            ("MINIO_LOGGER_WEBHOOK_ENDPOINT_OTHER", "http://other.test"),
+            ("MINIO_LOGGER_WEBHOOK_QUEUE_SIZE_OTHER", "100000"),
+        ]);
+        let (webhooks, entry) = (world.server().reports(), Bytes::from(vec![b'a'; 1 << 20]));
+        webhooks.set_targets(&targets("logger_webhook", &variables).unwrap());
+        (0..100).for_each(|_| webhooks.send(&entry));
+        assert_eq!((pool.used_bytes() >> 20) - pool_mib, queued_mib);
+    }
+}
+
+#[test]
+fn a_benchmark_that_needs_too_much_memory_is_rejected() {
+    let (world, pool) = world_with(64 << 20);
+    let run = "/minio/admin/v3/bench/run?connections=256&duration=1s&sizes=64MiB";
+    let response = world.ask("POST", run, &[], b"");
+    assert_eq!(response.status, 400);
+    assert!(response.text().contains("needs 384 MiB"), "{}", response.text());
+    assert_eq!(pool.used_bytes(), 0);
 }
 
 #[test]
