@@ -4,6 +4,7 @@ pub mod archive;
 pub(crate) mod buckets;
 pub mod iam;
 pub(crate) mod kms;
+pub mod listing;
 pub mod providers;
 pub(crate) mod quota;
 pub mod settings;

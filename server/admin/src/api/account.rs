@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::AdminApi;
 use crate::calls::iam::Context;
+use crate::calls::listing::ListingMemory;
 use crate::calls::quota;
 use crate::status::StatusQuery;
 use crate::status::storage::ERASURE;
@@ -28,6 +29,7 @@ impl AdminApi {
         let (parameters, is_reserved) =
             (&Parameters::default(), &|name: &str| self.auth.authenticator.is_reserved(name));
         let directories = &self.directories;
+        let memory = &ListingMemory::new(&self.store.shared_memory());
         let context = Context {
             runtime,
             identities,
@@ -37,6 +39,7 @@ impl AdminApi {
             parameters,
             is_reserved,
             now_ms,
+            memory,
             turn: None,
         };
         let policy = context.own_policy().await?;

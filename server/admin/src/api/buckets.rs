@@ -20,6 +20,7 @@ use http::HeaderMap;
 
 use super::AdminApi;
 use crate::calls::buckets::{BucketImportReport, Call, Document};
+use crate::calls::listing::ListingMemory;
 use crate::calls::{archive, quota};
 
 /// Of all documents together, unpacked.
@@ -69,10 +70,14 @@ impl AdminApi {
             Some(name) => vec![self.store.buckets().get(&name).await?],
             None => self.store.buckets().list().await?,
         };
-        let mut documents = Vec::new();
+        let (mut documents, memory) = (Vec::new(), ListingMemory::new(&self.store.shared_memory()));
         for bucket in buckets {
             match self.documents(&bucket).await {
-                Ok(told) => documents.extend(told),
+                Ok(told) => {
+                    told.iter()
+                        .try_for_each(|(path, text)| memory.add_entry(path.len() + text.len()))?;
+                    documents.extend(told);
+                }
                 // It was removed meanwhile.
                 Err(basalt_store::Error::NoSuchBucket) => {}
                 Err(error) => return Err(error.into()),

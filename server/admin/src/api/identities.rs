@@ -12,6 +12,7 @@ use http::StatusCode;
 use super::memory::Turn;
 use super::{AdminApi, parameters};
 use crate::calls::iam::{Call, Context};
+use crate::calls::listing::ListingMemory;
 
 impl AdminApi {
     /// Runs an IAM call. `secret` is the secret key of the authorized caller.
@@ -28,6 +29,7 @@ impl AdminApi {
         let identities = revoking.as_ref().unwrap_or(&self.identities);
         let is_reserved = &|name: &str| authenticator.is_reserved(name);
         let directories = &self.directories;
+        let memory = &ListingMemory::new(&self.store.shared_memory());
         let context = Context {
             runtime,
             identities,
@@ -37,6 +39,7 @@ impl AdminApi {
             parameters,
             is_reserved,
             now_ms,
+            memory,
             turn: turn.map(|turn| turn as _),
         };
         let told = context.run(call, body).await?;

@@ -18,13 +18,14 @@ use std::sync::Arc;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::admin_caller::AdminCaller;
-use basalt_iam::identity::{self, IamRecord, Identities, IdentityUpdateError};
+use basalt_iam::identity::{self, IamRecord, Identities, IdentityUpdateError, Records};
 use basalt_iam::policy::{Action, Json, combined};
 use basalt_wire::admin::call::{BodyFormat, Parameters};
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::secret::Secret;
 use serde::de::DeserializeOwned;
 
+use super::listing::{self, ListingMemory};
 use BodyFormat::{Archive, Nothing, Plain, Sealed};
 use archive::{export, import};
 use policies::{entities, mapping};
@@ -257,6 +258,7 @@ pub struct Context<'a> {
     /// Names that are root's, or of users whom a file declares.
     pub is_reserved: &'a dyn Fn(&str) -> bool,
     pub now_ms: u64,
+    pub memory: &'a ListingMemory,
     /// Keeps the next large call waiting. Threads hold it too, because they outlive a cancelled request.
     pub turn: Option<Arc<dyn Send + Sync>>,
 }
@@ -334,6 +336,16 @@ impl Context<'_> {
             true => Ok(combined([])),
             false => list::of_parent(self, user).await,
         }
+    }
+
+    /// Loads all `records` within the call's memory.
+    async fn load<T: IamRecord>(&self, mut records: Records<'_, T>) -> Result<Vec<(String, T)>> {
+        let mut all = Vec::new();
+        while let Some(record) = records.next().await? {
+            self.memory.add_entry(listing::json(&record).len())?;
+            all.push(record);
+        }
+        Ok(all)
     }
 
     /// Changes what is kept by that name; see [`Identities::change`].

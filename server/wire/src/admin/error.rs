@@ -37,6 +37,7 @@ reasons! {
     InvalidArgument = 400 "XMinioAdminInvalidArgument" "Invalid arguments specified.",
     InvalidRequest = 400 "InvalidRequest" "Invalid Request",
     LoginNameExpected = 400 "XMinioLDAPExpectedLoginName" "Expected LDAP short username but was given full DN.",
+    ListingTooLarge = 503 "ServiceUnavailable" "The node has too little memory for this listing or export.",
     MasterKeyExists = 500 "InternalError" "We encountered an internal error, please try again. (key with given key ID already exits)",
     MasterKeyMissing = 501 "NotImplemented" "Server side encryption specified but KMS is not configured",
     MasterKeyOnly = 500 "InternalError" "We encountered an internal error, please try again. (requested functionality is not supported)",

@@ -30,6 +30,9 @@ struct Documents {
     of_groups: BTreeMap<String, Mapping>,
     /// Of people whom a directory or a provider knows.
     of_others: BTreeMap<String, Mapping>,
+    /// What the export could not read, each with the reason. MinIO ignores these documents.
+    omitted_users: BTreeMap<String, String>,
+    omitted_keys: BTreeMap<String, String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -108,23 +111,9 @@ impl Documents {
             of_users: document(&documents, "user_mappings")?,
             of_groups: document(&documents, "group_mappings")?,
             of_others: document(&documents, "stsuser_mappings")?,
+            omitted_users: document(&documents, "omitted_users")?,
+            omitted_keys: document(&documents, "omitted_svcaccts")?,
         })
-    }
-
-    fn write(&self) -> Vec<u8> {
-        let documents = [
-            ("policies", serde_json::to_vec(&self.policies)),
-            ("users", serde_json::to_vec(&self.users)),
-            ("groups", serde_json::to_vec(&self.groups)),
-            ("svcaccts", serde_json::to_vec(&self.keys)),
-            ("user_mappings", serde_json::to_vec(&self.of_users)),
-            ("group_mappings", serde_json::to_vec(&self.of_groups)),
-            ("stsuser_mappings", serde_json::to_vec(&self.of_others)),
-        ];
-        let written = |(name, text): (&str, serde_json::Result<Vec<u8>>)| {
-            (path(name), text.expect("names are texts"))
-        };
-        archive::write(documents.map(written))
     }
 }
 
@@ -147,6 +136,7 @@ fn path(name: &str) -> String {
 mod tests {
     use super::*;
     use crate::calls::archive;
+    use crate::calls::listing::json;
 
     #[test]
     fn documents_come_back() {
@@ -158,7 +148,12 @@ mod tests {
             of_users: [("ann".to_owned(), mapping)].into(),
             ..Documents::default()
         };
-        assert_eq!(Documents::read(&documents.write()), Ok(documents));
+        let written = archive::write([
+            (path("policies"), json(&documents.policies).into_bytes()),
+            (path("users"), json(&documents.users).into_bytes()),
+            (path("user_mappings"), json(&documents.of_users).into_bytes()),
+        ]);
+        assert_eq!(Documents::read(&written), Ok(documents));
     }
 
     fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {

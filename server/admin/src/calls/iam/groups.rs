@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::users::{self, no_such_user};
 use super::{Context, Result, check_name, parse, status, status_text};
+use crate::calls::listing::JsonItems;
 
 #[derive(Deserialize)]
 struct UpdateMembersRequest {
@@ -114,10 +115,12 @@ pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
 pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let name = context.parameters.one("group");
     let group = find(context, name).await?;
+    let members = members_of(context, name).await?;
+    members.iter().try_for_each(|member| context.memory.add_entry(member.len()))?;
     let told = json!({
         "name": name,
         "status": status_text(group.enabled),
-        "members": members_of(context, name).await?,
+        "members": members,
         "policy": group.policies.join(","),
         "updatedAt": iso(group.updated_ms),
     });
@@ -125,8 +128,12 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
-    let groups = context.identities.list::<Group>().await?;
-    Ok(json!(groups.into_iter().map(|(name, _)| name).collect::<Vec<String>>()).to_string())
+    let (mut groups, mut all) =
+        (context.identities.records::<Group>().await?, JsonItems::default());
+    while let Some((name, _)) = groups.next().await? {
+        all.push(&name, context.memory)?;
+    }
+    Ok(all.into_list())
 }
 
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Group> {
@@ -138,9 +145,9 @@ pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Group> {
 }
 
 async fn members_of(context: &Context<'_>, group: &str) -> Result<Vec<String>> {
-    let users = context.identities.list_with::<User>(&[group]).await?;
+    let users = context.identities.records().await?.containing(&[group]);
     let is_in = |user: &User| user.groups.iter().any(|there| there == group);
-    Ok(users.into_iter().filter(|(_, user)| is_in(user)).map(|(name, _)| name).collect())
+    Ok(users.names(is_in).await?)
 }
 
 pub(super) fn no_such_group() -> AdminError {

@@ -70,7 +70,7 @@ fn missing(holder: &Holder) -> AdminError {
 /// Lists policy attachments. Names match as given or as the directory would spell them.
 pub(super) async fn list_entities(context: &Context<'_>) -> Result<String> {
     let (mut users, mut groups) = (Vec::new(), Vec::new());
-    for (dn, entry) in context.identities.list::<DirectoryEntry>().await? {
+    for (dn, entry) in context.load(context.identities.records().await?).await? {
         let DirectoryEntry { is_group, policies, updated_ms } = entry;
         match is_group {
             true => groups.push((dn, Group { enabled: true, policies, updated_ms })),

@@ -4,7 +4,7 @@
 pub(crate) mod entities;
 pub(crate) mod mapping;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_iam::identity::NamedPolicy;
 use basalt_iam::policy::normalize_policy;
@@ -16,6 +16,7 @@ use basalt_wire::date::iso;
 use serde::Serialize;
 
 use super::{Context, Result, check_name};
+use crate::calls::listing::JsonItems;
 
 /// Validates an identity policy and returns it in the form that is stored and reported.
 pub(crate) fn validate_identity_policy(document: Json) -> Result<Json, AdminError> {
@@ -138,18 +139,30 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     })
 }
 
+/// All policy documents, as a JSON object in name order.
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
-    Ok(serde_json::to_string(&all_policy_documents(context).await?).expect("names are texts"))
+    let mut builtin: BTreeMap<&str, &str> = BUILTIN.iter().copied().collect();
+    let mut stored = context.identities.records::<NamedPolicy>().await?;
+    let mut all = JsonItems::default();
+    while let Some((name, policy)) = stored.next().await? {
+        builtin.remove(name.as_str());
+        while let Some(earlier) = builtin.first_entry().filter(|first| *first.key() < name.as_str())
+        {
+            let (name, document) = earlier.remove_entry();
+            all.insert(name, &read(document), context.memory)?;
+        }
+        all.insert(&name, &read(&policy.document), context.memory)?;
+    }
+    for (name, document) in builtin {
+        all.insert(name, &read(document), context.memory)?;
+    }
+    Ok(all.into_object())
 }
 
-/// All policy documents, by name.
-pub(super) async fn all_policy_documents(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
-    let builtin = BUILTIN.iter().map(|(name, document)| ((*name).to_owned(), read(document)));
-    let mut all: BTreeMap<String, Json> = builtin.collect();
-    for (name, kept) in context.identities.list::<NamedPolicy>().await? {
-        all.insert(name, read(&kept.document));
-    }
-    Ok(all)
+/// The names of all stored and built-in policies.
+pub(super) async fn names(context: &Context<'_>) -> Result<BTreeSet<String>> {
+    let stored = context.identities.records::<NamedPolicy>().await?.names(|_| true).await?;
+    Ok(BUILTIN.iter().map(|(name, _)| (*name).to_owned()).chain(stored).collect())
 }
 
 /// The stored or built-in policy of that name.

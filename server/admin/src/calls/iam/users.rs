@@ -6,9 +6,10 @@ use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
 use basalt_wire::secret::Secret;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{Context, Result, parse, status, status_text};
+use crate::calls::listing::JsonItems;
 
 const SECRET_CHARACTERS_MIN: usize = 8;
 
@@ -113,9 +114,9 @@ pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
 }
 
 async fn remove_keys(context: &Context<'_>, parent: &str) -> Result<()> {
-    let keys = context.identities.list_with::<AccessKey>(&[parent]).await?;
-    for (access_key, _) in keys.iter().filter(|(_, key)| key.parent == parent) {
-        let is_its = |key: &AccessKey| key.parent == parent;
+    let is_its = |key: &AccessKey| key.parent == parent;
+    let keys = context.identities.records().await?.containing(&[parent]);
+    for access_key in &keys.names(is_its).await? {
         context.change(access_key, |before| Ok(before.filter(|key| !is_its(key)))).await?;
     }
     Ok(())
@@ -142,9 +143,11 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
-    let users = context.identities.list::<User>().await?;
-    let all = users.into_iter().map(|(name, user)| (name, user_info(&user)));
-    Ok(Value::Object(all.collect::<Map<String, Value>>()).to_string())
+    let (mut users, mut all) = (context.identities.records().await?, JsonItems::default());
+    while let Some((name, user)) = users.next().await? {
+        all.insert(&name, &user_info(&user), context.memory)?;
+    }
+    Ok(all.into_object())
 }
 
 /// The user of that name.

@@ -95,12 +95,19 @@ struct ImportedUser<'a> {
 pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<String> {
     let documents = context.spawn_blocking(move || Documents::read(&archive)).await??;
     let mut report = IamImportReport::default();
+    for (kind, omitted) in
+        [("users", &documents.omitted_users), ("serviceAccounts", &documents.omitted_keys)]
+    {
+        for (name, reason) in omitted {
+            let text = format!("{name}: The export omitted it ({reason}). Create it again.");
+            report.failed.push(kind, &json!({ "name": text }));
+        }
+    }
     for (name, document) in &documents.policies {
         let put = put_policy(context, name, document).await;
         report.note("policies", name, name.as_str().into(), put)?;
     }
-    let known: BTreeSet<String> =
-        policies::all_policy_documents(context).await?.into_keys().collect();
+    let known = policies::names(context).await?;
     let mut held = |kind, name: &str, mapping: &Mapping| {
         let (mut names, unknown): (Vec<String>, Vec<String>) =
             mapping.names().map(str::to_owned).partition(|name| known.contains(name));
@@ -355,8 +362,8 @@ async fn forget_vanished(
     documents: &Documents,
     known: &BTreeSet<String>,
 ) -> Result<()> {
-    let there = policies::all_policy_documents(context).await?;
-    for policy in known.iter().filter(|name| !there.contains_key(*name)) {
+    let there = policies::names(context).await?;
+    for policy in known.difference(&there) {
         mapping::forget(context, policy).await?;
     }
     for (name, group) in &documents.groups {

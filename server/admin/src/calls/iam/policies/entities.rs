@@ -45,13 +45,17 @@ struct PolicyMapping {
 
 pub(crate) async fn report(context: &Context<'_>) -> Result<String> {
     let (identities, asked) = (context.identities, context.parameters);
-    let groups = identities.list::<Group>().await?;
+    let groups = context.load(identities.records::<Group>().await?).await?;
     let policies: Vec<&str> = asked.all("policy").collect();
     let asks_some = asked.all("user").chain(asked.all("group")).next().is_some();
     let mut users: BTreeMap<String, User> = match (&policies[..], asks_some) {
         ([], true) => BTreeMap::new(),
-        ([], false) => identities.list().await?.into_iter().collect(),
-        (policies, _) => identities.list_with(policies).await?.into_iter().collect(),
+        ([], false) => context.load(identities.records().await?).await?.into_iter().collect(),
+        (policies, _) => context
+            .load(identities.records().await?.containing(policies))
+            .await?
+            .into_iter()
+            .collect(),
     };
     for name in asked.all("user") {
         let user = identities.read::<User>(name).await?;

@@ -158,14 +158,14 @@ pub(crate) async fn set(context: &Context<'_>) -> Result<()> {
 pub(crate) async fn holders(context: &Context<'_>, policy: &str) -> Result<Vec<Holder>> {
     let (identities, named) = (context.identities, &[policy]);
     let has = |policies: &[String]| policies.iter().any(|there| there == policy);
-    let users = identities.list_with::<User>(named).await?;
-    let users = users.into_iter().filter(|(_, user)| has(&user.policies));
-    let groups = identities.list_with::<Group>(named).await?;
-    let groups = groups.into_iter().filter(|(_, group)| has(&group.policies));
+    let users = identities.records::<User>().await?.containing(named);
+    let users = users.names(|user| has(&user.policies)).await?;
+    let groups = identities.records::<Group>().await?.containing(named);
+    let groups = groups.names(|group| has(&group.policies)).await?;
     let entries = identities.list_with::<DirectoryEntry>(named).await?;
     let entries = entries.into_iter().filter(|(_, entry)| has(&entry.policies));
-    let holders = users.map(|(name, _)| Holder::User(name));
-    let holders = holders.chain(groups.map(|(name, _)| Holder::Group(name)));
+    let holders = users.into_iter().map(Holder::User);
+    let holders = holders.chain(groups.into_iter().map(Holder::Group));
     let of_directory = |(dn, entry): (String, DirectoryEntry)| {
         let is_group = entry.is_group;
         Holder::Entry { dn, is_group }

@@ -11,11 +11,11 @@ use basalt_iam::policy::Action;
 use basalt_iam::providers::ldap::{Directory, Dn, Entry};
 use basalt_iam::providers::{FederatedUser, Providers, Source};
 use basalt_wire::admin::error::{AdminError, Reason};
-use serde_json::{Value, json};
 
-use super::list::{conflicting_user_filters, keys_of, short};
+use super::list::{conflicting_user_filters, keys_of, keys_of_one};
 use super::{AddServiceAccountRequest, make};
 use crate::calls::iam::{Context, Result, parse};
+use crate::calls::listing::JsonItems;
 
 /// The caller, if it is an LDAP user and `name` is empty or its access key, distinguished name or
 /// login name. A stored user of the same name is a different identity.
@@ -118,14 +118,16 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
         (true, []) => {
             asking.check_for_all(&[Action::ListUsers])?;
             asking.check_for_all(&[Action::ListServiceAccounts])?;
-            let entries = identities.list::<DirectoryEntry>().await?;
-            people.extend(entries.into_iter().filter(|(_, one)| !one.is_group).map(|(dn, _)| dn));
+            let entries = identities.records::<DirectoryEntry>().await?;
+            people.extend(entries.names(|entry| !entry.is_group).await?);
             let is_of_directory = |key: &AccessKey| {
                 let guest = key.guest.as_ref();
                 guest.is_some_and(|guest| matches!(guest.source, Source::Ldap { .. }))
             };
-            let keys = identities.list::<AccessKey>().await?.into_iter().map(|(_, key)| key);
-            people.extend(keys.filter(is_of_directory).map(|key| key.parent));
+            let mut keys = identities.records().await?;
+            while let Some((_, key)) = keys.next().await? {
+                people.extend(is_of_directory(&key).then_some(key.parent));
+            }
         }
         (true, _) => return Err(conflicting_user_filters().into()),
         (false, []) => people.extend(named(context, directory, "").await?),
@@ -144,11 +146,8 @@ pub(crate) async fn of_one(context: &Context<'_>) -> Result<String> {
     let dn = named(context, directory(&providers)?, context.parameters.one("userDN")).await?;
     let dn = dn.ok_or_else(unknown)?;
     let keys = match context.parameters.one("listType") {
-        "sts-only" => Vec::new(),
-        _ => context.identities.list_with::<AccessKey>(&[&dn]).await?,
+        "sts-only" => JsonItems::default(),
+        _ => keys_of_one(context, &dn).await?,
     };
-    let its = keys.iter().filter(|(_, key)| key.parent == dn);
-    let told: Vec<Value> = its.map(|(name, key)| short(name, key)).collect();
-    let told = if told.is_empty() { Value::Null } else { told.into() };
-    Ok(json!({ "serviceAccounts": told, "stsKeys": null }).to_string())
+    Ok(format!(r#"{{"serviceAccounts":{},"stsKeys":null}}"#, keys.into_list_or_null()))
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{no_such_key, temporary};
 use crate::calls::iam::policies::{self, indented, read};
 use crate::calls::iam::{Context, Result, groups, users};
+use crate::calls::listing::{self, JsonItems};
 
 const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
 
@@ -61,10 +62,19 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
         other => other,
     };
     asking.check_about(user, Action::ListServiceAccounts)?;
-    let keys = context.identities.list_with::<AccessKey>(&[user]).await?;
-    let its = keys.iter().filter(|(_, key)| key.parent == user);
-    let accounts: Vec<Value> = its.map(|(name, key)| short(name, key)).collect();
-    Ok(json!({ "accounts": accounts }).to_string())
+    Ok(format!(r#"{{"accounts":{}}}"#, keys_of_one(context, user).await?.into_list()))
+}
+
+/// The service accounts of one user, in their [`short`] form.
+pub(super) async fn keys_of_one(context: &Context<'_>, user: &str) -> Result<JsonItems> {
+    let mut keys = context.identities.records::<AccessKey>().await?.containing(&[user]);
+    let mut found = JsonItems::default();
+    while let Some((name, key)) = keys.next().await? {
+        if key.parent == user {
+            found.push(&short(&name, &key), context.memory)?;
+        }
+    }
+    Ok(found)
 }
 
 /// `mc admin accesskey list`: for the named users, all users, or the caller.
@@ -77,8 +87,7 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
         (true, []) => {
             asking.check_for_all(&[Action::ListUsers])?;
             asking.check_for_all(&[Action::ListServiceAccounts])?;
-            let users = identities.list::<User>().await?;
-            told.extend(users.into_iter().map(|(name, _)| name));
+            told.extend(identities.records::<User>().await?.names(|_| true).await?);
             told.insert(identities.root().to_owned());
         }
         (true, _) => {
@@ -118,34 +127,36 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
         "sts-only" => (false, true, false),
         _ => return Err(AdminError::because(Reason::InvalidRequest, "invalid list type").into()),
     };
-    let identities = context.identities;
-    let mut told: BTreeMap<String, [Vec<Value>; 2]> =
+    let (identities, memory) = (context.identities, context.memory);
+    users.iter().try_for_each(|user| memory.add_entry(user.len()))?;
+    let mut told: BTreeMap<String, [JsonItems; 2]> =
         users.into_iter().map(|user| (user, Default::default())).collect();
     if with_keys {
-        let names: Vec<&str> = told.keys().map(String::as_str).collect();
-        let keys = match &names[..] {
-            few @ ([] | [_] | [_, _]) => identities.list_with::<AccessKey>(few).await?,
-            _ => identities.list().await?,
-        };
-        for (name, key) in keys {
+        let mut records = identities.records::<AccessKey>().await?;
+        if told.len() <= 2 {
+            records = records.containing(&told.keys().map(String::as_str).collect::<Vec<_>>());
+        }
+        while let Some((name, key)) = records.next().await? {
             if let Some([keys, _]) = told.get_mut(&key.parent) {
-                keys.push(short(&name, &key));
+                keys.push(&short(&name, &key), memory)?;
             }
         }
     }
     if with_temporary {
         for (name, key) in temporary::keys(context, |user, _| told.contains_key(user)).await? {
             let [_, keys] = told.get_mut(&key.parent).expect("it was asked for");
-            keys.push(short(&name, &key));
+            keys.push(&short(&name, &key), memory)?;
         }
     }
-    let answer = told.into_iter().filter(|(_, keys)| with_empty || !keys.iter().all(Vec::is_empty));
-    let answer = answer.map(|(user, keys)| {
-        let [keys, temporary] =
-            keys.map(|keys| if keys.is_empty() { Value::Null } else { keys.into() });
-        (user, json!({ "serviceAccounts": keys, "stsKeys": temporary }))
-    });
-    Ok(Value::Object(answer.collect()).to_string())
+    let mut all = JsonItems::default();
+    for (user, keys) in told {
+        if with_empty || !keys.iter().all(JsonItems::is_empty) {
+            let (user, [keys, temporary]) =
+                (listing::json(&user), keys.map(JsonItems::into_list_or_null));
+            all.push_text(&format!(r#"{user}:{{"serviceAccounts":{keys},"stsKeys":{temporary}}}"#));
+        }
+    }
+    Ok(all.into_object())
 }
 
 pub(super) fn short(name: &str, key: &AccessKey) -> Value {

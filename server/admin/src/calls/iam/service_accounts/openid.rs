@@ -7,10 +7,10 @@ use basalt_iam::identity::AccessKey;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::Source;
 use basalt_wire::admin::error::Reason;
-use serde_json::{Value, json};
 
 use super::list::{conflicting_user_filters, short};
 use crate::calls::iam::{Context, Result};
+use crate::calls::listing::{JsonItems, json};
 
 /// Lists the keys of the named users, of all users, or of the caller, by provider.
 pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
@@ -33,37 +33,56 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
         true => name == asking.user,
         false => asks_all || named.contains(&name) || named.contains(&subject),
     };
-    let keys = match parameters.one("listType") {
-        "sts-only" => Vec::new(),
-        _ => context.identities.list::<AccessKey>().await?,
-    };
-    let mut told = Vec::new();
+    let mut told = JsonItems::default();
     for provider in &context.identities.providers().await?.openid {
         let name = called(&provider.name);
         if parameters.one("allConfigs") != "true" && name != called(parameters.one("configName")) {
             continue;
         }
-        let fingerprint = provider.fingerprint();
-        let mut people: BTreeMap<(&str, &str), Vec<Value>> = BTreeMap::new();
-        for (access_key, key) in &keys {
-            if let Some(guest) = &key.guest
-                && let Source::OpenId { provider, subject, .. } = &guest.source
-                && *provider == fingerprint
-                && is_meant(&guest.name, subject)
-            {
-                people.entry((&guest.name, subject)).or_default().push(short(access_key, key));
-            }
-        }
-        let people = people.into_iter().map(|((name, subject), keys)| {
-            let keys = (parameters.one("listType") != "users-only").then_some(keys);
-            json!({ "minioAccessKey": name, "ID": subject, "serviceAccounts": keys })
-        });
-        told.push(json!({ "configName": name, "users": people.collect::<Value>() }));
+        let people = match parameters.one("listType") {
+            "sts-only" => JsonItems::default(),
+            _ => people_of(context, &provider.fingerprint(), is_meant).await?,
+        };
+        let (name, people) = (json(&name), people.into_list());
+        told.push_text(&format!(r#"{{"configName":{name},"users":{people}}}"#));
     }
     if told.is_empty() {
         return Err(Reason::NoSuchTarget.into());
     }
-    Ok(Value::from(told).to_string())
+    Ok(told.into_list())
+}
+
+/// The users of one provider that `is_meant` selects by name and subject, each with its keys.
+async fn people_of(
+    context: &Context<'_>,
+    fingerprint: &str,
+    is_meant: impl Fn(&str, &str) -> bool,
+) -> Result<JsonItems> {
+    let mut people: BTreeMap<(String, String), JsonItems> = BTreeMap::new();
+    let mut records = context.identities.records::<AccessKey>().await?;
+    while let Some((access_key, key)) = records.next().await? {
+        if let Some(guest) = &key.guest
+            && let Source::OpenId { provider, subject, .. } = &guest.source
+            && provider == fingerprint
+            && is_meant(&guest.name, subject)
+        {
+            let keys = people.entry((guest.name.clone(), subject.clone())).or_default();
+            if keys.is_empty() {
+                context.memory.add_entry(guest.name.len() + subject.len())?;
+            }
+            keys.push(&short(&access_key, &key), context.memory)?;
+        }
+    }
+    let (mut all, with_keys) =
+        (JsonItems::default(), context.parameters.one("listType") != "users-only");
+    for ((name, subject), keys) in people {
+        let keys = if with_keys { keys } else { JsonItems::default() }.into_list_or_null();
+        let (name, subject) = (json(&name), json(&subject));
+        all.push_text(&format!(
+            r#"{{"ID":{subject},"minioAccessKey":{name},"serviceAccounts":{keys}}}"#
+        ));
+    }
+    Ok(all)
 }
 
 fn called(provider: &str) -> &str {

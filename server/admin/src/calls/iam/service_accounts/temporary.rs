@@ -19,7 +19,11 @@ pub(super) async fn keys(
             AccessKey { parent, enabled: true, policy, expires_ms, ..AccessKey::default() },
         )
     };
-    Ok(context.identities.sessions(wanted).await?.into_iter().map(as_key).collect())
+    let sessions = context.identities.sessions(wanted).await?;
+    for (_, session) in &sessions {
+        context.memory.add_entry(session.policy.as_ref().map_or(0, String::len))?;
+    }
+    Ok(sessions.into_iter().map(as_key).collect())
 }
 
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<AccessKey>> {
