@@ -155,6 +155,7 @@ impl<'a> Intake<'a> {
             if length == 0 {
                 break;
             }
+            self.spool().stagger(length).await;
             let bytes = self.received.split_to(length);
             self.spool().push(&bytes).await?;
         }

@@ -130,7 +130,6 @@ impl Spool {
             if later.is_empty() {
                 return Ok(());
             }
-            self.stagger().await;
             self.write_tail().await?;
             bytes = later;
         }
@@ -153,9 +152,12 @@ impl Spool {
         Ok(bytes)
     }
 
-    /// Delays a complete chunk by at most the time that the client needs to fill its socket.
-    async fn stagger(&self) {
-        let (runtime, bytes) = (self.stager.runtime(), self.tail.len());
+    /// Before a push that writes a chunk, waits for at most the time that the client needs to fill its socket.
+    pub(super) async fn stagger(&mut self, push_bytes: usize) {
+        if push_bytes <= self.room_in_memory() {
+            return;
+        }
+        let (runtime, bytes) = (self.stager.runtime(), self.tail.capacity());
         let period = runtime.now().since(self.written);
         let buffered = period.mul_f64(SOCKET_BYTES.min(bytes) as f64 / bytes as f64);
         if let Some(delay) = jitter(runtime, buffered) {
