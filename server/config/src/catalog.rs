@@ -89,7 +89,11 @@ const WEBHOOK: [Setting; 12] = [
     here("queue_dir", "", "directory on each node that keeps queued entries across restarts"),
     here("max_retry", "0", "maximum retries after the first attempt; 0 for unlimited"),
     here("retry_interval", "3s", "initial delay between attempts; it grows to one minute"),
-    here("http_timeout", "5s", "timeout of each attempt"),
+    here(
+        "http_timeout",
+        "5s",
+        "timeout of each attempt; the default applies only to a lack of progress",
+    ),
 ];
 
 pub(crate) const SUBSYSTEMS: &[Subsystem] = &[

@@ -22,6 +22,7 @@ pub struct Providers {
     pub ldap: Option<ldap::Directory>,
     /// Why a provider was left out. Its users must not be taken for those of a removed one.
     unusable: Option<String>,
+    is_ldap_unusable: bool,
 }
 
 /// A user who has signed in through an identity provider.
@@ -81,12 +82,17 @@ pub enum Error {
     Unanswered(String),
 }
 
+fn invalid_settings(reason: &str) -> identity::Error {
+    let what = "the identity provider settings".to_owned();
+    identity::Error::Unclear { what, reason: reason.to_owned() }
+}
+
 impl Providers {
     /// Reads and validates the provider settings without contacting the providers.
     pub fn decide(environment: &Environment) -> Result<Self, CommandError> {
         let (openid, ldap) =
             (openid::providers(environment)?, ldap::Directory::decide(environment)?);
-        Ok(Self { openid, ldap, unusable: None })
+        Ok(Self { openid, ldap, unusable: None, is_ldap_unusable: false })
     }
 
     /// As [`Self::decide`], but leaves out the providers whose settings are invalid.
@@ -94,8 +100,16 @@ impl Providers {
         let mut unusable = None;
         let mut reject = |error: CommandError| unusable = Some(error.one_line());
         let openid = openid::usable_providers(environment, &mut reject);
-        let ldap = ldap::Directory::decide(environment).map_err(reject).ok().flatten();
-        Self { openid, ldap, unusable }
+        let ldap = ldap::Directory::decide(environment).map_err(reject);
+        Self { openid, is_ldap_unusable: ldap.is_err(), ldap: ldap.ok().flatten(), unusable }
+    }
+
+    /// The LDAP directory, if one is configured. Fails if it was left out.
+    pub fn checked_ldap(&self) -> identity::Result<Option<&ldap::Directory>> {
+        match self.unusable.as_ref().filter(|_| self.is_ldap_unusable) {
+            Some(reason) => Err(invalid_settings(reason)),
+            None => Ok(self.ldap.as_ref()),
+        }
     }
 
     /// As [`Self::standing`], but fails if the user's provider may be one that was left out.
@@ -104,10 +118,7 @@ impl Providers {
         guest: &FederatedUser,
     ) -> identity::Result<Option<PolicySource>> {
         match (self.standing(guest), &self.unusable) {
-            (None, Some(reason)) => Err(identity::Error::Unclear {
-                what: "the identity provider settings".to_owned(),
-                reason: reason.clone(),
-            }),
+            (None, Some(reason)) => Err(invalid_settings(reason)),
             (standing, _) => Ok(standing),
         }
     }

@@ -96,7 +96,7 @@ impl Server {
     pub fn new(store: Store, configured: ServerSettings, mut node: NodeServices) -> Self {
         let runtime = store.runtime().clone();
         let account = || store.shared_memory().account(u64::MAX, &runtime);
-        node.lines = ldap::counted(Rc::clone(&node.lines), account());
+        node.lines = ldap::counted(Rc::clone(&node.lines), account(), runtime.clone());
         node.poll_nodes = subscription::counted(Rc::clone(&node.poll_nodes), account());
         let auth = Rc::new(authorizer(&store, &configured, &node));
         let identities = auth.identities.clone();

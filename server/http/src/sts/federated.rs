@@ -87,7 +87,7 @@ impl TokenService {
         let shown = (filled("LDAPUsername")?, filled("LDAPPassword")?);
         let wanted = CredentialOptions::read(form)?;
         let providers = self.identities.providers().await?;
-        let directory = providers.ldap.as_ref();
+        let directory = providers.checked_ldap()?;
         let directory = directory.ok_or_else(|| invalid("No LDAP directory is set up here."))?;
         let guest = self.directories.authenticate(directory, shown, arrival.peer).await?;
         let seconds = wanted.seconds.unwrap_or(SECONDS);

@@ -40,7 +40,7 @@ impl Identities {
 
     async fn follow_directory(&self, client: &Client) -> Result<()> {
         let (providers, signed_in_users) = (self.providers().await?, self.signed_in_users().await?);
-        let Some(directory) = &providers.ldap else { return Ok(()) };
+        let Some(directory) = providers.checked_ldap()? else { return Ok(()) };
         if !client.is_whole(directory).await {
             tracing::warn!(
                 "the LDAP server is unreachable or lacks a search base: access keys and sessions \

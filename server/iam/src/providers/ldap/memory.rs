@@ -1,19 +1,25 @@
 //! Counts the responses of LDAP servers in the node's shared memory, until their connection ends.
 //!
 //! Invariant: when memory is short, one connection at a time goes on without it, and the others wait
-//! for that one. Connections that hold memory therefore never wait for each other in a cycle.
+//! a few seconds for that one. Connections that hold memory therefore never wait for each other in a cycle.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Clock;
 use basalt_store::shared_memory::{Account, CHARGE_BYTES_MIN, Lease};
 use basalt_transport::outbound::{Dialer, RawConnection};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 
 /// A byte that was received is buffered, decoded, and copied into the user's list of groups.
 const MEMORY_PER_BYTE: u64 = 4;
+/// Well below the timeout of a search, so that one slow response makes no other fail.
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 struct Counted {
     connection: Box<dyn RawConnection>,
@@ -22,22 +28,26 @@ struct Counted {
 
 struct ConnectionMemory {
     account: Account,
+    runtime: RuntimeHandle,
+    has_waited: bool,
     turns: Arc<Mutex<()>>,
     /// Lets this connection exceed the account.
-    turn: Option<OwnedMutexGuard<()>>,
+    _turn: Option<OwnedMutexGuard<()>>,
     leases: Vec<Lease>,
     leased_bytes: u64,
     used_bytes: u64,
 }
 
 /// A dialer whose connections take the memory for what they receive from `account`.
-pub fn counted(dialer: Dialer, account: Account) -> Dialer {
+pub fn counted(dialer: Dialer, account: Account, runtime: RuntimeHandle) -> Dialer {
     let turns = Arc::default();
     std::rc::Rc::new(move |destination| {
         let memory = ConnectionMemory {
             account: account.clone(),
+            runtime: runtime.clone(),
+            has_waited: false,
             turns: Arc::clone(&turns),
-            turn: None,
+            _turn: None,
             leases: Vec::new(),
             leased_bytes: 0,
             used_bytes: 0,
@@ -58,8 +68,14 @@ impl ConnectionMemory {
         }
         let missing = (self.used_bytes - self.leased_bytes).next_multiple_of(CHARGE_BYTES_MIN);
         let lease = self.account.try_reserve(missing);
-        if lease.is_none() && self.used_bytes > CHARGE_BYTES_MIN && self.turn.is_none() {
-            self.turn = Some(Arc::clone(&self.turns).lock_owned().await);
+        if lease.is_none() && self.used_bytes > CHARGE_BYTES_MIN && !self.has_waited {
+            self.has_waited = true;
+            let timeout = pin!(self.runtime.sleep(WAIT_MAX));
+            if let Either::Left((turn, _)) =
+                select(Arc::clone(&self.turns).lock_owned(), timeout).await
+            {
+                self._turn = Some(turn);
+            }
         }
         self.leases.push(lease.unwrap_or_else(|| self.account.take(missing)));
         self.leased_bytes += missing;
@@ -118,7 +134,7 @@ mod tests {
         let simulation = Simulation::new(1);
         let (pool, runtime) = (SharedMemory::new(0), simulation.group().into());
         let endless: Dialer = std::rc::Rc::new(|_| Box::new(Endless).secure());
-        let dialer = counted(endless, pool.account(u64::MAX, &runtime));
+        let dialer = counted(endless, pool.account(u64::MAX, &runtime), runtime.clone());
         let to =
             Destination { host: String::new(), port: 0, is_secure: false, trusts_anybody: false };
         let [mut first, mut second] =
@@ -128,7 +144,13 @@ mod tests {
         assert!(second.receive().now_or_never().is_some());
         let mut waiting = second.receive();
         assert!((&mut waiting).now_or_never().is_none());
-        drop(first);
+        let mut third = dialer(to.clone()).now_or_never().unwrap().unwrap();
+        assert!(third.receive().now_or_never().is_some());
+        let mut overdue = third.receive();
+        assert!((&mut overdue).now_or_never().is_none());
+        simulation.run_for(2 * WAIT_MAX);
+        assert!(overdue.now_or_never().is_some());
+        drop((first, third));
         assert!(waiting.now_or_never().is_some());
         drop(second);
         assert_eq!(pool.used_bytes(), 0);
