@@ -135,17 +135,24 @@ impl Export {
     async fn add_keys(&mut self, context: &Context<'_>) -> Result<()> {
         let (identities, asking) = (context.identities, context.asking);
         let (providers, mut without_directory) = (identities.providers().await?, 0);
+        let hides_root = !asking.is_root || asking.is_bound;
         let mut keys = identities.records::<AccessKey>().await?;
+        let of_root = identities.records::<AccessKey>().await?.containing(&[identities.root()]);
+        let hidden = match hides_root {
+            true => of_root.names(|key| identities.is_root(&key.parent)).await?,
+            false => Vec::new(),
+        };
         while let Some((access_key, key)) = keys.next_decrypted().await? {
             let key = match key {
                 Ok(key) => key,
+                Err(_) if hidden.contains(&access_key) => continue,
                 Err(error) => {
                     omit(context, &mut self.omitted_keys, &access_key, &error)?;
                     continue;
                 }
             };
             let is_roots = identities.is_root(&key.parent);
-            if is_roots && (!asking.is_root || asking.is_bound) {
+            if is_roots && hides_root {
                 continue;
             }
             let (groups, claims) = match key.guest {
