@@ -22,9 +22,9 @@ impl<T> Ring<T> {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, memory: None }
     }
 
-    /// A ring that is shorter while the streams' part of `pool` is full.
-    pub(crate) fn within(pool: &SharedMemory, bytes_max: usize) -> Self {
-        let memory = Some(pool.for_purpose(Purpose::Streams).charge(0));
+    /// A ring that is shorter while the part of `pool` for `purpose` is full.
+    pub(crate) fn within(pool: &SharedMemory, purpose: Purpose, bytes_max: usize) -> Self {
+        let memory = Some(pool.for_purpose(purpose).charge(0));
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, memory }
     }
 
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_ring_stays_within_its_part_of_shared_memory() {
         let pool = SharedMemory::new(8 << 20);
-        let mut ring = Ring::within(&pool, 4 << 20);
+        let mut ring = Ring::within(&pool, Purpose::Streams, 4 << 20);
         (1..=100).for_each(|at| ring.push(at, 100_000, ()));
         assert_eq!(ring.after(0).map(|(at, ())| at).collect::<Vec<_>>(), Vec::from_iter(91..=100));
         assert!((1_000_000..1 << 20).contains(&pool.used_bytes()));

@@ -49,10 +49,10 @@ impl AsRef<[u8]> for UnsentLines {
     }
 }
 
-/// Counts `text` until the subscriber has taken it. If the streams' part of `pool` is full, the
+/// Counts `text` until the subscriber has taken it. If the part of `pool` for `purpose` is full, the
 /// oldest lines are dropped.
-pub fn unsent_lines(mut text: String, pool: &SharedMemory) -> Bytes {
-    let mut memory = pool.for_purpose(Purpose::Streams).charge(0);
+pub fn unsent_lines(mut text: String, pool: &SharedMemory, purpose: Purpose) -> Bytes {
+    let mut memory = pool.for_purpose(purpose).charge(0);
     let mut start = 0;
     while !memory.try_grow((text.len() - start) as u64) {
         let middle = start + (text.len() - start) / 2;
@@ -72,7 +72,8 @@ mod tests {
     fn stalled_subscribers_keep_only_whole_recent_lines_within_the_limit() {
         let pool = SharedMemory::new(32 << 20);
         let text: String = (0..300_000).map(|number| format!("<{number:07}>\n")).collect();
-        let held: Vec<Bytes> = (0..20).map(|_| unsent_lines(text.clone(), &pool)).collect();
+        let held: Vec<Bytes> =
+            (0..20).map(|_| unsent_lines(text.clone(), &pool, Purpose::Streams)).collect();
         assert_eq!(held[0], text);
         assert!(held.iter().all(|lines| lines.starts_with(b"<") && lines.ends_with(b"9999>\n")));
         let bytes = held.iter().map(Bytes::len).sum::<usize>() as u64;

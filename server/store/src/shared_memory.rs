@@ -32,8 +32,10 @@ pub enum Purpose {
     VersionCaches,
     /// What workers can find again in a later pass.
     WorkerLists,
-    /// Traces, log lines and events that wait for their subscribers.
+    /// Traces and log lines that wait for their subscribers.
     Streams,
+    /// Events that wait for their listeners. Stalled traces must not displace them.
+    Events,
     /// Identity listings and exports, while they are built.
     Listings,
     WebhookQueues,
@@ -46,9 +48,11 @@ impl Purpose {
     fn allows(self, capacity: u64, used: u64, bytes: u64, grown: u64) -> bool {
         match self {
             // These may stay idle for long, so each takes only half of what the others leave.
-            Self::IdentityCaches | Self::VersionCaches | Self::WorkerLists | Self::Streams => {
-                used + bytes + grown <= capacity / 4
-            }
+            Self::IdentityCaches
+            | Self::VersionCaches
+            | Self::WorkerLists
+            | Self::Streams
+            | Self::Events => used + bytes + grown <= capacity / 4,
             Self::Listings | Self::WebhookQueues => used + bytes <= capacity,
         }
     }

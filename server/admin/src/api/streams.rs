@@ -10,6 +10,7 @@ use basalt_net::wire::message::StreamBatch;
 use basalt_notify::subscription::unsent_lines;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
+use basalt_store::shared_memory::Purpose;
 use basalt_wire::duration::nanos;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -48,8 +49,11 @@ impl AdminApi {
         action: Action,
     ) -> S3Response {
         let told = (self.poll_nodes)(view.topic, Vec::new()).await;
-        let begin =
-            unsent_lines(BLANK.to_owned() + &view.begin(&told), &self.store.shared_memory());
+        let begin = unsent_lines(
+            BLANK.to_owned() + &view.begin(&told),
+            &self.store.shared_memory(),
+            Purpose::Streams,
+        );
         let subscriber =
             AdminSubscriber { api: self.clone(), signed, action, view, seen: moments(&told) };
         let news = stream::unfold(subscriber, |mut subscriber| async move {
@@ -145,7 +149,11 @@ impl AdminSubscriber {
             self.seen = moments(&told);
             let lines = self.view.go_on(&told);
             if !lines.is_empty() {
-                return Some(unsent_lines(lines, &self.api.store.shared_memory()));
+                return Some(unsent_lines(
+                    lines,
+                    &self.api.store.shared_memory(),
+                    Purpose::Streams,
+                ));
             }
         }
         Some(Bytes::from_static(BLANK.as_bytes()))

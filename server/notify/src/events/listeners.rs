@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::{EventStreamFilter, StreamBatch};
-use basalt_store::shared_memory::SharedMemory;
+use basalt_store::shared_memory::{Purpose, SharedMemory};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -104,7 +104,10 @@ struct BufferedEvent {
 
 impl Listeners {
     pub fn new(pool: &SharedMemory) -> Self {
-        Self { awaited: RefCell::default(), recent: RefCell::new(Ring::within(pool, BYTES_MAX)) }
+        Self {
+            awaited: RefCell::default(),
+            recent: RefCell::new(Ring::within(pool, Purpose::Events, BYTES_MAX)),
+        }
     }
 
     /// Whether any listener exists. Without listeners this check is a request's only cost.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::TraceStreamFilter;
-use basalt_store::shared_memory::SharedMemory;
+use basalt_store::shared_memory::{Purpose, SharedMemory};
 
 use super::{Service, Trace};
 use crate::ring_buffer::Ring;
@@ -52,7 +52,7 @@ impl TraceSubscribers {
         Self {
             is_active: Cell::new(false),
             wanted_until: Cell::default(),
-            recent: RefCell::new(Ring::within(pool, BYTES_MAX)),
+            recent: RefCell::new(Ring::within(pool, Purpose::Streams, BYTES_MAX)),
             audit: RefCell::default(),
             node,
         }

@@ -13,6 +13,7 @@ use basalt_net::wire::message::{StreamBatch, Topic};
 use basalt_notify::events::{Filter, Kinds, ListenerFilter};
 use basalt_notify::subscription::unsent_lines;
 use basalt_store::Feature;
+use basalt_store::shared_memory::Purpose;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -116,7 +117,11 @@ impl Listener {
                         continue;
                     }
                     let pool = self.notifier.store.shared_memory();
-                    Some(if lines.is_empty() { ping } else { unsent_lines(lines, &pool) })
+                    Some(if lines.is_empty() {
+                        ping
+                    } else {
+                        unsent_lines(lines, &pool, Purpose::Events)
+                    })
                 }
                 // Nothing is decided: the same events are asked for again.
                 Err(failure) if failure.code.status().is_server_error() => Some(ping),
