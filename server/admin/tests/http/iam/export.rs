@@ -74,3 +74,18 @@ fn listings_and_exports_need_shared_memory_but_do_not_depend_on_workers() {
         }
     }
 }
+
+#[test]
+fn only_root_learns_the_names_of_its_unreadable_keys() {
+    let world = world();
+    add_user(&world, ROOT, BEN).is_done();
+    attach(&world, ROOT, ("user", "ben"), "consoleAdmin").is_done();
+    add_key(&world, ROOT, ("key-of-root", "secret-of-key"), &json!({})).is_done();
+    copy_record(&world, "access-key/key-of-root", "access-key/broken-key");
+    let is_named = |signer| {
+        let export = answer(&world, signer, ("GET", "export-iam"), b"");
+        let documents = archive::read(&export.body, |_| true, 1 << 20).unwrap();
+        documents.iter().any(|(_, text)| String::from_utf8_lossy(text).contains("broken-key"))
+    };
+    assert_eq!([ROOT, BEN].map(is_named), [true, false]);
+}

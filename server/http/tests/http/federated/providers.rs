@@ -204,6 +204,10 @@ fn an_invalid_provider_stops_only_its_own_users() {
     };
     store_unchecked("identity_ldap", "server_addr");
     store_unchecked("identity_openid:other", "config_url");
+    let form = "Action=AssumeRoleWithLDAPIdentity&Version=2011-06-15&LDAPUsername=a&LDAPPassword=b";
+    let request = TestRequest::new("POST", "/", "").with("content-type", FORM);
+    let request = request.without("x-amz-date").without("x-amz-content-sha256");
+    assert_eq!(world.send(&request, form.as_bytes()).status / 100, 5, "it is not taken for absent");
     assert!(session.reads(&world, "key"));
     store_unchecked("identity_openid:dex", "config_url");
     assert_eq!(session.ask(&world, "GET", "/bucket/key").0 / 100, 5, "it is not taken for removed");
