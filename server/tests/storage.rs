@@ -142,7 +142,8 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
 
 #[test]
 fn a_missing_or_truncated_further_file_is_reported_and_healed() {
-    const BYTES: usize = 9 << 20;
+    // The shards exceed the first two files, even if they reuse all space of the small objects.
+    const BYTES: usize = 20 << 20;
     let mut cluster = new_node(&SMALL_FILES);
     cluster.start(&["d{1...2}"]);
     // Small objects fill the journal, so a checkpoint places the index before the large shards.
