@@ -28,6 +28,7 @@ const CLUSTERS: u64 = 350;
 const BESIEGED: u64 = 150;
 const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
+const OVERFLOWS: u64 = 100;
 const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
 const FORGETFUL: u64 = 50;
@@ -215,6 +216,11 @@ fn a_growing_deployment_holds_the_invariants() {
 #[test]
 fn a_decommissioned_pool_is_not_needed() {
     hold("a_decommissioned_pool_is_not_needed", DECOMMISSIONS, decommission::run);
+}
+
+#[test]
+fn data_overflows_to_other_pools_and_returns() {
+    hold("data_overflows_to_other_pools_and_returns", OVERFLOWS, world::overflow::run);
 }
 
 /// Keys are deleted, purged and written again while things go wrong.

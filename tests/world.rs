@@ -28,6 +28,7 @@ pub mod node;
 pub mod node_failure;
 pub mod observer;
 mod options;
+pub mod overflow;
 pub mod peering;
 pub mod pending_revocation;
 pub mod pools;
@@ -272,7 +273,7 @@ fn machine(
         lost_after: options.lost_after,
         upload_expiry: options.workload.upload_expiry,
         growth: options.growth,
-        has_several_pools: options.decommission.is_some(),
+        has_several_pools: options.decommission.is_some() || options.full_sets.is_some(),
     }
 }
 
@@ -316,6 +317,7 @@ async fn script(
     let operator = options.decommission.clone().map(|scenario| {
         decommission::Operator::start(
             scenario,
+            options.full_sets.clone(),
             client(options.workload.clients, &runtime, &mut prng, &shared),
         )
     });
@@ -328,7 +330,9 @@ async fn script(
         let pause = prng.duration(Duration::from_millis(100)..Duration::from_secs(4));
         runtime.sleep(pause).await;
         look(&shared).await;
+        options.full_sets.iter().for_each(|full| full.change(&mut prng, options.sets));
     }
+    options.full_sets.iter().for_each(|full| full.clear());
     let machine = match operator {
         Some(operator) => operator.finish(&runtime, &shared, machine).await,
         None => machine,

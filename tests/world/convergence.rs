@@ -14,7 +14,7 @@ use futures_util::future::{Either, select};
 
 use super::clients::Shared;
 use super::node::{self, Machine};
-use super::{REST_MAX, inspect, scripted};
+use super::{REST_MAX, inspect, overflow, scripted};
 
 /// After this nobody counts any more on who was deleting a bucket.
 const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
@@ -96,6 +96,9 @@ pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option
     let store = |store: node::SimStore| async move {
         let assignment =
             store.registers().current_assignment().await.map_err(|error| error.to_string())?;
+        if let Some(left) = overflow::remaining(&store).await.map_err(|error| error.to_string())? {
+            return Err(format!("an overflow record is left: {left:?}"));
+        }
         let counts = assignment.counts();
         let has_ended = !assignment.has_moves_left()
             && assignment.decommission().is_none()

@@ -15,6 +15,7 @@ use futures_channel::oneshot;
 use super::clients::{Answer, Client, Shared};
 use super::convergence::come_to_rest;
 use super::node::{Growth, Machine, SimStore};
+use super::overflow::FullSets;
 use super::{LINKS_STAND, Options, REST_MAX, Ran, processes};
 
 #[derive(Clone, Debug)]
@@ -25,30 +26,39 @@ pub struct Scenario {
     cancels: bool,
 }
 
+impl Scenario {
+    /// Starts the decommission at any time in the first minute.
+    pub(super) fn delay(&mut self, prng: &mut Prng) {
+        self.starts_after = prng.duration(Duration::ZERO..Duration::from_secs(60));
+    }
+}
+
 /// Runs one seed. The pool may be the first, the last, or one that is still being filled.
 pub fn run(seed: u64) -> Ran {
-    let shape = |options: &mut Options| {
-        let mut prng = Prng::new(seed ^ 0xdec0_0000);
-        let (drives, parity) = [(2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][prng.index(5)];
-        (options.drives, options.parity, options.sets) = (drives, parity, 2 + prng.index(3));
-        options.growth = Growth { sets: prng.index(2), after: Duration::ZERO };
-        options.purge_pause.get_or_insert(Duration::from_secs(2));
-        options.workload.operations = 30;
-        options.workload.bytes_max = options.workload.bytes_max.min(700_000);
-        options.workload.pause = Duration::from_millis([400, 1_000, 2_000][prng.index(3)]);
-        options.strike_interval = Duration::from_secs(1 + prng.below(4));
-        let count = 1 + prng.index(options.sets - 1);
-        let first = prng.index(options.sets - count + 1) as u16;
-        options.decommission = Some(Scenario {
-            sets: first..first + count as u16,
-            starts_after: prng.duration(Duration::ZERO..Duration::from_secs(8)),
-            cancels: prng.below(4) == 0,
-        });
-    };
+    let shape = |options: &mut Options| shape(seed, options);
     match seed.is_multiple_of(3) {
         true => super::run_with(seed, None, Quorums::of, shape),
         false => super::run_cluster_with(seed, None, Quorums::of, shape),
     }
+}
+
+pub(super) fn shape(seed: u64, options: &mut Options) {
+    let mut prng = Prng::new(seed ^ 0xdec0_0000);
+    let (drives, parity) = [(2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][prng.index(5)];
+    (options.drives, options.parity, options.sets) = (drives, parity, 2 + prng.index(3));
+    options.growth = Growth { sets: prng.index(2), after: Duration::ZERO };
+    options.purge_pause.get_or_insert(Duration::from_secs(2));
+    options.workload.operations = 30;
+    options.workload.bytes_max = options.workload.bytes_max.min(700_000);
+    options.workload.pause = Duration::from_millis([400, 1_000, 2_000][prng.index(3)]);
+    options.strike_interval = Duration::from_secs(1 + prng.below(4));
+    let count = 1 + prng.index(options.sets - 1);
+    let first = prng.index(options.sets - count + 1) as u16;
+    options.decommission = Some(Scenario {
+        sets: first..first + count as u16,
+        starts_after: prng.duration(Duration::ZERO..Duration::from_secs(8)),
+        cancels: prng.below(4) == 0,
+    });
 }
 
 pub(super) struct Operator {
@@ -57,7 +67,11 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn start(scenario: Scenario, mut client: Client) -> Self {
+    pub(super) fn start(
+        scenario: Scenario,
+        full: Option<Rc<FullSets>>,
+        mut client: Client,
+    ) -> Self {
         let (sender, started) = oneshot::channel();
         let Range { start: first, end } = scenario.sets;
         let start = move |store: SimStore| async move {
@@ -68,10 +82,10 @@ impl Operator {
             store.rebalancer().resume().await
         };
         client.runtime.clone().spawn(async move {
-            command(&mut client, scenario.starts_after, start).await;
+            command(&mut client, scenario.starts_after, full.is_some(), start).await;
             if scenario.cancels {
-                command(&mut client, scenario.starts_after, cancel).await;
-                command(&mut client, scenario.starts_after, start).await;
+                command(&mut client, scenario.starts_after, full.is_some(), cancel).await;
+                command(&mut client, scenario.starts_after, full.is_some(), start).await;
             }
             sender.send(()).expect("the run waits for this");
         });
@@ -103,6 +117,7 @@ impl Operator {
 async fn command<F: Future<Output = Result<(), PoolError>> + 'static>(
     client: &mut Client,
     delay: Duration,
+    may_lack_space: bool,
     give: impl Fn(SimStore) -> F + Copy + 'static,
 ) {
     client.runtime.sleep(delay).await;
@@ -112,6 +127,9 @@ async fn command<F: Future<Output = Result<(), PoolError>> + 'static>(
                 return;
             }
             Answer::Done(Ok(Err(PoolError::Store(_))) | Err(_)) | Answer::Lost => {
+                client.runtime.sleep(Duration::from_secs(1)).await
+            }
+            Answer::Done(Ok(Err(PoolError::NoSpace { .. }))) if may_lack_space => {
                 client.runtime.sleep(Duration::from_secs(1)).await
             }
             Answer::Done(Ok(Err(refusal))) => panic!("the command is refused: {refusal}"),

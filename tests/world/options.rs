@@ -1,6 +1,7 @@
 //! Run parameters drawn from the seed: the numbers of nodes, drives and clients, the workload and
 //! the faults.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::workers::eviction::Limits;
@@ -12,6 +13,7 @@ use super::decommission::Scenario;
 use super::mailbox::Wire;
 use super::nemesis::Fault;
 use super::node::Growth;
+use super::overflow::FullSets;
 
 /// Everything that a seed draws before a run begins.
 #[derive(Clone, Debug)]
@@ -37,6 +39,7 @@ pub struct Options {
     pub frames: bool,
     pub growth: Growth,
     pub decommission: Option<Scenario>,
+    pub full_sets: Option<Rc<FullSets>>,
     /// Operators say of every empty place that its drive is gone for good.
     pub hasty_operators: bool,
     pub first_level: FeatureLevel,
@@ -82,6 +85,7 @@ impl Options {
             frames: false,
             growth: Growth::default(),
             decommission: None,
+            full_sets: None,
             hasty_operators: false,
             eviction: Limits::default(),
             lost_after: Duration::from_secs(20),

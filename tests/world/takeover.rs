@@ -15,7 +15,7 @@ use std::time::Duration;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_jobs::Jobs;
+use basalt_jobs::{Jobs, PoolError};
 use basalt_minio::Drive;
 use basalt_minio::testing::{Encryption, Generator, Put, keys, layout};
 use basalt_net::quorum::Quorums;
@@ -97,7 +97,8 @@ fn run_with(seed: u64, faults: Faults) -> Ran {
         None,
         Quorums::of,
         async move |world, machine, shared, options, prng| {
-            let machine = Machine { minio: Some(files.clone()), ..machine };
+            let has_several_pools = faults == Faults::Random && files.layout.pools.len() > 1;
+            let machine = Machine { minio: Some(files.clone()), has_several_pools, ..machine };
             Rc::new(Run { world, machine, shared, files, expected: of_run })
                 .script(options, faults, prng)
                 .await;
@@ -208,6 +209,7 @@ impl Run {
 
         let clients = (0..3).map(|_| self.client(prng.fork()));
         let clients = futures_util::future::join_all(clients.collect::<Vec<_>>());
+        let decommission = self.decommission(prng.fork());
         let operator = async {
             self.world.sleep(prng.duration(Duration::ZERO..3 * SECOND)).await;
             let files = self.files.drives.values().map(|(files, _)| object_files(files).len());
@@ -222,7 +224,7 @@ impl Run {
                 self.world.sleep(SECOND).await;
             }
         };
-        futures_util::future::join(clients, operator).await;
+        futures_util::future::join3(clients, operator, decommission).await;
 
         self.await_conversion(&mut prng, CONVERSION_MAX).await;
         assert_eq!(self.remaining_files(), Vec::<Bytes>::new());
@@ -234,6 +236,23 @@ impl Run {
         let (lost, judged) = self.shared.observer.verdict();
         self.shared.note_judged(judged);
         self.shared.note_lost(lost);
+    }
+
+    /// Starts to decommission one of two pools, before or during the conversion.
+    async fn decommission(&self, mut prng: Prng) {
+        if !self.machine.has_several_pools || prng.below(3) == 0 {
+            return;
+        }
+        self.world.sleep(prng.duration(Duration::ZERO..6 * SECOND)).await;
+        let set = prng.below(2) as u16;
+        self.insist(&mut prng, async move |store| {
+            match store.rebalancer().start_decommission(set..set + 1).await {
+                Ok(()) | Err(PoolError::AlreadyRemoved) => Ok(()),
+                Err(PoolError::Store(error)) => Err(error),
+                Err(refusal) => panic!("the decommission is refused: {refusal}"),
+            }
+        })
+        .await;
     }
 
     /// Fails the first node that removes files. Conversion needs all drives of a set, so it has to end

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::Drive;
+use super::{Drive, State};
 use crate::checksum::extent_blocks;
 use crate::error::{Error, Result};
 use crate::record::Kind;
@@ -58,6 +58,13 @@ impl Demand {
         }
     }
 
+    fn free(self, state: &State) -> BlockCount {
+        match self {
+            Self::Runs { .. } => state.announced_free(),
+            Self::Small { .. } => state.free_for_small_writes(state.put_reserve()),
+        }
+    }
+
     /// Serves the request once there is space. An attempt that finds none has no effect.
     pub(super) async fn serve(
         self,
@@ -84,7 +91,7 @@ impl Demand {
                 drive.compactor.note_written(self.bytes());
                 return Ok(reply);
             }
-            if is_last || drive.state.borrow().announced_free() < blocks {
+            if is_last || self.free(&drive.state.borrow()) < blocks {
                 drive.space.note_full(drive.runtime.now());
                 return Ok(reply);
             }

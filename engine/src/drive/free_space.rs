@@ -35,6 +35,9 @@ const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 const RETURN_PAUSE_FACTOR: u32 = 20;
 /// The capacity divided by this is left to dead data, which limits what compaction has to copy.
 const SLACK_DIVISOR: u64 = 24;
+/// With several erasure sets, records and small shards may exceed the announced capacity by this part of the
+/// slack, or by a segment. A full set then still takes the records of objects whose data goes to another set.
+const SMALL_WRITES_DIVISOR: u64 = 8;
 /// [`State::put_reserve`] of an empty drive, in segments.
 const RESERVE_SEGMENTS: u64 = 4;
 
@@ -293,12 +296,28 @@ impl State {
 
     /// The space that new objects can get, if need be by compaction.
     pub(super) fn announced_free(&self) -> BlockCount {
-        self.free_beside(self.put_reserve())
+        self.free_beside(self.put_reserve(), self.announced_capacity())
     }
 
-    fn free_beside(&self, reserve: BlockCount) -> BlockCount {
+    /// As [`Self::announced_free`], for records and small shards.
+    pub(super) fn free_for_small_writes(&self, reserve: BlockCount) -> BlockCount {
+        let allowance = match self.reserve_for_small_writes() {
+            0 => 0,
+            segment => {
+                segment.max(self.segments.capacity().0 / SLACK_DIVISOR / SMALL_WRITES_DIVISOR)
+            }
+        };
+        self.free_beside(reserve, BlockCount(self.announced_capacity().0 + allowance))
+    }
+
+    /// The blocks of [`Self::put_reserve`] that records and small shards may take.
+    fn reserve_for_small_writes(&self) -> u64 {
+        if self.superblock.sets.formed > 1 { self.segments.segment_length().0 } else { 0 }
+    }
+
+    fn free_beside(&self, reserve: BlockCount, capacity: BlockCount) -> BlockCount {
         let grown = reserve.0 - RESERVE_SEGMENTS * self.segments.segment_length().0;
-        BlockCount(self.announced_capacity().0.saturating_sub(self.segments.live().0 + grown))
+        BlockCount(capacity.0.saturating_sub(self.segments.live().0 + grown))
     }
 
     /// The space in empty segments that new objects may take.
@@ -309,7 +328,8 @@ impl State {
     /// Whether a new object may enter the journal, from where a checkpoint moves it to a segment.
     pub(super) fn takes_small_objects(&self) -> bool {
         let reserve = self.put_reserve();
-        self.segments.free() >= reserve && self.free_beside(reserve).0 > 0
+        self.segments.free().0 + self.reserve_for_small_writes() >= reserve.0
+            && self.free_for_small_writes(reserve).0 > 0
     }
 
     /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.

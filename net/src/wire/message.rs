@@ -38,6 +38,8 @@ use basalt_engine::request::{Reply, Request};
 pub const VERSION: u8 = 11;
 /// The oldest version that a deployment accepts once it has given up an erasure set.
 pub const VERSION_LOST_SETS: u8 = 11;
+/// From this version on, a decommission waits for overflow records and MinIO's files.
+pub const VERSION_OVERFLOW: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -170,6 +170,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         })
     }
 
+    pub fn set(&self) -> SetIndex {
+        self.set
+    }
+
     /// The drive's path, for messages.
     pub fn name(&self) -> String {
         self.location.name()

@@ -8,6 +8,9 @@ pub(crate) mod commands;
 #[cfg(test)]
 pub(crate) mod decommission_tests;
 mod open_uploads;
+pub(crate) mod overflow;
+#[cfg(test)]
+mod overflow_tests;
 pub(crate) mod partitions;
 pub(crate) mod payloads;
 mod rewrite;

@@ -9,6 +9,7 @@ pub mod forwarding;
 pub mod manifest;
 pub mod metadata;
 pub mod minio_stub;
+pub mod overflow;
 pub(crate) mod parts;
 pub mod replication_status;
 pub(crate) mod restriction;

@@ -37,6 +37,7 @@ pub(crate) mod moved_log;
 mod moved_write;
 pub mod noncurrent;
 pub mod order;
+mod overflow;
 pub mod part_groups;
 mod part_release;
 pub(crate) mod position;

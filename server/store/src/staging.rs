@@ -26,6 +26,7 @@ mod catch_up;
 mod encrypt;
 pub(crate) mod hashing;
 pub(crate) mod intake;
+mod overflow;
 pub mod restage;
 mod shards;
 mod spool;
@@ -54,6 +55,7 @@ pub struct StagerState {
     /// Counts the uploads that were too slow for the memory that they held.
     interruptions: Cell<u64>,
     hashing: Hashing,
+    spaces: overflow::SpaceCache,
 }
 
 impl StagerState {
@@ -74,6 +76,7 @@ impl StagerState {
             replay_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
             interruptions: Cell::new(0),
             hashing: Hashing::default(),
+            spaces: overflow::SpaceCache::default(),
             write_budget,
         })
     }

@@ -294,7 +294,7 @@ async fn form(
         deployment,
         set: SetIndex(set.into()),
         position,
-        sets: SetCount::default(),
+        sets: SetCount::new(maps.len() as u16, maps.len() as u16),
         map: map.clone(),
         level: Default::default(),
         journal_blocks: None,

@@ -4,7 +4,6 @@ use basalt_engine::units::SetIndex;
 use basalt_iam::policy::Action;
 use basalt_jobs::{Jobs, PoolError};
 use basalt_s3::error::S3Error;
-use basalt_store::minio::Phase;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};
 
@@ -43,24 +42,10 @@ impl AdminApi {
             rebalancer.cancel_decommission(SetIndex(sets.start)).await.map_err(refused)?;
             tracing::info!(pool, "decommission cancelled");
         } else {
-            self.require_converted().await?;
             rebalancer.start_decommission(sets).await.map_err(refused)?;
             tracing::info!(pool, "decommission started");
         }
         Ok(())
-    }
-
-    /// Objects in MinIO's files would not move.
-    async fn require_converted(&self) -> Result<(), S3Error> {
-        let Some(takeover) = self.store.minio().state().await? else { return Ok(()) };
-        let reason = if takeover.phase != Phase::Converted {
-            "objects are still in MinIO's files; finish the conversion first"
-        } else if !self.store.converter().kept(None, 1).await?.0.is_empty() {
-            "the conversion has kept some keys in MinIO's files; resolve them first"
-        } else {
-            return Ok(());
-        };
-        Err(AdminError::because(Reason::DecommissionRefused, reason).into())
     }
 
     async fn rebalance(&self, call: PoolCall) -> Result<String, S3Error> {

@@ -3,6 +3,7 @@
 //! they make the same changes.
 
 pub mod moved;
+mod overflow;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, PayloadMoveProgress};
 use basalt_store::placement::assignment::{Assignment, Move};
 use basalt_store::{Result, Store};
-use futures_util::future::join;
+use futures_util::future::join3;
 
 use crate::positions::first_online_drive_of_deployment;
 use crate::runner::{
@@ -49,8 +50,10 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         offline_since: None,
         moved: Rc::clone(&moved),
     };
+    let returning = overflow::OverflowReturn { store: store.clone(), set };
+    let returning = runner.clone().task(Scope::Set(set), ownership.clone(), |_| returning);
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
-    join(task, save_totals_forever(&store, set, &moved)).await;
+    join3(task, returning, save_totals_forever(&store, set, &moved)).await;
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
@@ -234,7 +237,8 @@ impl SetRebalancer {
         let is_draining =
             assignment.decommission().is_some_and(|one| one.draining.contains(&set.0));
         if is_clean && is_draining {
-            return rebalancer.note_drained(assignment, set).await.map(|_| Activity::Busy);
+            let is_drained = rebalancer.note_drained(assignment, set).await?;
+            return Ok(if is_drained { Activity::Busy } else { Activity::Stalled });
         }
         if is_clean && assignment.moves().is_empty() {
             self.rest(assignment.number);

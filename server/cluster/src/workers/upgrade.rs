@@ -10,7 +10,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
-use basalt_net::wire::message::VERSION_LOST_SETS;
+use basalt_net::wire::message::{VERSION_LOST_SETS, VERSION_OVERFLOW};
 use basalt_store::Store;
 use basalt_store::format::epoch;
 
@@ -64,10 +64,13 @@ pub async fn follow_peers(store: Store, reach: Reachability, supported_level: Su
 }
 
 /// Has this node refuse nodes that do not support a level that any set has reached, or that would
-/// not recognise a set that was given up.
+/// not recognise a set that was given up, or an overflow record.
 pub fn refuse_earlier_releases(store: &Store, reach: &Reachability) {
     if store.sets().indexes().any(|set| epoch::term(store.sets().epoch(set)) > 0) {
         reach.require(VERSION_LOST_SETS);
+    }
+    if store.registers().assignment_cache().known().excludes_older_releases() {
+        reach.require(VERSION_OVERFLOW);
     }
     let level = store.sets().level();
     if level > FeatureLevel::Initial || has_any_generation(store) {

@@ -1,14 +1,29 @@
 //! Joins the keys that MinIO has in several pools. The first erasure set with files of a key converts
 //! it. That set's files are removed last, so it stays responsible until the end.
 
+use basalt_engine::units::SetIndex;
 use basalt_store::error::Result;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::Converter;
 use super::passes::{Found, SetConversion};
 use super::progress::{Pass, Progress};
 
 const LOOKUPS_IN_FLIGHT: usize = 32;
+
+impl Converter {
+    /// The stored bytes in the set's files, as far as the survey has counted them; `None` if it has no files.
+    pub(crate) async fn unconverted_bytes(&self, set: SetIndex) -> Result<Option<u64>> {
+        let minio = self.store.minio();
+        if !minio.is_unconverted().await? || set.0 >= minio.deployment()?.set_count() {
+            return Ok(None);
+        }
+        let progress = self.progress(set).await?;
+        let total = progress.total.unwrap_or(progress.surveyed);
+        Ok(Some(total.bytes.saturating_sub(progress.converted.bytes)))
+    }
+}
 
 impl SetConversion {
     /// The `keys` for which this set is responsible, with their versions in all pools. The others count

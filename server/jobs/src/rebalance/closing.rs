@@ -34,10 +34,37 @@ impl Rebalancer {
         if !seen.is_leaving(set) || seen.is_moving(set) || seen.surplus(set) > 0 {
             return Ok(false);
         }
+        if let Some(reason) = Box::pin(self.remaining_data(seen, set)).await? {
+            tracing::info!(set = set.0, "the decommission is waiting for {reason}");
+            return Ok(false);
+        }
         self.store
             .registers()
             .change_assignment(|now| now.drained(set).filter(|_| now.plan() == seen.plan()))
             .await
+    }
+
+    /// What a set without keys and forwarding records still holds.
+    async fn remaining_data(&self, seen: &Assignment, set: SetIndex) -> Result<Option<&str>> {
+        const OVERFLOW: &str = "data that the pool took while another pool was full";
+        let minio = self.store.minio();
+        if minio.deployment().is_ok_and(|files| set.0 < files.set_count())
+            && minio.has_files().await?
+        {
+            return Ok(Some(match minio.is_unconverted().await? {
+                true => "the conversion of MinIO's files; see `basalt minio convert`",
+                false => "kept keys to be resolved; see `basalt minio convert status`",
+            }));
+        }
+        if !seen.excludes_older_releases() {
+            return Ok(None);
+        }
+        if self.has_overflow(set).await? {
+            return Ok(Some(OVERFLOW));
+        }
+        // A writer whose overflow record the next scan misses learns of the decommission.
+        self.announce_assignment([set].into_iter()).await?;
+        Ok(self.has_overflow(set).await?.then_some(OVERFLOW))
     }
 
     /// Completes a decommission whose sets are all drained. Returns whether this call did.

@@ -50,6 +50,10 @@ impl Rebalancer {
     pub fn start_decommission(&self, sets: Range<u16>) -> Outcome<'_> {
         Box::pin(async move {
             self.require(Feature::DECOMMISSION).await?;
+            if self.store.minio().has_files().await? {
+                let what = "decommissioning before the conversion from MinIO has finished";
+                self.store.registers().exclude_older_releases(what).await?;
+            }
             let spaces = self.spaces().await?;
             let pool = &spaces[sets.start.into()..sets.end.into()];
             let size =

@@ -18,7 +18,7 @@ use futures_util::future::{join, join_all};
 
 use crate::{Jobs, MoveStart, PoolError};
 
-const BUCKET: &str = "bucket";
+pub(super) const BUCKET: &str = "bucket";
 pub(crate) const LENGTH: BlockCount = BlockCount(1 << 18);
 
 /// Does what the workers do.
@@ -54,7 +54,12 @@ pub(crate) fn switch_off(store: &Store, set: u16) {
 }
 
 /// `story` gets an operator's core and a client's, with a versioned bucket.
-fn run(seed: u64, pools: u8, length: BlockCount, story: impl AsyncFnOnce(Store, Store) + 'static) {
+pub(super) fn run(
+    seed: u64,
+    pools: u8,
+    length: BlockCount,
+    story: impl AsyncFnOnce(Store, Store) + 'static,
+) {
     let world = TestStore::with_pools(seed, pools, length);
     world.mailbox.way.set(Duration::from_millis(4));
     let (operator, client) = (world.store.clone(), world.other_core());
@@ -73,7 +78,7 @@ fn body(number: usize) -> Bytes {
     vec![number as u8; [0, 100, 150_000][number % 3]].into()
 }
 
-fn request(key: &Bytes, size: usize) -> Put {
+pub(super) fn request(key: &Bytes, size: usize) -> Put {
     let (class, metadata, tags, condition) = Default::default();
     Put {
         bucket: BUCKET.to_owned(),
@@ -86,14 +91,14 @@ fn request(key: &Bytes, size: usize) -> Put {
     }
 }
 
-async fn put(store: &Store, key: &Bytes, body: Bytes) -> Option<VersionName> {
+pub(super) async fn put(store: &Store, key: &Bytes, body: Bytes) -> Option<VersionName> {
     Box::pin(store.objects().put(request(key, body.len()), &mut BytesSource::new(body)))
         .await
         .unwrap()
         .name
 }
 
-async fn get(store: &Store, key: &Bytes, version: Option<VersionName>) -> Vec<u8> {
+pub(super) async fn get(store: &Store, key: &Bytes, version: Option<VersionName>) -> Vec<u8> {
     let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
     let (mut body, mut bytes) =
         (store.objects().get(BUCKET, key, version, whole).await.unwrap().1.unwrap(), Vec::new());
@@ -103,9 +108,14 @@ async fn get(store: &Store, key: &Bytes, version: Option<VersionName>) -> Vec<u8
     bytes
 }
 
-type OpenUpload = (Bytes, String, Vec<PartName>);
+pub(super) type OpenUpload = (Bytes, String, Vec<PartName>);
 
-async fn begin_upload(store: &Store, key: &Bytes, parts: usize, new: NewUpload) -> OpenUpload {
+pub(super) async fn begin_upload(
+    store: &Store,
+    key: &Bytes,
+    parts: usize,
+    new: NewUpload,
+) -> OpenUpload {
     let (uploads, mut names) = (store.uploads(), Vec::new());
     let id = uploads.create(BUCKET, key, new).await.unwrap();
     for number in 1..=parts as u32 {
@@ -118,7 +128,10 @@ async fn begin_upload(store: &Store, key: &Bytes, parts: usize, new: NewUpload) 
 }
 
 /// Returns the version, and the bytes that it should have.
-async fn complete(store: &Store, (key, id, parts): &OpenUpload) -> (Option<VersionName>, Bytes) {
+pub(super) async fn complete(
+    store: &Store,
+    (key, id, parts): &OpenUpload,
+) -> (Option<VersionName>, Bytes) {
     let written = store
         .uploads()
         .complete(BUCKET, key, id, parts, Condition::None, &CompletionClaims::default())
@@ -145,7 +158,7 @@ async fn version_count(store: &Store, prefix: &str) -> usize {
     store.lister().list_versions(list).await.unwrap().entries.len()
 }
 
-fn keys_on(store: &Store, set: u16) -> impl Iterator<Item = Bytes> {
+pub(super) fn keys_on(store: &Store, set: u16) -> impl Iterator<Item = Bytes> {
     (0..)
         .map(|number: u32| Bytes::from(number.to_string()))
         .filter(move |key| store.registers().place(BUCKET, key).set.0 == set)

@@ -46,7 +46,7 @@ const FORWARDED_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
-const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was given up and has no record of \
+pub(super) const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was given up and has no record of \
     it, so its previous set keeps the data. Write the object again to free that data; see \
     docs/operating/lost-set.md";
 
@@ -265,7 +265,7 @@ impl Rebalancer {
                     Some((routed, home))
                         if !parts.released.contains(&seal.0)
                             && routed
-                                .needs_forwarding_record(*home, seal, at_home, &mut listed)
+                                .needs_forwarding_record((set, *home), seal, at_home, &mut listed)
                                 .await? =>
                     {
                         Ok(false)
@@ -288,7 +288,7 @@ impl Rebalancer {
 
     /// Whether `home` replaced a lost set and has no record of the object that `key` belongs to.
     /// That does not prove that the object was deleted.
-    async fn is_absent_after_loss(&self, home: SetIndex, key: &Key) -> Result<bool> {
+    pub(super) async fn is_absent_after_loss(&self, home: SetIndex, key: &Key) -> Result<bool> {
         if epoch::first_term(self.store.sets().epoch(home)) == 0 {
             return Ok(false);
         }
@@ -300,7 +300,7 @@ impl Rebalancer {
     /// its key's head there.
     async fn needs_forwarding_record(
         &self,
-        home: SetIndex,
+        (set, home): (SetIndex, SetIndex),
         (key, seal): &ForwardedKey,
         at_home: Option<OperationId>,
         listed: &mut Option<ReferencedPayloads>,
@@ -310,8 +310,9 @@ impl Rebalancer {
         let head_is_lost = head.as_ref().is_some_and(|head| head.kind() == Kind::Lost);
         let operation = head.map_or(seal.operation(), |record| record.operation());
         let is_current = at_home == Some(operation);
-        let Some(Layout { payload, .. }) = seal.payloads().next() else {
-            // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
+        let Some(Layout { payload, .. }) = seal.payloads().find(|layout| layout.set == set.0)
+        else {
+            // Markers, uploads and overflowed objects have no payload here, and are not to rest on fewer drives than before.
             return Ok(is_current && !self.is_safe_on(home, key).await?);
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
@@ -393,7 +394,7 @@ impl Rebalancer {
 
     /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
     /// whether all of its versions are whole there. An error is returned only after all were tried.
-    async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
+    pub(super) async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
         let read = self.store.registers().read_key(home, object).await?;
         let Some((slot, record)) = read.head() else { return Ok(true) };
         let mut are_whole: Result<bool> = Ok(true);

@@ -4,12 +4,11 @@ use basalt_engine::units::SetIndex;
 use basalt_store::api::StorageClass;
 use basalt_store::error::{Error, Result};
 use basalt_store::placement::PARTITIONS;
-use basalt_store::placement::assignment::Assignment;
+use basalt_store::placement::assignment::{Assignment, SHARE_BYTES};
 
 use super::Rebalancer;
+use crate::Jobs;
 
-/// The unit of a share.
-const SHARE_BYTES: u64 = 1 << 20;
 /// An estimate of what a key takes in the index of a drive.
 const KEY_BYTES: u64 = 256;
 /// How full a decommission may make a set.
@@ -75,9 +74,14 @@ impl Rebalancer {
         let parity = self.store.sets().parity(set, StorageClass::Standard);
         let data = self.store.sets().drive_count(set) as u64 - u64::from(parity);
         let used = drives.iter().map(|drive| drive.payload_bytes + drive.keys * KEY_BYTES);
+        // MinIO's files take space that the drives do not report.
+        let unconverted = Box::pin(self.store.converter().unconverted_bytes(set)).await?;
+        let capacity = data * drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0);
+        let share = self.store.registers().assignment_cache().known().share_bytes(set);
         Ok(Space {
-            capacity: data * drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0),
-            used: data * used.max().unwrap_or(0),
+            // The survey may not have counted all files yet.
+            capacity: unconverted.map_or(capacity, |bytes| share.max(capacity + bytes)),
+            used: data * used.max().unwrap_or(0) + unconverted.unwrap_or(0),
             free: data * drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0),
         })
     }

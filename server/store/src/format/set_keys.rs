@@ -16,6 +16,8 @@ pub(crate) const MINIO_USAGE: &str = "minio-usage/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";
 /// Starts with [`RECORD_MEMBERS`], so that release 0.2.0 does not copy these keys between sets.
 pub const RESTRICTIONS: &str = "record-members/restriction/";
+/// As [`RESTRICTIONS`].
+pub(crate) const OVERFLOW: &str = "record-members/overflow/";
 pub const REMOVALS: &str = "replication-removal/";
 /// Sorts after all other replication tasks.
 pub const REPEATED_REMOVALS: &str = "replication-verify-removal/";

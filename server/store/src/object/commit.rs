@@ -1,6 +1,6 @@
 //! Commits a body that a client has sent. If the key has moved to another erasure set while the body
 //! arrived, the payload is copied there, because only the client could send it again. The first copy
-//! becomes an ordinary orphan.
+//! becomes an ordinary orphan. A payload that was staged on another set gets its overflow record first.
 
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::seam::Random;
@@ -18,7 +18,7 @@ use crate::staging::restage::FromDrives;
 use crate::staging::stage::{BytesSource, stage};
 
 impl Objects {
-    /// Decides the record of an object or part, whose one payload was staged on `set`.
+    /// Decides the record of an object or part, whose key was routed to `set`.
     pub(crate) async fn commit_staged(
         &self,
         (bucket, object): (&str, &[u8]),
@@ -26,13 +26,23 @@ impl Objects {
         write: Write,
     ) -> Result<Option<Head>> {
         let spare = self.sets().may_rebalance().then(|| Box::new(write.clone()));
-        match (self.registers().write_key_at(set, write).await, spare) {
+        match (self.decide_staged(set, write).await, spare) {
             (Err(Error::Moved), Some(write)) => {
                 let again = async |home: RoutedKey| home.stage_and_commit(&write).await;
                 Box::pin(self.run_when_open(bucket, object, again)).await
             }
             (decided, _) => decided,
         }
+    }
+
+    async fn decide_staged(&self, set: SetIndex, mut write: Write) -> Result<Option<Head>> {
+        let (key, record, _) = write.contents();
+        let elsewhere = record.payloads().next().filter(|layout| layout.set != set.0);
+        if let Some(layout) = elsewhere {
+            self.registers().keep_overflow(key, layout).await?;
+            write = write.overflowing();
+        }
+        self.registers().write_key_at(set, write).await
     }
 }
 
@@ -46,7 +56,8 @@ impl RoutedKey {
             let class = StorageClass::from_stored(record.class());
             let layout =
                 stager.layout(operation, self.place, class, first.bytes, first.part, &before)?;
-            let mut layout = layout.expect("a payload is not empty");
+            let mut layout =
+                stager.with_room(key, class, layout).await.expect("a payload is not empty");
             if key.space() == Keyspace::Parts
                 && let Some(upload) = upload_key(key)
             {
@@ -81,6 +92,6 @@ impl RoutedKey {
             (fields.payloads, new_copy) = (staged.layout.into_iter().collect(), staged.copy);
         }
         let write = write.with_contents(Record::encode(&fields), new_copy, before);
-        self.registers().write_key_at(self.place.set, write).await
+        self.objects().decide_staged(self.place.set, write).await
     }
 }

@@ -79,6 +79,7 @@ impl Objects {
         let operation = OperationId(self.runtime().random_u128());
         let bytes = ObjectKey::payload_bytes(object_key, put.size);
         let layout = stager.layout(operation, home.place, put.class, bytes, 0, before)?;
+        let layout = stager.with_room(key, put.class, layout).await;
         let offered_id = self.offer_preview(&put, &prepared, operation);
         let staged = stager.stage_body((key, operation), layout, object_key, body).await?;
         if self.preview().is_some_and(Preview::withdraw) {

@@ -22,6 +22,9 @@ use control::Control;
 /// Longest encoded assignment: it stands in a record.
 const BYTES_MAX: usize = 12 * 1024;
 
+/// The unit of a share.
+pub const SHARE_BYTES: u64 = 1 << 20;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     /// Counts changes; 0 is the assignment of the founding.
@@ -105,6 +108,11 @@ impl Assignment {
     /// The sets in the assignment: the initial sets, and added sets once they have a share.
     pub fn sets(&self) -> usize {
         self.shares.len().max(usize::from(self.founded))
+    }
+
+    /// The usable capacity that the set had when it got its share; 0 if it has none.
+    pub fn share_bytes(&self, set: SetIndex) -> u64 {
+        self.shares.get(usize::from(set.0)).map_or(0, |share| u64::from(*share) * SHARE_BYTES)
     }
 
     /// Each run of partitions that nothing moves away, and whose it is.

@@ -59,8 +59,12 @@ impl Registers {
                 {
                     return Ok(MovedWrite::NotWritten);
                 }
-                // A tombstone would hide a key in MinIO's files. A decommission proves that there are none.
-                if !self.assignment_cache().known().has_decommissions() {
+                // A tombstone would hide a key in MinIO's files. A decommission that older releases may
+                // take part in proves that there are none, and so does a purge.
+                let known = self.assignment_cache().known();
+                let is_converted =
+                    !known.excludes_older_releases() || self.sets().generation(home) > 1;
+                if !(known.has_decommissions() && is_converted) {
                     return Err(Error::Busy);
                 }
                 // Some drive may hold the record. Once the new set has a log, the old one no longer counts.

@@ -15,6 +15,7 @@ use ahash::AHashMap;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::proposer::ProposalContext;
+use basalt_net::wire::message::VERSION_OVERFLOW;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
@@ -25,6 +26,7 @@ use crate::format::upload::object_key;
 use crate::handle::KeyScope;
 use crate::placement::assignment::Assignment;
 use crate::placement::{self, KeyLocation, Partition};
+use crate::sets::Feature;
 use crate::sets::maps::proposer_of_map;
 use crate::version::archived_in;
 
@@ -245,6 +247,25 @@ impl Registers {
             Err(Error::Conflict) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Marks the assignment, after which release 0.2.0 can neither serve nor move keys. It fails while such a
+    /// node is connected.
+    pub fn exclude_older_releases(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            for _ in 0..READS_MAX {
+                if self.assignment_cache().known().excludes_older_releases() {
+                    return Ok(());
+                }
+                if !self.sets().connected_peers_support(VERSION_OVERFLOW) {
+                    return Err(Error::NotUpgraded { what });
+                }
+                self.cluster_records().refresh_members().await?;
+                self.sets().require(Feature::DECOMMISSION).await?;
+                self.change_assignment(Assignment::without_older_releases).await?;
+            }
+            Err(Error::Busy)
+        })
     }
 
     /// Runs a scan of several sets, and repeats it if a move began or ended meanwhile. Such a scan could miss a

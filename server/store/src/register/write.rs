@@ -25,6 +25,7 @@ use super::moved_write::MovedWrite;
 use super::noncurrent::keeps_versions;
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
+use crate::format::overflow;
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
 use crate::sets::uncommitted::UncommittedPayloads;
@@ -56,6 +57,8 @@ pub struct Write {
     refers_to: Vec<Layout>,
     /// Payloads that an earlier operation made durable. They only need to be readable.
     reused: Vec<Layout>,
+    /// An overflow record keeps the payload, on another set than the key's.
+    overflows: bool,
 }
 
 impl Write {
@@ -81,6 +84,7 @@ impl Write {
             versioning: None,
             refers_to: Vec::new(),
             reused: Vec::new(),
+            overflows: false,
         }
     }
 
@@ -156,14 +160,22 @@ impl Write {
         copy: Option<SmallShard>,
         before: KeyRead,
     ) -> Self {
-        Self { record, copy, before, ..self.clone() }
+        Self { record, copy, before, overflows: false, ..self.clone() }
+    }
+
+    /// The record's only payload is on another set, whose overflow record is decided.
+    pub(crate) fn overflowing(self) -> Self {
+        Self { overflows: true, ..self }
     }
 
     /// The payloads that perhaps no other record refers to.
     fn uncommitted(&self) -> UncommittedPayloads {
         let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
         let staged = listed.filter(|_| !self.restates).chain(self.refers_to.iter().cloned());
-        UncommittedPayloads::new(staged.collect(), self.before.epoch)
+        let record_of =
+            |layout: Layout| (SetIndex(layout.set), overflow::key(&self.key, layout.payload));
+        let overflow = self.overflows.then(|| self.record.payloads().next().map(record_of));
+        UncommittedPayloads::new(staged.collect(), self.before.epoch).kept_by(overflow.flatten())
     }
 }
 
@@ -262,7 +274,7 @@ impl Registers {
             };
             let context = self.proposal_context(set, &key).await?;
             self.confirm_bucket(set, &key, &own.record).await?;
-            self.sets().claim(set, &mut uncommitted, context.epoch).await?;
+            self.claim(set, &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             if next_slot_only {
                 update = update.in_next_slot_only();
@@ -361,7 +373,7 @@ impl Registers {
             };
             let (context, found) = (self.proposal_context(set, key).await?, read.found.clone());
             self.confirm_bucket(set, key, &own.record).await?;
-            self.sets().claim(set, &mut uncommitted, context.epoch).await?;
+            self.claim(set, &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             let (outcome, asked) =
                 self.run_write(set, key, &mut update, &mut uncommitted, &[]).await?;
@@ -487,7 +499,7 @@ impl Registers {
                         context = self.proposal_context(set, key).await.map_err(unknown)?;
                     }
                     self.confirm_bucket(set, key, update.proposed().1).await.map_err(unknown)?;
-                    self.sets().claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
+                    self.claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
                     update.resume(context);
                     waiter = Waiter::Insistent;
                 }
@@ -626,13 +638,13 @@ fn is_certain(error: &Error) -> bool {
 }
 
 /// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a
-/// completion belong to their own records, and a shared proposal's payloads to all its proposers.
+/// completion and an overflowed payload belong to their own records, and a shared proposal's payloads to all its proposers.
 fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
     let record = &write.record;
     let is_of_parts = record.etag().parts > 0
         || record.form() == PayloadForm::Manifest
         || record.payloads().nth(1).is_some();
-    if is_of_parts || write.restates || write.next_slot_only {
+    if is_of_parts || write.overflows || write.restates || write.next_slot_only {
         return Vec::new();
     }
     record

@@ -11,7 +11,7 @@
 //!   confirm that they hold the payload and will keep it for now.
 
 use basalt_engine::record::Layout;
-use basalt_engine::units::{Epoch, SetIndex};
+use basalt_engine::units::{Epoch, Key, SetIndex};
 
 use super::ErasureSets;
 use crate::error::{Error, Result};
@@ -21,12 +21,23 @@ pub(crate) struct UncommittedPayloads {
     layouts: Vec<Layout>,
     /// Under this map it is there.
     epoch: Option<Epoch>,
+    /// The overflow record that keeps the payload, if that is on another set.
+    overflow: Option<(SetIndex, Key)>,
 }
 
 impl UncommittedPayloads {
     /// Payload that was staged after the map of `epoch` was seen.
     pub(crate) fn new(layouts: Vec<Layout>, epoch: Option<Epoch>) -> Self {
-        Self { layouts, epoch }
+        Self { layouts, epoch, overflow: None }
+    }
+
+    pub(crate) fn kept_by(self, overflow: Option<(SetIndex, Key)>) -> Self {
+        Self { overflow, ..self }
+    }
+
+    /// The overflow record that has to be read before a proposal under the map of `epoch`.
+    pub(crate) fn overflow_to_check(&self, epoch: Epoch) -> Option<&(SetIndex, Key)> {
+        self.overflow.as_ref().filter(|_| self.epoch != Some(epoch))
     }
 
     pub(crate) fn nothing() -> Self {
@@ -61,7 +72,7 @@ mod tests {
     use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
     use basalt_engine::request::Orphan;
     use basalt_engine::subset::DriveSet;
-    use basalt_engine::units::{Key, Keyspace, OperationId, VersionId};
+    use basalt_engine::units::{Keyspace, OperationId, VersionId};
     use bytes::Bytes;
 
     use super::*;

@@ -150,6 +150,7 @@ impl Uploads {
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), size);
         let layout =
             stager.layout(operation, names.place, upload.class, bytes, part_number, before)?;
+        let layout = stager.with_room(part, upload.class, layout).await;
         let layout = layout.map(|layout| part_groups::adopt(&names.upload, layout));
         stager.stage_body((part, operation), layout, object_key.as_ref(), body).await
     }

@@ -26,6 +26,7 @@ const PURPOSES: Record<string, string> = {
   healing: "Rebuilds missing and corrupt shards",
   lifecycle: "Expires and transitions objects",
   "orphan-sweep": "Frees the shards of unfinished writes",
+  overflow: "Returns data that was written while another pool was full",
   purge: "Removes deleted keys from the index",
   rebalance: "Moves objects between pools",
   "record-sync": "Compares cluster records between sets",

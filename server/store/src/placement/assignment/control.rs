@@ -13,12 +13,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Assignment, Move, many};
 
+/// A flag in the byte of the mode. Release 0.2.0 cannot decode an assignment that has it.
+const EXCLUDES_OLDER_RELEASES: u8 = 0x80;
+
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Control {
     /// 0 until an operator has given a command.
     plan: u32,
     mode: Mode,
     has_moved_back: bool,
+    excludes_older_releases: bool,
     /// The latest one of each pool, oldest first.
     decommissions: Vec<Decommission>,
 }
@@ -72,6 +76,18 @@ impl Assignment {
     /// Whether any partition has ever moved to an older set.
     pub fn has_moved_back(&self) -> bool {
         self.control.has_moved_back
+    }
+
+    /// Whether sets may have overflow records, or MinIO's files during their decommission. Release 0.2.0 would
+    /// complete a decommission despite them.
+    pub fn excludes_older_releases(&self) -> bool {
+        self.control.excludes_older_releases
+    }
+
+    pub(crate) fn without_older_releases(&self) -> Option<Self> {
+        let control = Control { excludes_older_releases: true, ..self.control.clone() };
+        let next = Self { number: self.number + 1, control, ..self.clone() };
+        (!self.excludes_older_releases()).then_some(next)
     }
 
     pub fn decommissions(&self) -> &[Decommission] {
@@ -272,11 +288,12 @@ impl Control {
 
     /// Writes nothing before the first command, so that earlier releases can read the assignment.
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        if self.plan == 0 {
+        if self.plan == 0 && !self.excludes_older_releases {
             return;
         }
         out.put_u32_le(self.plan);
-        out.put_slice(&[self.mode as u8, self.has_moved_back.into()]);
+        let flag = if self.excludes_older_releases { EXCLUDES_OLDER_RELEASES } else { 0 };
+        out.put_slice(&[self.mode as u8 | flag, self.has_moved_back.into()]);
         out.put_u16_le(self.decommissions.len() as u16);
         for one in &self.decommissions {
             out.put_u16_le(one.sets.start);
@@ -309,9 +326,11 @@ impl Control {
                 draining: many(bytes, |bytes| bytes.try_get_u16_le().ok())?,
             })
         };
+        let (plan, mode) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u8().ok()?);
         Some(Self {
-            plan: bytes.try_get_u32_le().ok()?,
-            mode: *MODES.get(usize::from(bytes.try_get_u8().ok()?))?,
+            plan,
+            mode: *MODES.get(usize::from(mode & !EXCLUDES_OLDER_RELEASES))?,
+            excludes_older_releases: mode & EXCLUDES_OLDER_RELEASES != 0,
             has_moved_back: bytes.try_get_u8().ok()? == 1,
             decommissions: many(bytes, decommission)?,
         })
@@ -344,6 +363,16 @@ mod tests {
         assert_eq!((half.completed(1), half.task_set(SetIndex(1))), (None, SetIndex(1)));
         let closing = half.drained(SetIndex(2)).unwrap();
         assert_eq!((closing.canceled(), closing.task_set(SetIndex(1))), (None, SetIndex(3)));
+    }
+
+    #[test]
+    fn the_exclusion_of_older_releases_is_stored_and_outlasts_commands() {
+        let marked = Assignment::founded(4).without_older_releases().unwrap();
+        assert_eq!((marked.without_older_releases(), marked.has_moves_left()), (None, false));
+        for one in [marked.paused().unwrap(), marked.entered(&[1; 5]), marked] {
+            assert!(one.excludes_older_releases());
+            assert_eq!(Assignment::decode(one.encode().unwrap()), Some(one));
+        }
     }
 
     #[test]

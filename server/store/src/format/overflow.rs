@@ -1,0 +1,64 @@
+//! Overflow records. Each keeps one payload on an erasure set that took it because the set of its key
+//! was full (`docs/internals/overflow.md`).
+//!
+//! The record lists the payload, so the set heals it like any other. Its metadata is one byte, 1 if the
+//! record is closed, and then the key of the object or part.
+
+use basalt_engine::checksum::crc64;
+use basalt_engine::record::{Kind, Record};
+use basalt_engine::units::{Incarnation, Key, Keyspace, PayloadId};
+use bytes::Bytes;
+
+use super::set_keys::OVERFLOW;
+use super::upload::object_key;
+
+const PAYLOAD_DIGITS: usize = 32;
+
+/// A decoded overflow record.
+#[derive(Clone, Debug)]
+pub struct Overflow {
+    pub key: Key,
+    pub record: Record,
+    /// The object or part for which the payload was written.
+    pub owner: Key,
+    pub payload: PayloadId,
+    /// Whether the writer of the payload may still propose a record that lists it.
+    pub is_open: bool,
+}
+
+impl Overflow {
+    /// `None` if the record is not an overflow record.
+    pub fn decode(key: Key, record: Record) -> Option<Self> {
+        let digits = str::from_utf8(key.name().last_chunk::<PAYLOAD_DIGITS>()?).ok()?;
+        let payload = PayloadId(u128::from_str_radix(digits, 16).ok()?);
+        let metadata = record.metadata();
+        let is_open = *metadata.first()? == 0 && record.kind() == Kind::Data;
+        let owner = Key::from_stored(metadata.slice(1..))?;
+        Some(Self { key, record, owner, payload, is_open })
+    }
+
+    pub fn object(&self) -> Key {
+        object_of(&self.owner)
+    }
+}
+
+fn object_of(owner: &Key) -> Key {
+    let of_part = (owner.space() == Keyspace::Parts).then(|| object_key(owner)).flatten();
+    of_part.unwrap_or_else(|| owner.clone())
+}
+
+/// The prefix of all overflow records.
+pub fn prefix() -> Key {
+    Key::new(Keyspace::System, Incarnation::default(), OVERFLOW.as_bytes())
+}
+
+/// The records of one object are adjacent.
+pub(crate) fn key(owner: &Key, payload: PayloadId) -> Key {
+    let object = crc64(object_of(owner).as_bytes());
+    let name = format!("{OVERFLOW}{object:016x}/{:0PAYLOAD_DIGITS$x}", payload.0);
+    Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
+}
+
+pub(crate) fn metadata(owner: &Key, is_open: bool) -> Bytes {
+    [&[u8::from(!is_open)], owner.as_bytes()].concat().into()
+}

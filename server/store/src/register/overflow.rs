@@ -1,0 +1,109 @@
+//! Writes, closes and deletes overflow records (`docs/internals/overflow.md`).
+//!
+//! Invariant: a record that lists a payload on another set is first proposed only while that payload's
+//! overflow record is open. The writer checks this again under each newer map of its own set.
+
+use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
+use basalt_engine::seam::Random;
+use basalt_engine::units::{Epoch, Key, OperationId, SetIndex};
+use futures_util::future::LocalBoxFuture;
+
+use super::Registers;
+use super::head::KeyRead;
+use super::write::Write;
+use crate::api::Condition;
+use crate::error::{Error, Result};
+use crate::format::overflow::{self, Overflow};
+use crate::sets::uncommitted::UncommittedPayloads;
+
+impl Registers {
+    /// Decides the overflow record of a payload that was staged for `owner` on another set. It fails with
+    /// [`Error::Moved`] if that set is being decommissioned, whose last scan may have missed the record.
+    pub(crate) fn keep_overflow<'a>(
+        &'a self,
+        owner: &'a Key,
+        layout: Layout,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (this, set) = (self.for_records(), SetIndex(layout.set));
+            let key = overflow::key(owner, layout.payload);
+            // The map may have changed since the payload was staged, so the write has to count its shards.
+            let before = KeyRead { epoch: None, ..this.read_key(set, &key).await? };
+            let record = Record::encode(&Fields {
+                size: layout.bytes,
+                form: PayloadForm::Inline,
+                payloads: vec![layout],
+                ..this.system_record(overflow::metadata(owner, true)).fields()
+            });
+            let write = Write::staged(key, record, Condition::Absent, &before, None);
+            match this.write_key(set, write).await {
+                // The object's own record has not been proposed.
+                Err(Error::Unknown { .. }) => {
+                    Err(Error::Unavailable { set, action: "keep the uploaded data", short_by: 1 })
+                }
+                Ok(()) if this.assignment().await?.is_leaving(set) => Err(Error::Moved),
+                written => written,
+            }
+        })
+    }
+
+    /// To be called before a record that lists the payloads is proposed under the map of `epoch`.
+    pub(super) async fn claim(
+        &self,
+        set: SetIndex,
+        uncommitted: &mut UncommittedPayloads,
+        epoch: Epoch,
+    ) -> Result<()> {
+        if let Some((other, key)) = uncommitted.overflow_to_check(epoch) {
+            self.require_open_overflow(*other, key).await?;
+        }
+        self.sets().claim(set, uncommitted, epoch).await
+    }
+
+    /// Fails with [`Error::Moved`], so that the caller stages the payload again.
+    fn require_open_overflow<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let read = self.for_records().read_key(set, key).await?;
+            let found = read.live().and_then(|live| Overflow::decode(key.clone(), live.clone()));
+            found.filter(|found| found.is_open).map(drop).ok_or(Error::Moved)
+        })
+    }
+
+    /// After this and a new map of the owner's set, no further write can begin to list the payload.
+    pub fn close_overflow<'a>(
+        &'a self,
+        set: SetIndex,
+        listed: &'a Overflow,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (this, key) = (self.for_records(), listed.key.clone());
+            let before = this.read_key(set, &key).await?;
+            let found = before.live().and_then(|live| Overflow::decode(key.clone(), live.clone()));
+            let Some(open) = found.filter(|found| found.is_open) else { return Ok(()) };
+            let closed = Record::encode(&Fields {
+                operation: OperationId(self.runtime().random_u128()),
+                metadata: overflow::metadata(&open.owner, false),
+                ..open.record.fields()
+            });
+            this.write_key(set, Write::restated(key, &open.record, closed, &before, None)).await
+        })
+    }
+
+    /// Frees the payload, unless another record on `set` lists it.
+    pub fn delete_overflow<'a>(
+        &'a self,
+        set: SetIndex,
+        listed: &'a Overflow,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (this, key) = (self.for_records(), listed.key.clone());
+            let before = this.read_key(set, &key).await?;
+            let write = Write::tombstone(key, this.tombstone(), Condition::None, &before);
+            this.write_key(set, write).await
+        })
+    }
+}
