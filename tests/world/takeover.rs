@@ -249,6 +249,7 @@ impl Run {
             match store.rebalancer().start_decommission(set..set + 1).await {
                 Ok(()) | Err(PoolError::AlreadyRemoved) => Ok(()),
                 Err(PoolError::Store(error)) => Err(error),
+                Err(PoolError::NotSurveyed) => Err(basalt_store::Error::Busy),
                 Err(refusal) => panic!("the decommission is refused: {refusal}"),
             }
         })

@@ -401,8 +401,10 @@ impl State {
         if record.kind() == Kind::Marker || key.space() == Keyspace::System {
             return None;
         }
-        let brings_nothing =
-            || record.payload_count() > 0 && self.index.has_shards(record, &Cell::new(0));
+        let brings_nothing = || {
+            record.payloads().any(|layout| layout.set == self.superblock.set.0)
+                && self.index.has_shards(record, &Cell::new(0))
+        };
         let room = self.takes_small_objects() || brings_nothing();
         (!room).then_some(Refusal::Full)
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use basalt_engine::seam::Moment;
 use basalt_engine::units::{Key, Keyspace, Slot};
 use basalt_jobs::redundancy::Unsettled;
+use basalt_store::format::overflow;
 
 /// Between two samples of the unsettled keys.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -73,7 +74,9 @@ impl Backlog {
                     History::Versions(known) => known.get(version).copied().unwrap_or(later),
                     History::Unknown | History::TooMany(_) => inherited,
                 };
-                let objects = keys.into_iter().filter(|(key, _)| key.space() != Keyspace::System);
+                let objects = keys.into_iter().filter(|(key, _)| {
+                    key.space() != Keyspace::System || overflow::is_overflow(key)
+                });
                 let versions: BTreeMap<_, _> =
                     objects.map(|version| (version.clone(), due(&version))).collect();
                 self.exists = versions.values().any(|due| *due <= now);

@@ -23,6 +23,18 @@ impl Converter {
         let total = progress.total.unwrap_or(progress.surveyed);
         Ok(Some(total.bytes.saturating_sub(progress.converted.bytes)))
     }
+
+    /// Whether [`Self::unconverted_bytes`] includes all files.
+    pub(crate) async fn has_counted_all(&self) -> Result<bool> {
+        if self.store.minio().is_unconverted().await? {
+            for set in (0..self.store.minio().deployment()?.set_count()).map(SetIndex) {
+                if self.progress(set).await?.total.is_none() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
 }
 
 impl SetConversion {

@@ -15,6 +15,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
 use super::space::{FILL_PERCENT_MAX, share, shares, shortage};
+use crate::Jobs;
 
 /// How often a command is retried because a worker has changed the assignment.
 const ATTEMPTS: usize = 32;
@@ -39,6 +40,10 @@ pub enum PoolError {
     TooMany,
     #[error("the other pools lack space: erasure {} would receive {} MiB, but can take only {} MiB before it is {FILL_PERCENT_MAX} % full; add a pool or delete objects", set_name::of(*set), needed.div_ceil(1 << 20), available >> 20)]
     NoSpace { set: SetIndex, needed: u64, available: u64 },
+    #[error(
+        "MinIO's objects are still being counted; try again when `basalt minio convert status` shows their total"
+    )]
+    NotSurveyed,
     #[error(transparent)]
     Store(#[from] Error),
 }
@@ -50,15 +55,14 @@ impl Rebalancer {
     pub fn start_decommission(&self, sets: Range<u16>) -> Outcome<'_> {
         Box::pin(async move {
             self.require(Feature::DECOMMISSION).await?;
-            if self.store.minio().has_files().await? {
-                let what = "decommissioning before the conversion from MinIO has finished";
-                self.store.registers().exclude_older_releases(what).await?;
+            if !Box::pin(self.store.converter().has_counted_all()).await? {
+                return Err(PoolError::NotSurveyed);
             }
             let spaces = self.spaces().await?;
             let pool = &spaces[sets.start.into()..sets.end.into()];
             let size =
                 (pool.iter().map(|set| set.capacity).sum(), pool.iter().map(|set| set.free).sum());
-            self.command(&|now| {
+            let decide = |now: &Assignment| {
                 if let Some(current) = now.decommission() {
                     return if current.sets == sets {
                         Ok(None)
@@ -85,8 +89,13 @@ impl Rebalancer {
                     }
                     None => Ok(Some(next)),
                 }
-            })
-            .await
+            };
+            let now = self.store.registers().current_assignment().await?;
+            if decide(&now)?.is_some() && self.store.minio().has_files().await? {
+                let what = "decommissioning before the conversion from MinIO has finished";
+                self.store.registers().exclude_older_releases(what).await?;
+            }
+            self.command(&decide).await
         })
     }
 

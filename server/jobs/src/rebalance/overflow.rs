@@ -11,6 +11,7 @@ use basalt_engine::request::Orphan;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_store::error::Result;
+use basalt_store::format::epoch::first_term;
 use basalt_store::format::overflow::{self, Overflow};
 use basalt_store::handle::KeyScope;
 use basalt_store::register::range::{ConfirmedEntry, Range};
@@ -28,6 +29,9 @@ const JOB: &str = "overflow";
 const IN_FLIGHT: usize = 4;
 /// A younger record is left to its writer. Safety does not depend on this.
 const AGE_MIN_MS: u64 = 60_000;
+
+const KEPT_FOR_LOST: &str = "one of its versions is lost, and may list data that another erasure \
+    set keeps. Delete that version to free the data";
 
 /// The result of a pass over a set's overflow records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -152,7 +156,7 @@ impl Rebalancer {
             let can_return = home != set || one.owner.space() == Keyspace::Objects;
             let moves = may_return && can_return && (is_listed || is_leaving);
             returns |= moves;
-            if moves || !routed.needs_overflow(home, one, &mut listed).await? {
+            if moves || !routed.needs_overflow((set, home), one, &mut listed).await? {
                 registers.close_overflow(set, one).await?;
                 due.push(one);
             }
@@ -192,10 +196,6 @@ impl Rebalancer {
         for owner in owners.keys().chain([&object]).collect::<BTreeSet<_>>() {
             self.store.repair().end_pending(home, owner).await?;
         }
-        if self.is_absent_after_loss(home, &object).await? {
-            self.store.registers().report_skipped_key(JOB, &object, KEPT_AFTER_LOSS).await;
-            return Ok(Vec::new());
-        }
         let mut parts = MovedParts::default();
         if *returns {
             if self.store.registers().assignment().await?.is_leaving(set) {
@@ -216,15 +216,17 @@ impl Rebalancer {
         let mut unneeded = Vec::new();
         for one in records {
             let has_own_record = *returns && home == set && one.owner.space() == Keyspace::Objects;
-            let has_lost = self.listed_once(home, &object, &mut listed).await?.has_lost;
-            if has_own_record && !has_lost
+            if has_own_record && !self.listed_once(home, &object, &mut listed).await?.has_lost
                 || home != set && parts.released.contains(&one.owner)
-                || !self.needs_overflow(home, one, &mut listed).await?
+                || !self.needs_overflow((set, home), one, &mut listed).await?
             {
                 unneeded.push(*one);
             }
         }
-        Ok(unneeded)
+        // An earlier pass may have made a copy that not every drive has yet.
+        let head = self.store.registers().read_key(home, &object).await?;
+        let is_safe = head.live().is_none() || Box::pin(self.is_safe_on(home, &object)).await?;
+        Ok(if is_safe { unneeded } else { Vec::new() })
     }
 
     async fn is_listed(
@@ -239,12 +241,24 @@ impl Rebalancer {
     /// Whether a version or an upload lists the payload, or may do so.
     async fn needs_overflow(
         &self,
-        home: SetIndex,
+        (set, home): (SetIndex, SetIndex),
         one: &Overflow,
         listed: &mut Option<ReferencedPayloads>,
     ) -> Result<bool> {
-        let listed = self.listed_once(home, &one.object(), listed).await?;
-        if listed.has_lost || listed.payloads.contains(&one.payload) {
+        let (object, is_part) = (one.object(), one.owner.space() == Keyspace::Parts);
+        let listed = self.listed_once(home, &object, listed).await?;
+        if listed.payloads.contains(&one.payload) {
+            return Ok(true);
+        }
+        // Only a version with a payload on `home` is declared lost there.
+        let may_be_of_lost = listed.has_lost && (is_part || home == set);
+        let may_precede_loss = one.home != (home, first_term(self.store.sets().epoch(home)));
+        let doubt = match may_precede_loss && self.is_absent_after_loss(home, &object).await? {
+            true => Some(KEPT_AFTER_LOSS),
+            false => may_be_of_lost.then_some(KEPT_FOR_LOST),
+        };
+        if let Some(doubt) = doubt {
+            self.store.registers().report_skipped_key(JOB, &object, doubt).await;
             return Ok(true);
         }
         let orphan = Orphan {
@@ -255,7 +269,6 @@ impl Rebalancer {
             sealed: true,
             idle: Duration::ZERO,
         };
-        Ok(one.owner.space() == Keyspace::Parts
-            && Box::pin(self.store.repair().needs_orphan(home, &orphan)).await?)
+        Ok(is_part && Box::pin(self.store.repair().needs_orphan(home, &orphan)).await?)
     }
 }

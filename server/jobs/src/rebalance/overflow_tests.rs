@@ -6,7 +6,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
-use basalt_store::{BytesSource, Deletion, Error, NewUpload, Store, VersionName};
+use basalt_store::{BytesSource, Deletion, Error, NewUpload, Put, Store, VersionName};
 use bytes::Bytes;
 
 use super::decommission_tests::{
@@ -93,6 +93,26 @@ fn a_full_pool_takes_every_kind_of_write_and_gets_the_data_when_it_has_room() {
         for (key, version, body) in versions {
             assert!(get(&client, key, version).await == body, "{key:?} of {} bytes", body.len());
         }
+    });
+}
+
+#[test]
+fn a_full_set_takes_a_limited_number_of_records_and_still_deletes() {
+    run(3, 2, LENGTH, async |_, client| {
+        let filling = fill(&client).await;
+        let mut written = 0;
+        for key in keys_on(&client, 0).take(20_000) {
+            let metadata = vec![("x-amz-meta-note".to_owned(), "a".repeat(1_900))];
+            let request = Put { metadata, ..request(&key, 9_000) };
+            let mut body = BytesSource::new(vec![1; 9_000].into());
+            match Box::pin(client.objects().put(request, &mut body)).await {
+                Ok(_) => written += 1,
+                Err(Error::Full { .. } | Error::Unknown { is_full: true, .. }) => break,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert!((10..20_000).contains(&written), "{written} records");
+        make_room(&client, &filling).await;
     });
 }
 

@@ -39,7 +39,7 @@ impl Objects {
         let (key, record, _) = write.contents();
         let elsewhere = record.payloads().next().filter(|layout| layout.set != set.0);
         if let Some(layout) = elsewhere {
-            self.registers().keep_overflow(key, layout).await?;
+            self.registers().keep_overflow((set, key), layout).await?;
             write = write.overflowing();
         }
         self.registers().write_key_at(set, write).await

@@ -13,6 +13,7 @@ use super::head::KeyRead;
 use super::write::Write;
 use crate::api::Condition;
 use crate::error::{Error, Result};
+use crate::format::epoch::first_term;
 use crate::format::overflow::{self, Overflow};
 use crate::sets::uncommitted::UncommittedPayloads;
 
@@ -21,7 +22,7 @@ impl Registers {
     /// [`Error::Moved`] if that set is being decommissioned, whose last scan may have missed the record.
     pub(crate) fn keep_overflow<'a>(
         &'a self,
-        owner: &'a Key,
+        (home, owner): (SetIndex, &'a Key),
         layout: Layout,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
@@ -29,11 +30,12 @@ impl Registers {
             let key = overflow::key(owner, layout.payload);
             // The map may have changed since the payload was staged, so the write has to count its shards.
             let before = KeyRead { epoch: None, ..this.read_key(set, &key).await? };
+            let home = (home, first_term(self.sets().epoch(home)));
             let record = Record::encode(&Fields {
                 size: layout.bytes,
                 form: PayloadForm::Inline,
                 payloads: vec![layout],
-                ..this.system_record(overflow::metadata(owner, true)).fields()
+                ..this.system_record(overflow::metadata(owner, home, true)).fields()
             });
             let write = Write::staged(key, record, Condition::Absent, &before, None);
             match this.write_key(set, write).await {
@@ -86,7 +88,7 @@ impl Registers {
             let Some(open) = found.filter(|found| found.is_open) else { return Ok(()) };
             let closed = Record::encode(&Fields {
                 operation: OperationId(self.runtime().random_u128()),
-                metadata: overflow::metadata(&open.owner, false),
+                metadata: overflow::metadata(&open.owner, open.home, false),
                 ..open.record.fields()
             });
             this.write_key(set, Write::restated(key, &open.record, closed, &before, None)).await

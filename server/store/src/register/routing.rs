@@ -262,7 +262,11 @@ impl Registers {
                 }
                 self.cluster_records().refresh_members().await?;
                 self.sets().require(Feature::DECOMMISSION).await?;
-                self.change_assignment(Assignment::without_older_releases).await?;
+                if self.change_assignment(Assignment::without_older_releases).await? {
+                    tracing::warn!(
+                        "release 0.2.0 can no longer run on these drives, because it does not support {what}"
+                    );
+                }
             }
             Err(Error::Busy)
         })
