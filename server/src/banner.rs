@@ -269,6 +269,7 @@ mod tests {
                 region: None,
                 audits: Vec::new(),
                 reports: Vec::new(),
+                compat: Default::default(),
             },
             environment: Environment::of(&[]),
             sets,

@@ -8,6 +8,7 @@
 //! without it would widen access, weaken the protection of data or make objects unreadable.
 
 mod buckets;
+mod differences;
 mod estimate;
 mod findings;
 mod identities;

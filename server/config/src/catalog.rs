@@ -176,6 +176,16 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         ],
     },
     Subsystem {
+        name: COMPAT,
+        description: "behaviour of MinIO that differs from S3; a takeover turns it on",
+        settings: &[here(
+            "drop_leading_slash",
+            "off",
+            "on ignores slashes at the start of an object key",
+        )
+        .of(Switch)],
+    },
+    Subsystem {
         name: "storage_class",
         description: "parity of newly written objects",
         settings: &[
@@ -492,6 +502,9 @@ impl Setting {
         self.effect == Effect::Here
     }
 }
+
+/// The subsystem that MinIO does not have.
+pub const COMPAT: &str = "compat";
 
 /// The subsystem of settings that has the targets.
 pub const SUBSYSTEM: &str = "notify_webhook";

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::pacing::{ExpiryPace, UploadExpiry, upload_expiry};
-use basalt_config::parse::parse_or_warn;
+use basalt_config::parse::{is_on, parse_or_warn};
 use basalt_config::stored::Stored;
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_config::{catalog, scrub};
@@ -39,6 +39,20 @@ pub struct DynamicConfig {
     pub reports: Vec<Target>,
     /// Where rules of buckets may send events.
     pub events: Vec<Target>,
+    pub compat: Compat,
+}
+
+/// The behaviour of MinIO that differs from S3: the settings of the subsystem `compat`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Compat {
+    pub drops_leading_slash: bool,
+}
+
+impl Compat {
+    fn decide(environment: &Environment) -> Self {
+        let switch = |name| parse_or_warn(environment, name, |text| is_on(text).ok()) == Some(true);
+        Self { drops_leading_slash: switch("COMPAT_DROP_LEADING_SLASH") }
+    }
 }
 
 impl DynamicConfig {
@@ -67,6 +81,7 @@ impl DynamicConfig {
             audits: webhook::targets("audit_webhook", environment)?,
             reports: webhook::targets("logger_webhook", environment)?,
             events: webhook::targets(catalog::SUBSYSTEM, environment)?,
+            compat: Compat::decide(environment),
         })
     }
 }

@@ -28,7 +28,7 @@ use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join};
 
-pub use dynamic::{BaseConfig, DynamicConfig};
+pub use dynamic::{BaseConfig, Compat, DynamicConfig};
 
 /// The interval between polls of the stored settings.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,6 +4,8 @@ use std::fmt::{self, Display};
 
 use serde::Serialize;
 
+use super::differences::KINDS;
+
 /// An item that cannot be carried over. It never quotes a secret.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Finding {
@@ -73,6 +75,14 @@ impl Findings {
     /// Refuses an item that MinIO accepts and Basalt does not.
     pub(super) fn unsupported(&mut self, item: impl Display, reason: impl Display) {
         self.refuse(item, reason, "change or remove it in MinIO first");
+    }
+
+    /// Reports that clients would get other answers than from MinIO. `kind` is one of [`KINDS`],
+    /// `subject` names the bucket, policy or setting, and `reason` states the consequence.
+    pub(super) fn differs(&mut self, kind: &'static str, subject: &str, reason: impl Display) {
+        let remedy = KINDS.iter().find(|(name, _)| *name == kind).map(|(_, remedy)| *remedy);
+        debug_assert!(remedy.is_some(), "{kind} is not listed");
+        self.refusals.push(Finding { remedy, ..Finding::new(format!("{kind}/{subject}"), reason) });
     }
 
     pub(super) fn leave(&mut self, item: impl Display, reason: impl Display) {

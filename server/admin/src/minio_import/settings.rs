@@ -17,6 +17,8 @@ const EXTERNAL_SERVICES: [(&str, &str); 5] = [
     ("policy_opa", "url"),
     ("policy_plugin", "url"),
 ];
+/// The settings that a takeover turns on, so that clients keep getting MinIO's answers.
+const TURNED_ON: &[&str] = &["compat drop_leading_slash=on"];
 const NEEDS_SERVICE: &str =
     "Basalt cannot use this service for identities, keys or access decisions";
 const UNSUPPORTED: &str = "Basalt does not support it";
@@ -40,7 +42,7 @@ impl PlannedSettings {
                 findings.unsupported(format!("variable MINIO_{variable}"), NEEDS_SERVICE);
             }
         }
-        let mut stored = Stored::default();
+        let mut stored = Stored::default().with(&TURNED_ON.join("\n")).expect("valid settings");
         for source in sections {
             match Section::parse(&source.name) {
                 Some(section) => add_section(&mut stored, &section, source, findings),
@@ -72,7 +74,7 @@ fn report_subsystem(name: &str, findings: &mut Findings) {
         findings
             .leave(item, "compressed objects stay readable, and new objects are not compressed");
     } else {
-        findings.leave(item, UNSUPPORTED);
+        findings.differs("setting", name, UNSUPPORTED);
     }
 }
 

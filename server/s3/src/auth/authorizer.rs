@@ -1,9 +1,11 @@
 //! The state that authentication and authorisation need on one core.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_iam::identity::Identities;
 use basalt_notify::trace::Signer;
+use basalt_settings::Compat;
 use basalt_store::Store;
 use basalt_wire::trusted_proxies::TrustedProxies;
 
@@ -17,6 +19,7 @@ pub struct Authorizer {
     pub store: Store,
     pub policies: PolicyCache,
     pub scheme: &'static str,
+    pub compat: Cell<Compat>,
 }
 
 impl Authorizer {
@@ -34,6 +37,7 @@ impl Authorizer {
             policies: PolicyCache::new(&store.shared_memory()),
             store,
             scheme,
+            compat: Cell::default(),
         }
     }
 
