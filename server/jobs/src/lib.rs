@@ -13,7 +13,7 @@ mod rebalance;
 mod replication;
 mod tiering;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use basalt_store::Store;
 
@@ -88,6 +88,7 @@ impl Jobs for Store {
 #[derive(Default)]
 struct CoreState {
     expiry: RefCell<ExpiryCounts>,
+    has_s3_lifecycle: Cell<bool>,
     status_writes: replication::backlog::StatusWrites,
 }
 

@@ -232,6 +232,7 @@ impl LifecyclePass {
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.lifecycle.store.runtime().wall().0;
+        self.succession.follow_minio(self.lifecycle.follows_minio(&self.bucket, self.incarnation));
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
         let mut dues: Vec<DueExpiry> =
             versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
@@ -383,6 +384,17 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
+    /// Applies the setting `compat s3_lifecycle` to this core.
+    pub fn set_s3_evaluation(&self, is_on: bool) {
+        core_state(&self.store).has_s3_lifecycle.set(is_on);
+    }
+
+    /// It depends on the bucket, not on its rules: clients that change one rule put all of them again.
+    fn follows_minio(&self, bucket: &str, incarnation: Incarnation) -> bool {
+        !core_state(&self.store).has_s3_lifecycle.get()
+            && self.store.minio().incarnation(bucket) == incarnation
+    }
+
     pub fn expiry_counts(&self) -> ExpiryCounts {
         *core_state(&self.store).expiry.borrow()
     }

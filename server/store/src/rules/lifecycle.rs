@@ -121,6 +121,10 @@ impl Rule {
         current.chain(self.noncurrent_transition.iter().map(|transition| transition.tier.as_str()))
     }
 
+    fn limits_versions(&self) -> bool {
+        self.noncurrent.is_some_and(|expiry| expiry.newer > 0)
+    }
+
     fn takes_all_versions(&self) -> bool {
         self.deleted_days.is_some()
             || matches!(self.expiration, Some(Expiration::AllVersionsDays(_)))
@@ -145,6 +149,13 @@ impl Rules {
 
     fn enabled(&self) -> impl Iterator<Item = &Rule> {
         self.0.iter().filter(|rule| rule.is_enabled)
+    }
+
+    /// The only rule with `NewerNoncurrentVersions` that MinIO applies to a key: the first that
+    /// would match an empty object without tags.
+    fn minio_version_limit(&self, key: &[u8]) -> Option<&Rule> {
+        let mut limits = self.enabled().filter(|rule| rule.limits_versions());
+        limits.find(|rule| rule.filter.holds(key, Some(0), &Tags::new()))
     }
 
     /// When a current object expires, and the id of the rule that says so.

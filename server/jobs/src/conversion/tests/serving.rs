@@ -4,7 +4,9 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{OperationId, SetIndex};
 use basalt_minio::testing::{Encryption, Put};
 use basalt_minio::{RetentionMode, TierObject};
-use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
+use basalt_store::rules::lifecycle::{
+    Expiration, NoncurrentExpiry, Rule, Rules, Transition, TransitionTime,
+};
 use basalt_store::testing::minio::{CUSTOMER_KEY, list_all, list_all_versions, put, read, rest_of};
 use basalt_store::testing::settle_all;
 use basalt_store::{
@@ -287,6 +289,28 @@ fn usage_and_expiry_include_keys_in_files() {
         assert_eq!((usage().await, test.files("")), ((1, 5), 8));
         test.convert().await;
         assert_eq!(usage().await, (1, 5));
+    });
+}
+
+#[test]
+fn only_the_first_version_limit_applies_in_a_bucket_from_minio() {
+    run(async |mut test| {
+        for _ in 0..6 {
+            test.minio.put(VERSIONED, "key", &Put::new("content").versioned());
+        }
+        let rules = [3, 1].map(|newer| {
+            let noncurrent = Some(NoncurrentExpiry { days: 0, newer });
+            Rule { is_enabled: true, noncurrent, ..Rule::default() }
+        });
+        test.store.buckets().set_rules(VERSIONED, Some(&Rules(rules.into()))).await.unwrap();
+        test.convert().await;
+        let lifecycle = test.store.for_records().lifecycle();
+        for (is_s3, expected) in [(false, 4), (true, 2)] {
+            lifecycle.set_s3_evaluation(is_s3);
+            let mut pass = LifecyclePass::begin(&lifecycle, VERSIONED).await.unwrap().unwrap();
+            while !Box::pin(pass.step(&async |_, _| {})).await.unwrap().is_last {}
+            assert_eq!(list_all_versions(&test.store, VERSIONED, 7).await.unwrap().len(), expected);
+        }
     });
 }
 

@@ -58,6 +58,7 @@ pub struct VersionEvaluator {
     open: Option<OpenKey>,
     /// Those that stay, and are to go to a tier.
     leaving: Vec<DueTransition>,
+    follows_minio: bool,
 }
 
 struct OpenKey {
@@ -81,17 +82,26 @@ enum CurrentVersionAction {
 }
 
 impl VersionEvaluator {
+    /// From now on, makes only those versions due that both S3 and MinIO would.
+    pub fn follow_minio(&mut self, follows: bool) {
+        self.follows_minio = follows;
+    }
+
     /// Evaluates the next version. Returns a version now known to be due: this one, or the previous
     /// key's current version.
     pub fn see(&mut self, rules: &Rules, seen: ScannedVersion, now_ms: u64) -> Option<DueExpiry> {
+        let (all, follows_minio) = (rules, self.follows_minio);
         let rules =
-            || rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
+            || all.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
         if seen.is_current {
             let ended = self.end().filter(|due| due.key != seen.key);
-            let fate = rules()
-                .map(|rule| fate(rule, &seen, now_ms))
-                .max()
-                .unwrap_or(CurrentVersionAction::Stays);
+            let fates = || rules().map(|rule| fate(rule, &seen, now_ms));
+            // Which of these two MinIO prefers depends on its release and on the order of the rules.
+            let milder = CurrentVersionAction::IsDeleted;
+            let fate = match follows_minio && fates().any(|fate| fate == milder) {
+                true => milder,
+                false => fates().max().unwrap_or(CurrentVersionAction::Stays),
+            };
             if fate == CurrentVersionAction::Stays {
                 let transitions = rules().filter_map(|rule| rule.transition.as_ref());
                 let times = transitions.map(|one| (one.when.due_ms(seen.modified_ms), &one.tier));
@@ -116,7 +126,12 @@ impl VersionEvaluator {
             successor_ms if successor_ms >= seen.modified_ms => successor_ms,
             _ => open.current.modified_ms.max(seen.modified_ms),
         };
-        let is_due = rules().filter_map(|rule| rule.noncurrent).any(|limit| {
+        let only_limit = follows_minio.then(|| all.minio_version_limit(&seen.key));
+        let applies = |rule: &&Rule| match only_limit {
+            Some(only) if rule.limits_versions() => only.is_some_and(|it| std::ptr::eq(it, *rule)),
+            _ => true,
+        };
+        let is_due = rules().filter(applies).filter_map(|rule| rule.noncurrent).any(|limit| {
             open.kept >= limit.newer
                 && (limit.days == 0 || after_days(since_ms, limit.days) <= now_ms)
         });
@@ -128,7 +143,10 @@ impl VersionEvaluator {
             _ => is_due.then_some(open.behind),
         };
         if standing.is_none() && !seen.is_lost {
-            let transitions = rules().filter_map(|rule| rule.noncurrent_transition.as_ref());
+            // MinIO ignores the transition of a rule that limits the number of versions.
+            let transitions = rules()
+                .filter(|rule| !(follows_minio && rule.limits_versions()))
+                .filter_map(|rule| rule.noncurrent_transition.as_ref());
             let transitions = transitions.filter(|one| open.kept >= one.newer);
             let times =
                 transitions.map(|one| (TransitionTime::Days(one.days).due_ms(since_ms), &one.tier));

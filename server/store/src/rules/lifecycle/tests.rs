@@ -18,11 +18,15 @@ fn noncurrent(days: u32, newer: u32) -> Rule {
     Rule { noncurrent: Some(NoncurrentExpiry { days, newer }), ..enabled() }
 }
 
-/// Versions of one key, each an object, a marker, protected, lost or on a tier, in capitals if current, with its age in days.
+/// Versions of one key, each an object, a marker, protected, lost, tagged (g) or on a tier, in capitals if current, with its age in days.
 /// Returns the first letter of the standing in which each is due, or L where it is leaving.
 fn judged(rule: Rule, versions: &str) -> String {
-    let (rules, mut succession, mut dues) =
-        (Rules(vec![rule]), VersionEvaluator::default(), Vec::new());
+    judged_by(vec![rule], false, versions)
+}
+
+fn judged_by(rules: Vec<Rule>, follows_minio: bool, versions: &str) -> String {
+    let (rules, mut succession, mut dues) = (Rules(rules), VersionEvaluator::default(), Vec::new());
+    succession.follow_minio(follows_minio);
     for (place, word) in (0..).zip(versions.split(' ')) {
         let seen = ScannedVersion {
             key: "key".into(),
@@ -30,7 +34,7 @@ fn judged(rule: Rule, versions: &str) -> String {
             operation: OperationId(place),
             modified_ms: NOW_MS - word[1..].parse::<u64>().unwrap() * DAY_MS,
             size: (!word.starts_with(['m', 'M'])).then_some(1),
-            tags: Tags::new(),
+            tags: Tags::from_iter(word.starts_with(['g', 'G']).then(tag)),
             is_current: word.starts_with(char::is_uppercase),
             is_protected: word.starts_with(['p', 'P']),
             is_lost: word.starts_with(['l', 'L']),
@@ -46,6 +50,36 @@ fn judged(rule: Rule, versions: &str) -> String {
         letters[leaving.operation.0 as usize] = 'L';
     }
     letters.into_iter().collect()
+}
+
+fn tag() -> (String, String) {
+    ("t".to_owned(), "v".to_owned())
+}
+
+/// The last column keeps at least the versions that MinIO's releases from 2023-08 to 2025-01 kept.
+#[test]
+fn rules_of_buckets_from_minio_delete_no_more_than_minio() {
+    let with = |filter: Filter, newer| Rule { filter, ..noncurrent(0, newer) };
+    let tagged =
+        |newer| with(Filter { tags: Tags::from_iter([tag()]), ..Filter::default() }, newer);
+    let larger = with(Filter { larger_than: Some(0), ..Filter::default() }, 1);
+    let smaller = with(Filter { smaller_than: Some(1), ..Filter::default() }, 3);
+    let elsewhere = with(Filter { prefix: "other".to_owned(), ..Filter::default() }, 3);
+    for (rules, of_s3, of_minio) in [
+        (vec![noncurrent(0, 3), noncurrent(0, 1)], "--BBB", "----B"),
+        (vec![noncurrent(0, 1), noncurrent(0, 3)], "--BBB", "--BBB"),
+        (vec![elsewhere, noncurrent(0, 1)], "--BBB", "--BBB"),
+        (vec![tagged(1)], "--BBB", "-----"),
+        (vec![tagged(1), noncurrent(0, 2)], "--BBB", "---BB"),
+        (vec![larger], "--BBB", "-----"),
+        (vec![smaller, noncurrent(0, 1)], "--BBB", "-----"),
+        (vec![noncurrent(0, 3), noncurrent(1, 0)], "-BBBB", "-BBBB"),
+        (vec![expiring(Days(1)), expiring(AllVersionsDays(1))], "AUUUU", "C----"),
+        (vec![expiring(AllVersionsDays(1))], "AUUUU", "AUUUU"),
+    ] {
+        let judged = |follows_minio| judged_by(rules.clone(), follows_minio, "G5 g6 g7 g8 g9");
+        assert_eq!([judged(false), judged(true)], [of_s3, of_minio], "{rules:?}");
+    }
 }
 
 #[test]
