@@ -8,6 +8,7 @@ mod cache;
 mod federated;
 mod keyring;
 mod ldap_sync;
+mod minio_sessions;
 mod records;
 mod retired_keys;
 mod revocation;
@@ -36,6 +37,7 @@ use crate::providers::ldap;
 use cache::IamCache;
 
 pub use keyring::Keys;
+pub use minio_sessions::MinioSession;
 pub use records::{
     AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
 };

@@ -98,37 +98,19 @@ impl Identities {
     ) -> LocalBoxFuture<'a, Result<TemporaryCredentials>> {
         Box::pin(async move {
             let keys = self.keys().await?;
-            let now_ms = self.store.runtime().wall().0;
-            let mut claims = Claims {
-                access_key: random_text(ACCESS_KEY_CHARACTERS),
-                parent: holder.name().to_owned(),
-                exp: now_ms / 1000 + lasting.as_secs(),
-                iat_ms: now_ms,
-                policy: policy.map(|policy| BASE64.encode(policy)),
-                guest: None,
-                visit: None,
-                mark: None,
-            };
-            match holder {
-                Holder::Federated(guest) => {
-                    self.add_federated_user(&mut claims, guest, &keys).await
-                }
-                Holder::User(name) => {
-                    claims.mark = self.mark_of(name, &keys);
-                    // The clock that created the user or revoked its credentials may be ahead of this one.
-                    if let Ok(Some(user)) = self.read::<User>(name).await {
-                        claims.iat_ms = now_ms.max(user.revoked_ms + 1);
-                    }
-                    let session = Session {
-                        access_key: claims.access_key.clone(),
-                        expires_ms: claims.exp * 1000,
-                        policy: policy.map(str::to_owned),
-                        made_ms: claims.iat_ms,
-                        key: keys.newest(),
-                        mark: claims.mark.clone(),
-                    };
-                    self.record_session(name, session).await;
-                }
+            let ends = self.store.runtime().wall().0 / 1000 + lasting.as_secs();
+            let access_key = random_text(ACCESS_KEY_CHARACTERS);
+            let claims = self.new_claims(access_key, holder, ends, policy, &keys).await;
+            if let Holder::User(name) = holder {
+                let session = Session {
+                    access_key: claims.access_key.clone(),
+                    expires_ms: claims.exp * 1000,
+                    policy: policy.map(str::to_owned),
+                    made_ms: claims.iat_ms,
+                    key: keys.newest(),
+                    mark: claims.mark.clone(),
+                };
+                self.record_session(name, session).await;
             }
             let secret =
                 secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there");
@@ -141,6 +123,38 @@ impl Identities {
                 access_key: claims.access_key,
             })
         })
+    }
+
+    /// `ends` is in seconds since 1970.
+    pub(super) async fn new_claims(
+        &self,
+        access_key: String,
+        holder: Holder<'_>,
+        ends: u64,
+        policy: Option<&str>,
+        keys: &Keys,
+    ) -> Claims {
+        let mut claims = Claims {
+            access_key,
+            parent: holder.name().to_owned(),
+            exp: ends,
+            iat_ms: self.store.runtime().wall().0,
+            policy: policy.map(|policy| BASE64.encode(policy)),
+            guest: None,
+            visit: None,
+            mark: None,
+        };
+        match holder {
+            Holder::Federated(guest) => self.add_federated_user(&mut claims, guest, keys).await,
+            Holder::User(name) => {
+                claims.mark = self.mark_of(name, keys);
+                // The clock that created the user or revoked its credentials may be ahead of this one.
+                if let Ok(Some(user)) = self.read::<User>(name).await {
+                    claims.iat_ms = claims.iat_ms.max(user.revoked_ms + 1);
+                }
+            }
+        }
+        claims
     }
 
     /// Puts the federated user into the claims: whole, or as a reference to a stored sign-in.
@@ -170,7 +184,10 @@ impl Identities {
             }
             let keys = self.keys().await?;
             let token = match verified(&keys, token) {
-                None => Box::pin(self.verify_site_token(token)).await?,
+                None => match Box::pin(self.verify_site_token(token)).await? {
+                    None => Box::pin(self.verify_minio_token(&keys, access_key, token)).await?,
+                    of_site => of_site,
+                },
                 local => local,
             };
             let token = token.filter(|token| token.claims.access_key == access_key);
@@ -249,7 +266,7 @@ impl Identities {
     }
 }
 
-fn signed(keys: &Keys, claims: &Claims) -> String {
+pub(super) fn signed(keys: &Keys, claims: &Claims) -> String {
     let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
     let claims = serde_json::to_string(claims).expect("texts and numbers");
     let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
@@ -258,7 +275,7 @@ fn signed(keys: &Keys, claims: &Claims) -> String {
 }
 
 /// Verifies a token that this deployment signed with its newest key.
-fn verified(keys: &Keys, token: &str) -> Option<VerifiedToken> {
+pub(super) fn verified(keys: &Keys, token: &str) -> Option<VerifiedToken> {
     let (signed, signature) = token.rsplit_once('.')?;
     let (header, claims) = signed.split_once('.')?;
     let header: serde_json::Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use aws_lc_rs::hmac;
 use basalt_wire::date::parse_iso_ns;
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -12,11 +13,17 @@ use serde_json::{Map, Value};
 use super::json;
 use crate::error::damaged;
 use crate::text::from_base64;
-use crate::{Error, Result};
+use crate::{Error, Keys, Result};
 
 pub const FOLDER: &str = "config/iam/";
 
-/// Whether the document holds temporary credentials, which [`Documents::add`] does not decode.
+/// The access key in the path of temporary credentials.
+pub fn session_name(path: &str) -> &str {
+    let name = path.strip_prefix("config/iam/sts/").unwrap_or(path);
+    name.strip_suffix("/identity.json").unwrap_or(name)
+}
+
+/// Whether the document holds temporary credentials, which [`Documents::add_session`] decodes.
 pub fn is_temporary(name: &str) -> bool {
     name.strip_prefix(FOLDER).is_some_and(|name| name.starts_with("sts/"))
 }
@@ -28,6 +35,8 @@ pub type Mappings = BTreeMap<String, Vec<String>>;
 pub struct Documents {
     pub users: BTreeMap<String, Credentials>,
     pub service_accounts: BTreeMap<String, ServiceAccount>,
+    /// Temporary credentials, with their session tokens.
+    pub sessions: BTreeMap<String, (ServiceAccount, Secret)>,
     pub groups: BTreeMap<String, Group>,
     pub policies: BTreeMap<String, Policy>,
     pub user_policies: Mappings,
@@ -104,6 +113,36 @@ struct StoredMapping {
 }
 
 impl Documents {
+    /// Adds temporary credentials, unless MinIO refuses them because the root password has changed.
+    pub fn add_session(&mut self, path: &str, bytes: &[u8], keys: &Keys) -> Result<()> {
+        let stored: StoredIdentity = json(bytes)?;
+        let (credentials, stored) = (credentials(&stored)?, stored.credentials);
+        let token = &stored.session_token;
+        let unclear = || damaged("its session token cannot be decoded");
+        let (signed, signature) = token.rsplit_once('.').ok_or_else(unclear)?;
+        let decode = |part: &str| BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| unclear());
+        let key = hmac::Key::new(hmac::HMAC_SHA512, keys.root_password().as_bytes());
+        if hmac::verify(&key, signed.as_bytes(), &decode(signature)?).is_err() {
+            return Ok(());
+        }
+        let claims: Map<String, Value> =
+            json(&decode(signed.split_once('.').ok_or_else(unclear)?.1)?)?;
+        let policy = claims.get("sessionPolicy");
+        let policy = policy.map(|it| it.as_str().and_then(from_base64).ok_or_else(unclear));
+        let account = ServiceAccount {
+            credentials,
+            parent: stored.parent_user,
+            policy: policy.transpose()?,
+            expires_ms: time_ms(stored.expiration.as_deref())?,
+            name: String::new(),
+            description: String::new(),
+            groups: stored.groups.unwrap_or_default(),
+            claims,
+        };
+        self.sessions.insert(session_name(path).to_owned(), (account, Secret::new(token.as_str())));
+        Ok(())
+    }
+
     /// Adds a decrypted document. `path` is its key in `.minio.sys`.
     pub fn add(&mut self, path: &str, bytes: &[u8]) -> Result<()> {
         let root: Value = json(bytes)?;

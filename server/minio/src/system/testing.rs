@@ -1,5 +1,6 @@
 //! Writes system documents for tests.
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
@@ -35,4 +36,11 @@ pub fn service_account(parent: &str, secret: &str, claims: &Value) -> Value {
         "expiration": "0001-01-01T00:00:00Z",
     });
     json!({ "version": 1, "credentials": credentials })
+}
+
+/// A session token that is signed with the root password.
+pub fn session_token(root_password: &str, claims: &Value) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA512, root_password.as_bytes());
+    let signed = format!("e30.{}", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()));
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, signed.as_bytes())))
 }
