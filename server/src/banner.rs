@@ -269,6 +269,8 @@ mod tests {
                 region: None,
                 audits: Vec::new(),
                 reports: Vec::new(),
+                permits_root: true,
+                has_s3_lifecycle: false,
                 compat: Default::default(),
             },
             environment: Environment::of(&[]),

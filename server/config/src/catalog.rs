@@ -166,7 +166,8 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             idle("odirect", "on", "direct I/O is used wherever the file system supports it")
                 .of(Switch),
             fixed("gzip_objects", "off"),
-            fixed("root_access", "on"),
+            here("root_access", "on", "off refuses requests of root and of its access keys")
+                .of(OneOf(&["on", "off"])),
             idle("sync_events", "off", "requests never wait for event delivery").of(Switch),
             fixed("object_max_versions", "9223372036854775807"),
             retired("requests_deadline").of(Span),
@@ -177,13 +178,17 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: COMPAT,
-        description: "behaviour of MinIO that differs from S3; a takeover turns it on",
-        settings: &[here(
-            "drop_leading_slash",
-            "off",
-            "on ignores slashes at the start of an object key",
-        )
-        .of(Switch)],
+        description: "behaviour of MinIO that differs from S3, for deployments that were taken over",
+        settings: &[
+            here("drop_leading_slash", "off", "on ignores slashes at the start of an object key")
+                .of(Switch),
+            here(
+                "s3_lifecycle",
+                "off",
+                "on applies S3's lifecycle semantics to buckets from MinIO",
+            )
+            .of(Switch),
+        ],
     },
     Subsystem {
         name: "storage_class",

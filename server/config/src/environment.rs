@@ -54,6 +54,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("STORAGE_CLASS_RRS", "Parity of REDUCED_REDUNDANCY, such as EC:2"),
     ("ALLOW_BUFFERED", "`on` or `off`; see --allow-buffered"),
     ("CONFIRM", "See --confirm"),
+    ("ACCEPT", "See --accept"),
     ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),
     ("SERVER_URL", "Public URL of the server, used for object URLs in responses"),
     ("TRUSTED_PROXIES", "Networks whose X-Forwarded-For and -Proto are trusted [default: none]"),
@@ -248,6 +249,13 @@ impl Environment {
         let set = set
             .filter_map(|(name, _)| PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)));
         set.chain(self.below.keys().map(String::as_str))
+    }
+
+    /// The `MINIO_` variables that have a value, without their prefix, whether or not they are read.
+    pub fn of_minio(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.values.iter();
+        all.filter_map(|(name, given)| Some((name.strip_prefix("MINIO_")?, given.text.trim())))
+            .filter(|(_, value)| !value.is_empty())
     }
 
     /// Variables of ours or MinIO's that are set and that nothing here reads.

@@ -23,8 +23,8 @@ pub fn parse_or_warn<T>(
 /// Parses a boolean in MinIO's notation.
 pub fn is_on(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
-        "on" | "true" | "1" | "enable" | "enabled" | "yes" => Ok(true),
-        "off" | "false" | "0" | "disable" | "disabled" | "no" => Ok(false),
+        "on" | "true" | "t" | "1" | "enable" | "enabled" | "yes" => Ok(true),
+        "off" | "false" | "f" | "0" | "disable" | "disabled" | "no" => Ok(false),
         _ => Err(format!("{text:?} is neither on nor off")),
     }
 }

@@ -204,6 +204,7 @@ impl Server {
     /// Applies changed settings.
     pub fn adjust(&self, dynamic: &DynamicConfig) {
         self.inner.auth.authenticator.set_region(dynamic.region.as_deref());
+        self.inner.auth.authenticator.set_root_access(dynamic.permits_root);
         self.inner.auth.compat.set(dynamic.compat);
         self.inner.origins.replace(dynamic.origins.clone());
         self.inner.limit.requests_max.set(dynamic.requests_max);

@@ -21,6 +21,7 @@ use crate::object::ObjectApi;
 use crate::protocol::body::document;
 use crate::protocol::context::EventContext;
 use crate::protocol::incoming::Incoming;
+use crate::protocol::leading_slash;
 use crate::protocol::operation::{FORM, Operation};
 use crate::protocol::replication;
 use crate::protocol::request::Request;
@@ -52,7 +53,7 @@ impl S3Api {
 
     async fn authorize_and_perform(
         &self,
-        (method, target, headers): (&Method, Target, HeaderMap),
+        (method, mut target, headers): (&Method, Target, HeaderMap),
         body_sha256: Option<&str>,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_>,
@@ -81,7 +82,14 @@ impl S3Api {
         }
         let hoisted = std::mem::take(&mut authenticated.hoisted);
         let listener = SignedListenRequest::of(&head, arrival);
+        let drops_slash = self.auth.drops_leading_slash(&headers);
+        if drops_slash {
+            target.drop_leading_slash()?;
+        }
         let mut request = Request::new(method, target, headers, hoisted)?;
+        if let Some(origin) = request.origin.as_mut().filter(|_| drops_slash) {
+            leading_slash::normalize(&mut origin.key)?;
+        }
         request.is_anonymous = is_anonymous;
         if matches!(
             request.operation,

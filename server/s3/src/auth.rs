@@ -240,6 +240,10 @@ impl Authenticator {
         self.region.replace(region.map(Rc::from));
     }
 
+    pub fn set_root_access(&self, is_permitted: bool) {
+        self.users.permits_root.set(is_permitted);
+    }
+
     /// Verifies the signature and identifies the caller.
     pub fn authenticate(&self, head: &AuthHead<'_>, now_ms: u64) -> Result<Authenticated, S3Error> {
         match Kind::of(head) {

@@ -17,6 +17,7 @@ pub(crate) mod form;
 pub(crate) mod headers;
 pub mod incoming;
 pub mod keep_alive;
+pub(crate) mod leading_slash;
 pub mod lock;
 pub(crate) mod multipart;
 pub(crate) mod notification;

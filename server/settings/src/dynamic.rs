@@ -39,6 +39,9 @@ pub struct DynamicConfig {
     pub reports: Vec<Target>,
     /// Where rules of buckets may send events.
     pub events: Vec<Target>,
+    pub permits_root: bool,
+    /// Whether buckets from MinIO get S3's evaluation of lifecycle rules.
+    pub has_s3_lifecycle: bool,
     pub compat: Compat,
 }
 
@@ -81,6 +84,13 @@ impl DynamicConfig {
             audits: webhook::targets("audit_webhook", environment)?,
             reports: webhook::targets("logger_webhook", environment)?,
             events: webhook::targets(catalog::SUBSYSTEM, environment)?,
+            // As in MinIO, a misspelt value does not leave root enabled.
+            permits_root: environment
+                .get("API_ROOT_ACCESS")
+                .is_none_or(|it| it.value.trim() == "on"),
+            has_s3_lifecycle: environment
+                .get("COMPAT_S3_LIFECYCLE")
+                .is_some_and(|it| is_on(it.value.trim()) == Ok(true)),
             compat: Compat::decide(environment),
         })
     }

@@ -173,10 +173,10 @@ impl Settings {
         Ok(targets)
     }
 
-    /// Replaces all stored settings with these lines.
+    /// Replaces the stored settings with these lines.
     pub fn replace<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.change(|_| Stored::default().with_exported(text)).await?;
+            self.change(|stored| stored.replaced_by(text)).await?;
             self.remember(text, true).await
         })
     }

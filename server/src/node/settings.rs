@@ -3,6 +3,7 @@
 use basalt_cluster::health::Overview;
 use basalt_engine::runtime::CoreId;
 use basalt_http::server::Server;
+use basalt_jobs::Jobs;
 use basalt_notify::log_forwarder::LogForwarder;
 use basalt_settings::DynamicConfig;
 use basalt_settings::dynamic::LiveSettings;
@@ -22,6 +23,7 @@ pub(super) fn follow(
     let apply = move |now: &DynamicConfig| {
         store.sets().set_parity(now.parity.clone());
         places.set_parity(now.parity.clone());
+        store.lifecycle().set_s3_evaluation(now.has_s3_lifecycle);
         server.adjust(now);
         if let Some(reporter) = &reporter {
             reporter.set_targets(&now.reports);

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::Stored;
-use crate::catalog::{self, COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent};
+use crate::catalog::{
+    self, COMMENT, COMPAT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent,
+};
 use crate::environment::Environment;
 
 /// A subsystem, key and value that MinIO exports by default, so it shows no intent of the operator.
@@ -54,6 +56,14 @@ impl Stored {
             }
         }
         Ok(stored)
+    }
+
+    /// The settings of an export. `compat` decides about access, and MinIO's exports lack it, so
+    /// it keeps the values that the export does not name.
+    pub fn replaced_by(&self, text: &str) -> Result<Self, String> {
+        let mut kept = self.clone();
+        kept.0.retain(|section, _| section == COMPAT);
+        kept.with_exported(text)
     }
 
     /// Returns these settings without the subsystem, target or keys that `text` names.
@@ -171,7 +181,9 @@ impl Stored {
     }
 
     pub fn export(&self, environment: &Environment) -> String {
-        let lines = SUBSYSTEMS.iter().map(|subsystem| self.lines(subsystem.name, environment));
+        // MinIO and earlier releases import no export that names this subsystem.
+        let shown = SUBSYSTEMS.iter().filter(|it| it.name != COMPAT || self.has(COMPAT));
+        let lines = shown.map(|subsystem| self.lines(subsystem.name, environment));
         lines.collect::<Result<_, _>>().expect("they are there")
     }
 }
@@ -343,7 +355,8 @@ mod tests {
             ("nosuchsystem a=b", "nosuchsystem"),
             ("notify_kafka:1 endpoint=http://x", "notify_kafka:1"),
             ("api nosuchkey=1", "nosuchkey"),
-            ("api root_access=off", "root_access=off"),
+            ("api gzip_objects=on", "gzip_objects=on"),
+            ("api root_access=true", "on, off"),
             ("api", "nothing"),
             ("scanner speed=warp", "fastest"),
             ("site region=eu/west", "region=eu/west"),
@@ -377,6 +390,17 @@ mod tests {
         let without = stored.without("storage_class standard").expect("known");
         assert_eq!((without.get("storage_class", "standard"), without.0.len()), (None, 1));
         assert_eq!(without.without("api"), Ok(Stored::default()));
+    }
+
+    #[test]
+    fn an_import_keeps_the_settings_of_a_takeover() {
+        let (none, environment) = (Stored::default(), Environment::default());
+        let export = none.export(&environment);
+        assert!(!export.contains(COMPAT), "{export}");
+        let on = none.with("compat drop_leading_slash=on").unwrap();
+        assert_eq!(on.with("site region=eu").unwrap().replaced_by(&export), Ok(on.clone()));
+        assert_eq!(none.replaced_by(&on.export(&environment)), Ok(on.clone()));
+        assert_eq!(on.replaced_by("compat drop_leading_slash=off"), Ok(none));
     }
 
     #[test]

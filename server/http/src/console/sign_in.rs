@@ -164,6 +164,8 @@ impl ConsoleRequest {
                 Ok(ConsoleUser { session, secret: found.secret, expires_ms: found.expires_ms })
             }
             Some(found) if found.user == name => Err(wrong()),
+            // Root, while its access is off.
+            None if self.server.authorizer().authenticator.is_reserved(name) => Err(wrong()),
             Some(_) | None => {
                 let shown = (name, shown.reveal());
                 let tokens = self.server.token_service();

@@ -97,7 +97,8 @@ impl Server {
         let is_for_token = hosted.is_none() && sts::is_sts_request(&method, &uri, &parts.headers);
         let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
         let is_beside_console = self.is_at_origin_of_console(&parts.headers);
-        let bucket = hosted.clone();
+        let (bucket, drops_slash) =
+            (hosted.clone(), self.inner.auth.drops_leading_slash(&parts.headers));
         let outcome = {
             // Pinned where it is made: it is large, and would be copied.
             let work = pin!(async {
@@ -131,7 +132,10 @@ impl Server {
             {
                 failure = failure.with("Condition", condition);
             }
-            if let Ok(target) = Target::of(hosted, &uri) {
+            if let Ok(mut target) = Target::of(hosted, &uri) {
+                if drops_slash {
+                    let _ = target.drop_leading_slash();
+                }
                 failure = target.annotate(failure, &method);
             }
             match is_administration {

@@ -79,9 +79,12 @@ impl Server {
                 None => {}
             }
         }
-        let Ok(target) = Target::of(hosted, uri) else {
+        let Ok(mut target) = Target::of(hosted, uri) else {
             return of(Service::S3, "Unknown".to_owned());
         };
+        if self.inner.auth.drops_leading_slash(headers) {
+            let _ = target.drop_leading_slash();
+        }
         let form = AuthHead {
             method: method.as_str(),
             target: &target,

@@ -5,6 +5,7 @@ mod federated;
 mod keep_alive;
 mod limits;
 mod memory;
+mod root_access;
 mod shared_memory;
 mod sign_out;
 mod sts;

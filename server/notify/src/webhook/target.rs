@@ -6,6 +6,7 @@ use std::time::Duration;
 use basalt_config::catalog::{self, Section, subsystem};
 use basalt_config::environment::{Environment, Variable};
 use basalt_config::error::CommandError;
+use basalt_config::parse::is_on;
 use basalt_config::stored::Stored;
 use basalt_transport::outbound::{host_and_port, masked, redacted};
 use basalt_wire::duration::parse_duration;
@@ -90,7 +91,7 @@ impl Target {
             let setting = section.subsystem.setting(key)?;
             environment.get(&section.variable(setting))
         };
-        if get("enable").is_some_and(|variable| ["off", "false", "0"].contains(&variable.value)) {
+        if get("enable").is_some_and(|variable| is_on(variable.value.trim()) == Ok(false)) {
             return Ok(None);
         }
         let Some(endpoint) = get("endpoint") else { return Ok(None) };

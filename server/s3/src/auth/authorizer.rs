@@ -8,9 +8,11 @@ use basalt_notify::trace::Signer;
 use basalt_settings::Compat;
 use basalt_store::Store;
 use basalt_wire::trusted_proxies::TrustedProxies;
+use http::HeaderMap;
 
 use super::decision::PolicyCache;
 use super::{Authenticated, Authenticator};
+use crate::protocol::replication::is_replication;
 
 pub struct Authorizer {
     pub authenticator: Authenticator,
@@ -44,6 +46,12 @@ impl Authorizer {
     /// `None` if clients may sign for any region.
     pub fn region(&self) -> Option<Rc<str>> {
         self.authenticator.region()
+    }
+
+    /// Whether the keys in a request lose their leading slash. Those of replicas do not, because
+    /// `/a` and `a` may be two objects at their source.
+    pub fn drops_leading_slash(&self, headers: &HeaderMap) -> bool {
+        self.compat.get().drops_leading_slash && !is_replication(headers)
     }
 
     /// Identifies the signer of an authenticated request by the access key that it named.

@@ -1,6 +1,7 @@
 //! Resolves access keys to root, to users declared in the users file, or to the stored identity
 //! that was looked up for the request.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_iam::identity::{FileUsers, Rights, Subject};
@@ -46,6 +47,8 @@ pub struct ClaimedIdentity {
 pub(super) struct Users {
     root: Credentials,
     pub(super) declared: Rc<FileUsers>,
+    /// The setting `api root_access`.
+    pub(super) permits_root: Cell<bool>,
 }
 
 impl Users {
@@ -62,7 +65,7 @@ impl Users {
             };
             (user.name, Rc::new(subject))
         });
-        Self { root, declared: Rc::new(declared.collect()) }
+        Self { root, declared: Rc::new(declared.collect()), permits_root: Cell::new(true) }
     }
 
     /// Whether this access key belongs to root or a declared user.
@@ -83,16 +86,28 @@ impl Users {
             return Err(S3Error::new(Code::InvalidToken, "The session token is not valid."));
         }
         if access_key == self.root.access_key {
+            self.check_root_access(access_key)?;
             return Ok((Identity::Root, &self.root.secret_key));
         }
         let claimed = claimant.map(|claimant| &claimant.subject);
         let subject =
             self.declared.get(access_key).or(claimed).ok_or_else(|| unknown_key(access_key))?;
+        if matches!(subject.rights, Rights::All) {
+            self.check_root_access(access_key)?;
+        }
         let identity = match (&subject.rights, &subject.bounds) {
             (Rights::All, None) => Identity::Root,
             _ => Identity::User(Rc::clone(subject)),
         };
         Ok((identity, subject.secret.reveal()))
+    }
+
+    fn check_root_access(&self, access_key: &str) -> Result<(), S3Error> {
+        if self.permits_root.get() {
+            return Ok(());
+        }
+        let text = "Root and its access keys are disabled by the setting api root_access.";
+        Err(S3Error::new(Code::InvalidAccessKeyId, text).with("AWSAccessKeyId", access_key))
     }
 
     pub(super) fn root_name(&self) -> &str {

@@ -52,6 +52,10 @@ impl ImportedBucket {
         self.replication.iter().flat_map(|rules| &rules.0).map(|rule| rule.arn.as_str())
     }
 
+    pub fn lifecycle_rules(&self) -> impl Iterator<Item = &lifecycle::Rule> {
+        self.lifecycle.iter().flat_map(|(rules, _)| &rules.0)
+    }
+
     pub fn add_versioning(&mut self, document: &[u8]) -> Result<(), S3Error> {
         (self.versioning, self.exclusions) = versioning::parse(document)?;
         Ok(())

@@ -22,6 +22,7 @@ use crate::protocol::attributes::{self, unquoted};
 use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use crate::protocol::extensions::is_forced;
 use crate::protocol::incoming::Incoming;
+use crate::protocol::leading_slash;
 use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
 use crate::protocol::version_id::{parse_name, requested_version, set_version};
@@ -120,6 +121,9 @@ impl ObjectApi {
         let document = RequestBody::new(body, watch, expected);
         let document = document.document_within(DOCUMENT_BYTES_MAX, too_long).await?;
         let mut deletions = Deletions::parse(&document)?;
+        if self.auth.drops_leading_slash(&request.headers) {
+            deletions.entries.iter_mut().for_each(Entry::drop_leading_slash);
+        }
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !requester.is_root() {
                 self.store.runtime().sleep(Duration::ZERO).await;
@@ -257,6 +261,16 @@ impl Entry {
         let version = object.child_text("VersionId").filter(|version| !version.is_empty());
         let deletion = Self::deletion(object, &key, version);
         Ok(Self { key, version: version.map(str::to_owned), deletion })
+    }
+
+    fn drop_leading_slash(&mut self) {
+        match leading_slash::normalized(&self.key) {
+            Ok(key) => self.key = key,
+            Err(error) => self.deletion = Err(error),
+        }
+        if let Ok(deletion) = &mut self.deletion {
+            deletion.key = self.key.clone().into();
+        }
     }
 
     fn deletion(object: &Element, key: &str, version: Option<&str>) -> Result<Deletion, S3Error> {

@@ -22,6 +22,7 @@ use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checke
 use crate::protocol::context::EventContext;
 use crate::protocol::form::{self, Form};
 use crate::protocol::incoming::Incoming;
+use crate::protocol::leading_slash;
 use crate::protocol::operation::refuse_headers;
 use crate::protocol::request::{check_bucket_name, check_key};
 use crate::protocol::response::{self, S3Response, write_response};
@@ -74,11 +75,16 @@ impl ObjectApi {
         if let Some(traced) = flight.traced() {
             traced.is_signed_by(self.auth.signer(access_key_of_form(&form), &authenticated));
         }
-        let key = key_of(&form)?;
+        // The form's own policy is about the key as it was sent.
+        let sent_key = key_of(&form)?;
+        let key = match self.auth.compat.get().drops_leading_slash {
+            true => leading_slash::normalized(&sent_key)?,
+            false => sent_key.clone(),
+        };
         if let Some(traced) = flight.traced() {
             traced.is_about(key.as_ref());
         }
-        let fields = fields_as_used(&form, bucket, &key)?;
+        let fields = fields_as_used(&form, bucket, &sent_key)?;
         if let Some(policy) = &policy {
             policy.check(&fields, self.store.runtime().wall().0)?;
         }

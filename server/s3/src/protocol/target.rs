@@ -77,6 +77,11 @@ impl Target {
         })
     }
 
+    /// Changes the key as the setting `compat drop_leading_slash` asks, but not the raw path.
+    pub fn drop_leading_slash(&mut self) -> Result<(), S3Error> {
+        self.key.as_mut().map_or(Ok(()), super::leading_slash::normalize)
+    }
+
     /// Adds the request fields that S3 echoes for the error's code.
     pub fn annotate(&self, error: S3Error, method: &Method) -> S3Error {
         let bucket = self.bucket.as_deref().unwrap_or_default();

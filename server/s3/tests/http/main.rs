@@ -10,6 +10,7 @@ mod defaults;
 mod drive_requests;
 mod encryption;
 mod events;
+mod leading_slash;
 mod lifecycle;
 mod lock;
 mod multipart;

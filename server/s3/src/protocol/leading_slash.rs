@@ -1,0 +1,30 @@
+//! MinIO's treatment of keys that begin with a slash, for the setting `compat drop_leading_slash`.
+//!
+//! It applies after the signature, which covers the key as it was sent, and before authorisation.
+
+use bytes::Bytes;
+
+use crate::error::S3Error;
+
+/// The key without its leading slash, in which each other run of slashes counts as one. A key that
+/// does not begin with a slash is unchanged.
+pub(crate) fn normalize(key: &mut Bytes) -> Result<(), S3Error> {
+    if key.starts_with(b"/") {
+        *key = normalized(&String::from_utf8_lossy(key))?.into();
+    }
+    Ok(())
+}
+
+/// As [`normalize`], for text.
+pub(crate) fn normalized(key: &str) -> Result<String, S3Error> {
+    if !key.starts_with('/') {
+        return Ok(key.to_owned());
+    }
+    let segments: Vec<&str> = key.split('/').filter(|segment| !segment.is_empty()).collect();
+    // Resolving these would let a name leave the prefix that an application has put before it.
+    if segments.is_empty() || segments.iter().any(|segment| matches!(*segment, "." | "..")) {
+        let text = "A key that begins with a slash needs a name, and no segment may be . or ..";
+        return Err(S3Error::argument("key", key, text));
+    }
+    Ok(segments.join("/") + if key.ends_with('/') { "/" } else { "" })
+}
