@@ -115,6 +115,10 @@ pub struct Server {
     /// Start despite a check for a likely mistake; the error message names the check
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
     pub confirm: Vec<StartupCheck>,
+    /// Take over MinIO's drives despite a difference that `basalt minio check` names, as KIND or
+    /// KIND/SUBJECT; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub accept: Vec<String>,
     /// Flags of [`WITHOUT_EFFECT`] that were given.
     #[arg(skip)]
     pub without_effect: Vec<&'static str>,

@@ -8,6 +8,7 @@ mod certificates;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use basalt_admin::minio_import::Accepted;
 use basalt_cluster::peers::config::Cluster;
 use basalt_config::confirmation::{LikelyMistake, StartupCheck};
 use basalt_config::environment::{self, Environment};
@@ -65,6 +66,7 @@ pub struct Settings {
     pub warnings: Vec<String>,
     pub doubts: Vec<LikelyMistake>,
     pub confirmed: Vec<StartupCheck>,
+    pub accepted: Accepted,
 }
 
 /// What is printed, and how.
@@ -179,6 +181,7 @@ impl Settings {
         Ok(Self {
             doubts,
             confirmed,
+            accepted: accepted(server, environment)?,
             topology,
             adjustable,
             environment: environment.clone(),
@@ -201,6 +204,11 @@ impl Settings {
             warnings,
         })
     }
+}
+
+fn accepted(server: &Server, environment: &Environment) -> Result<Accepted, CommandError> {
+    let variable = environment.get("ACCEPT").map(|variable| variable.value);
+    Accepted::parse(server.accept.iter().map(String::as_str).chain(variable))
 }
 
 fn warn_of_parity(topology: &Topology, parity: &[ClassParity], warnings: &mut Vec<String>) {

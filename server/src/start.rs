@@ -50,13 +50,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
         })?;
     let is_first_start = drives::is_first_start(&paths);
     let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
-    let mut doubts = settings.doubts.clone();
-    if is_first_start {
-        doubts.extend(unmounted::doubt(&paths));
-    }
-    for warning in confirmation::enforce_checks(doubts, &settings.confirmed, is_first_start)? {
-        tracing::warn!("{warning}");
-    }
+    check_likely_mistakes(&settings, &paths, is_first_start)?;
     let allow_buffered = settings.allow_buffered;
     let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio };
     let mut examination = drives::examine_with(&paths, terms)?;
@@ -70,6 +64,21 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
         None => credentials::load_or_generate(&paths)?,
     };
     Ok(server_config(settings, this, examination.drives, credentials))
+}
+
+pub(crate) fn check_likely_mistakes(
+    settings: &Settings,
+    paths: &[PathBuf],
+    is_first_start: bool,
+) -> Result<(), CommandError> {
+    let mut doubts = settings.doubts.clone();
+    if is_first_start {
+        doubts.extend(unmounted::doubt(paths));
+    }
+    for warning in confirmation::enforce_checks(doubts, &settings.confirmed, is_first_start)? {
+        tracing::warn!("{warning}");
+    }
+    Ok(())
 }
 
 /// This node, and the paths of its drives.

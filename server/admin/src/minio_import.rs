@@ -5,17 +5,21 @@
 //! tier, replication target, webhook or identity provider.
 //!
 //! Invariant: whatever is not in the plan is named in a [`Finding`]. It is a refusal if serving
-//! without it would widen access, weaken the protection of data or make objects unreadable.
+//! without it would widen access, weaken the protection of data or make objects unreadable. Anything
+//! else that clients would notice is a [`Difference`], which the operator has to accept.
 
 mod buckets;
 mod differences;
+mod effective;
 mod estimate;
 mod findings;
 mod identities;
+mod lifecycle;
 mod plan;
 mod report;
 mod scan;
 mod settings;
+mod unsupported;
 mod write;
 
 use std::sync::Arc;
@@ -27,6 +31,7 @@ use basalt_settings::BaseConfig;
 use basalt_store::Store;
 use futures_util::future::LocalBoxFuture;
 
+pub use differences::{Accepted, Difference};
 pub use estimate::{Measurement, SetSpace, TimeEstimate};
 pub use findings::{Error, Finding};
 pub use plan::{Counts, Plan};
@@ -42,6 +47,7 @@ pub struct Setup {
     /// The name of the master key.
     pub master_key: Option<String>,
     pub base_config: Arc<BaseConfig>,
+    pub accepted: Accepted,
 }
 
 /// Reads and validates everything but the objects.
@@ -50,7 +56,10 @@ pub fn preflight<'a>(
     minio: &'a Deployment,
     setup: &'a Setup,
 ) -> LocalBoxFuture<'a, Result<Plan, Error>> {
-    Box::pin(async move { Plan::read(runtime, minio, setup).await?.accepted() })
+    Box::pin(async move {
+        let plan = Plan::read(runtime, minio, setup).await?;
+        plan.findings.verdict().map(|()| plan)
+    })
 }
 
 /// Returns when the import has ended. It can be repeated after an error or a crash.
@@ -71,7 +80,9 @@ pub fn run<'a>(
         if write::has_ended(store).await? {
             return Ok(());
         }
-        let plan = preflight(store.runtime(), minio, setup).await?;
+        // The differences were accepted before the drives were fenced, perhaps by an earlier start.
+        let plan = Plan::read(store.runtime(), minio, setup).await?;
+        plan.findings.require_no_refusals()?;
         write::import(store, identities, setup, &plan).await
     })
 }
@@ -90,6 +101,8 @@ pub fn check<'a>(
         let mut scan = scan::scan(runtime, minio, &plan, progress).await?;
         let time = estimate::time(runtime, minio, &mut scan).await;
         Ok(Report {
+            is_refused: plan.findings.verdict().is_err(),
+            root_access: plan.settings.effective.as_ref().is_none_or(|it| it.permits_root),
             found: plan.counts(),
             space: estimate::space(&scan.sets, free_bytes),
             time,
@@ -98,6 +111,7 @@ pub fn check<'a>(
             problems: scan.problems,
             refusals: plan.findings.refusals,
             left_behind: plan.findings.left_behind,
+            differences: plan.findings.differences,
         })
     })
 }

@@ -191,8 +191,14 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, C
     )
 }
 
-/// Describes directories that MinIO may be using. Creates, locks and refuses nothing.
-pub fn describe_in_use(paths: &[PathBuf], allow_buffered: bool) -> Vec<Drive> {
+/// Describes directories that MinIO may be using. Creates and locks nothing.
+pub fn describe_in_use(
+    paths: &[PathBuf],
+    allow_buffered: bool,
+) -> Result<Vec<Drive>, CommandError> {
+    let opened: Vec<_> =
+        paths.iter().map(|path| Directory::open(path).map(Place::Directory)).collect();
+    check_distinct(paths, &opened)?;
     let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio: true };
     let describe = |path: &PathBuf| {
         let device = fs::metadata(path).map_or(0, |found| found.dev());
@@ -200,7 +206,7 @@ pub fn describe_in_use(paths: &[PathBuf], allow_buffered: bool) -> Vec<Drive> {
     };
     let mut drives: Vec<_> = paths.iter().map(describe).collect();
     share_space(&mut drives);
-    drives
+    Ok(drives)
 }
 
 /// As [`examine`].

@@ -44,7 +44,8 @@ const POLLS_PER_MESSAGE: u64 = 50;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Run it as MinIO's user, with MinIO's arguments and environment; with several nodes, on all of them
-at the same time. Exit codes: 0 no problems, 1 problems, 2 invalid arguments.")]
+at the same time. Give it the same --accept and --confirm as the server.
+Exit codes: 0 no problems, 1 problems or differences that are not accepted, 2 invalid arguments.")]
 pub struct Check {
     #[command(flatten)]
     server: Server,
@@ -90,7 +91,7 @@ pub(super) fn run(
     }
 }
 
-/// The server's configuration, with the ports of the check.
+/// The server's configuration, with the ports of the check. It fails where [`start::prepare`] would.
 fn configure(
     check: &Check,
     global: &GlobalFlags,
@@ -101,7 +102,12 @@ fn configure(
         .map_err(|refusal| environment.locate(refusal))?;
     let credentials = super::setup::root_credentials(&settings)?.clone();
     let (this, paths) = start::local_paths(&settings)?;
-    let drives = drives::describe_in_use(&paths, settings.allow_buffered);
+    for warning in &settings.warnings {
+        tracing::warn!("{warning}");
+    }
+    drives::file_max(environment)?;
+    start::check_likely_mistakes(&settings, &paths, true)?;
+    let drives = drives::describe_in_use(&paths, settings.allow_buffered)?;
     let config = start::server_config(settings, this, drives, credentials);
     let mut config = start::node_config(&config, start::memory_budget(&config)?);
     let Some(cluster) = &mut config.cluster else { return Ok(config) };

@@ -65,7 +65,10 @@ impl Admin {
                 });
             }
             400 => "see docs/getting-started/migration.md for the order of the steps",
-            403 => "use the root credentials",
+            403 => {
+                "use the root credentials, with `api root_access=on`; for conversion, those of a \
+                 user with admin:Decommission are enough"
+            }
             500 | 503 => self.remedy,
             _ => OTHER_SERVER,
         };

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use basalt_admin::minio_import::Setup;
+use basalt_admin::minio_import::{Accepted, Setup};
 use basalt_cluster::takeover::description::{Description, KeyFingerprint};
 use basalt_cluster::takeover::fence::{self, SYSTEM_DIRECTORY};
 use basalt_cluster::takeover::survey::refused;
@@ -27,6 +27,7 @@ pub struct MinioSetup {
     /// The current one and the former one.
     master_keys: [Option<(String, [u8; 32])>; 2],
     file_users: Vec<String>,
+    accepted: Accepted,
 }
 
 impl fmt::Debug for MinioSetup {
@@ -42,6 +43,7 @@ impl MinioSetup {
             root_password: root.secret.clone(),
             master_keys: settings.sealing.master_keys(),
             file_users: settings.users.iter().map(|user| user.name.clone()).collect(),
+            accepted: settings.accepted.clone(),
         }
     }
 
@@ -56,6 +58,7 @@ impl MinioSetup {
             file_users: self.file_users.clone(),
             master_key: self.master_keys[0].as_ref().map(|(name, _)| name.clone()),
             base_config: Arc::clone(base_config),
+            accepted: self.accepted.clone(),
         }
     }
 

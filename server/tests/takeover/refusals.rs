@@ -72,6 +72,25 @@ fn an_unreadable_identity_stops_every_node() {
 }
 
 #[test]
+fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
+    let cluster = &mut cluster_of(&generate(testing::plain_layout()));
+    cluster.set("MINIO_AUDIT_KAFKA_ENABLE", "on");
+    assert_refused(cluster, "log-target/audit_kafka");
+    cluster.set("BASALT_ACCEPT", "log-targets");
+    steps::check(cluster, 2, "the kinds of differences are");
+    cluster.set("BASALT_ACCEPT", "log-target");
+    steps::check(cluster, 0, "Accepted differences");
+    cluster.set("BASALT_FILE_SIZE_MAX", "1");
+    steps::check(cluster, 2, "BASALT_FILE_SIZE_MAX");
+
+    cluster.set("BASALT_FILE_SIZE_MAX", "");
+    cluster.set("BASALT_ACCEPT", "");
+    cluster.serve(&[CONFIRM, &["--accept", "log-target/audit_kafka"]].concat());
+    cluster.kill_all();
+    cluster.serve(&[]);
+}
+
+#[test]
 fn a_bucket_with_the_name_of_one_of_basalts_files() {
     for name in ["basalt.data", "basalt.minio", "basalt.data.from-block-7"] {
         let mut generator = generate(testing::plain_layout());

@@ -61,6 +61,7 @@ impl Context<'_> {
             );
         }
         add_targets(&mut bucket, metadata, findings);
+        super::lifecycle::compare(self, &bucket.settings, findings);
         bucket
     }
 
@@ -88,11 +89,12 @@ impl Context<'_> {
             Document::Notification => {
                 let is_target = |name: &str| self.settings.has_event_target(name);
                 for (arn, error) in settings.add_notification(document, &is_target)? {
-                    let item = format!("notification rule of bucket {} for {arn}", settings.name());
-                    match arn.ends_with(":webhook") {
-                        true => findings.leave(item, error.message),
-                        false => findings.leave(item, "Basalt sends events only to webhooks"),
-                    }
+                    let cause = match arn.ends_with(":webhook") {
+                        true => &*error.message,
+                        false => "Basalt sends events only to webhooks",
+                    };
+                    let reason = format!("its rule for {arn} is dropped: {cause}");
+                    findings.differs("event-rule", settings.name(), reason);
                 }
             }
         }

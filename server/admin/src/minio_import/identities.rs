@@ -7,6 +7,7 @@ use basalt_iam::policy::{BUILTIN, Json};
 use basalt_iam::providers::ldap::Dn;
 use basalt_iam::providers::{FederatedUser, Providers};
 use basalt_minio::system::iam::{Credentials, Documents, ServiceAccount};
+use basalt_wire::secret::Secret;
 
 use super::Setup;
 use super::findings::Findings;
@@ -21,6 +22,14 @@ pub(super) struct PlannedIdentities {
     pub users: BTreeMap<String, User>,
     pub ldap_mappings: BTreeMap<String, DirectoryEntry>,
     pub access_keys: BTreeMap<String, AccessKey>,
+    pub sessions: Vec<PlannedSession>,
+}
+
+/// Temporary credentials, described as an access key.
+pub(super) struct PlannedSession {
+    pub name: String,
+    pub key: AccessKey,
+    pub token: Secret,
 }
 
 impl PlannedIdentities {
@@ -37,6 +46,7 @@ impl PlannedIdentities {
         planner.add_groups();
         planner.add_ldap_mappings();
         planner.add_access_keys();
+        planner.add_sessions();
         planner.planned
     }
 }
@@ -198,9 +208,44 @@ impl Planner<'_> {
             {
                 Ok(Ok(key)) => drop(self.planned.access_keys.insert(name.clone(), key)),
                 Ok(Err(reason)) => self.findings.unsupported(item, reason),
+                Err(reason) if self.worked_in_minio(account) => {
+                    let reason = format!("requests with it are refused, because {reason}");
+                    self.findings.differs("access-key", name, reason);
+                }
                 Err(reason) => self.findings.leave(item, reason),
             }
         }
+    }
+
+    fn add_sessions(&mut self) {
+        for (name, (account, token)) in &self.documents.sessions {
+            let has_expired = account.expires_ms.is_none_or(|expires_ms| expires_ms <= self.now_ms);
+            if has_expired || !account.credentials.is_enabled {
+                continue;
+            }
+            let guest = self.federated_parent(account).map_err(Invalid::from);
+            match guest.and_then(|guest| self.access_key(name, account, guest)) {
+                Ok(key) => {
+                    let (name, token) = (name.clone(), token.clone());
+                    self.planned.sessions.push(PlannedSession { name, key, token });
+                }
+                Err(reason) if self.worked_in_minio(account) => {
+                    let reason = format!("requests with them are refused: {reason}");
+                    self.findings.differs("temporary-credentials", name, reason);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// False for the key of a local user who was removed.
+    fn worked_in_minio(&self, account: &ServiceAccount) -> bool {
+        let ServiceAccount { parent, claims, credentials, .. } = account;
+        let has_parent = ["ldapUser", "sub", "roleArn"].iter().any(|it| claims.contains_key(*it))
+            || self.documents.federated_policies.contains_key(parent)
+            || self.documents.users.contains_key(parent)
+            || *parent == self.setup.root_user;
+        credentials.is_enabled && has_parent
     }
 
     /// `None` for root and local users. Fails if the parent does not exist.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, SpawnBlocking};
@@ -11,11 +12,11 @@ use basalt_minio::system::{self, bucket::BucketMetadata, config, encryption, iam
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
-use super::Setup;
 use super::buckets::{self, PlannedBucket};
 use super::findings::{Error, Finding, Findings, lines};
 use super::identities::PlannedIdentities;
 use super::settings::PlannedSettings;
+use super::{Difference, Setup, unsupported};
 use crate::calls::tiers;
 
 const READS_AT_ONCE: usize = 32;
@@ -37,6 +38,7 @@ pub struct Counts {
     pub groups: usize,
     pub policies: usize,
     pub access_keys: usize,
+    pub temporary_credentials: usize,
     pub ldap_mappings: usize,
     pub tiers: usize,
     pub replication_targets: usize,
@@ -49,12 +51,13 @@ impl Plan {
         minio: &Deployment,
         setup: &Setup,
     ) -> Result<Self, Error> {
-        let (source, mut findings) = (Source { runtime, minio }, Findings::default());
+        let (source, mut findings) = (Source { runtime, minio }, Findings::new(&setup.accepted));
         let now_ms = runtime.wall().0;
         source.check_activity(&mut findings).await?;
         let sections = source.encrypted(config::SETTINGS, config::sections).await;
         let sections = findings.require("server settings", sections)?.flatten().unwrap_or_default();
-        let settings = PlannedSettings::new(&sections, &setup.base_config, &mut findings);
+        let settings = PlannedSettings::new(&sections, setup, &mut findings);
+        source.check_queues(&settings, &mut findings).await?;
         let documents = source.identities(&mut findings).await?;
         let identities =
             PlannedIdentities::new(&documents, (setup, &settings.providers), now_ms, &mut findings);
@@ -77,11 +80,8 @@ impl Plan {
         Ok(Self { settings, identities, tiers, buckets, findings })
     }
 
-    pub(super) fn accepted(self) -> Result<Self, Error> {
-        match self.findings.refusals.is_empty() {
-            true => Ok(self),
-            false => Err(Error::Refused(self.findings.refusals)),
-        }
+    pub fn differences(&self) -> &[Difference] {
+        &self.findings.differences
     }
 
     pub fn left_behind(&self) -> &[Finding] {
@@ -95,6 +95,7 @@ impl Plan {
             groups: self.identities.groups.len(),
             policies: self.identities.policies.len(),
             access_keys: self.identities.access_keys.len(),
+            temporary_credentials: self.identities.sessions.len(),
             ldap_mappings: self.identities.ldap_mappings.len(),
             tiers: self.tiers.len(),
             replication_targets: self.buckets.iter().map(|bucket| bucket.targets.len()).sum(),
@@ -119,6 +120,7 @@ impl fmt::Display for Counts {
             groups,
             policies,
             access_keys,
+            temporary_credentials,
             ldap_mappings,
             tiers,
             replication_targets,
@@ -127,7 +129,7 @@ impl fmt::Display for Counts {
             f,
             "buckets {buckets}, users {users}, groups {groups}, policies {policies}, access keys \
              {access_keys}, LDAP mappings {ldap_mappings}, tiers {tiers}, replication targets \
-             {replication_targets}"
+             {replication_targets}, temporary credentials {temporary_credentials}"
         )
     }
 }
@@ -204,10 +206,10 @@ impl Source<'_> {
 
     async fn identities(&self, findings: &mut Findings) -> Result<iam::Documents, Error> {
         let listed = system::list(self.minio, iam::FOLDER).await;
-        let (mut names, mut temporary) = (Vec::new(), 0);
+        let (mut names, mut temporary) = (Vec::new(), Vec::new());
         for (name, object) in findings.require("list of identities", listed)?.unwrap_or_default() {
             if iam::is_temporary(&name) {
-                temporary += 1;
+                temporary.push(name);
                 continue;
             }
             let Some(object) = findings.require(&name, object)? else { continue };
@@ -218,12 +220,6 @@ impl Source<'_> {
                 }
                 (true, None) => {}
             }
-        }
-        if temporary > 0 {
-            findings.leave(
-                format!("temporary credentials ({temporary})"),
-                "their users must sign in again",
-            );
         }
         let reads = names
             .iter()
@@ -236,7 +232,54 @@ impl Source<'_> {
                 read.and_then(|json| json.map_or(Ok(()), |json| documents.add(name, &json)));
             findings.require(name, added)?;
         }
+        self.add_sessions(&temporary, &mut documents, findings).await?;
         Ok(documents)
+    }
+
+    /// Unreadable temporary credentials are no refusal: their clients can get new ones.
+    async fn add_sessions(
+        &self,
+        names: &[String],
+        documents: &mut iam::Documents,
+        findings: &mut Findings,
+    ) -> Result<(), Error> {
+        let reads = names
+            .iter()
+            .map(async |name| (name, self.encrypted(name, |json| Ok(json.to_vec())).await));
+        let mut reads = stream::iter(reads).buffered(READS_AT_ONCE);
+        while let Some((name, read)) = reads.next().await {
+            let add = |json: Vec<u8>| documents.add_session(name, &json, self.minio.keys());
+            match read.and_then(|json| json.map_or(Ok(()), add)) {
+                Ok(()) => {}
+                Err(basalt_minio::Error::Unavailable(reason)) => {
+                    return Err(Error::Unavailable(format!(
+                        "cannot read MinIO's {name}: {reason}"
+                    )));
+                }
+                Err(error) => {
+                    let reason = format!("requests with them are refused: {error}");
+                    findings.differs("temporary-credentials", iam::session_name(name), reason);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sees only the directories of this node.
+    async fn check_queues(
+        &self,
+        settings: &PlannedSettings,
+        findings: &mut Findings,
+    ) -> Result<(), Error> {
+        for (target, directory) in &settings.queues {
+            let path = PathBuf::from(directory);
+            let read = self.runtime.spawn_blocking(move || unsupported::has_queued_entries(&path));
+            if read.await.map_err(|error| Error::Unavailable(error.to_string()))? {
+                let reason = format!("the entries that wait in {directory} are never delivered");
+                findings.differs("queue", target, reason);
+            }
+        }
+        Ok(())
     }
 
     async fn tiers(&self, findings: &mut Findings) -> Result<BTreeMap<String, Tier>, Error> {

@@ -8,7 +8,9 @@ use serde::Serialize;
 use super::estimate::{PASSES, READS_AT_ONCE};
 use super::findings::lines;
 use super::scan::SMALL_BYTES_MAX;
-use super::{Counts, Finding, Measurement, ObjectCounts, Progress, SetSpace, TimeEstimate};
+use super::{
+    Counts, Difference, Finding, Measurement, ObjectCounts, Progress, SetSpace, TimeEstimate,
+};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
@@ -22,11 +24,16 @@ pub struct Report {
     /// Objects and uploads that cannot be carried over.
     pub problems: Vec<Finding>,
     pub refusals: Vec<Finding>,
+    pub differences: Vec<Difference>,
+    pub root_access: bool,
+    #[serde(skip)]
+    pub(super) is_refused: bool,
 }
 
 impl Report {
+    /// Whether a first start with the same arguments would refuse.
     pub fn is_refused(&self) -> bool {
-        !self.refusals.is_empty()
+        self.is_refused
     }
 
     /// Whether the takeover is refused, or conversion would not cover every object and upload.
@@ -50,6 +57,13 @@ impl Display for Report {
         writeln!(f, "Space for conversion, on each drive:")?;
         self.space.iter().try_for_each(|set| writeln!(f, "  {set}"))?;
         writeln!(f, "\n{}", self.time)?;
+        if !self.root_access {
+            writeln!(
+                f,
+                "Root stays disabled (api root_access=off): convert as a user with \
+                 admin:Decommission.\n"
+            )?;
+        }
         for (title, findings) in [
             ("Left behind", &self.left_behind),
             ("Objects and uploads that cannot be carried over", &self.problems),
@@ -59,7 +73,20 @@ impl Display for Report {
                 writeln!(f, "{title} ({}):{}\n", findings.len(), lines(findings))?;
             }
         }
+        for (title, accepted) in
+            [("Accepted differences from MinIO", true), ("Differences from MinIO", false)]
+        {
+            let found: Vec<_> =
+                self.differences.iter().filter(|it| it.accepted == accepted).collect();
+            if !found.is_empty() {
+                writeln!(f, "{title} ({}):{}\n", found.len(), lines(&found))?;
+            }
+        }
         f.write_str(match (self.is_refused(), self.has_problems()) {
+            (true, _) if self.refusals.is_empty() => {
+                "Result: Basalt can take over these drives once each difference is removed, or \
+                 accepted with --accept NAME."
+            }
             (true, _) => "Result: Basalt cannot take over these drives yet.",
             (false, true) => "Result: Basalt can take over these drives, with the problems above.",
             (false, false) => "Result: Basalt can take over these drives.",

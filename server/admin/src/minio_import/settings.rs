@@ -7,58 +7,57 @@ use basalt_iam::providers::Providers;
 use basalt_minio::system::config;
 use basalt_settings::{BaseConfig, DynamicConfig};
 
+use super::effective::{self, EffectiveSection};
 use super::findings::Findings;
+use super::{Setup, unsupported};
 
-/// Subsystems that hold identities or keys, or decide access, and the key that enables each.
-const EXTERNAL_SERVICES: [(&str, &str); 5] = [
-    ("etcd", "endpoints"),
-    ("kms_kes", "endpoint"),
-    ("kms_vault", "endpoint"),
-    ("policy_opa", "url"),
-    ("policy_plugin", "url"),
-];
 /// The settings that a takeover turns on, so that clients keep getting MinIO's answers.
 const TURNED_ON: &[&str] = &["compat drop_leading_slash=on"];
-const NEEDS_SERVICE: &str =
-    "Basalt cannot use this service for identities, keys or access decisions";
-const UNSUPPORTED: &str = "Basalt does not support it";
 
 pub(super) struct PlannedSettings {
     pub stored: Stored,
     /// The result together with the environment; `None` if the settings are refused.
     pub effective: Option<DynamicConfig>,
     pub providers: Providers,
+    /// Whether MinIO compresses new objects.
+    pub compresses: bool,
+    /// The name and `queue_dir` of MinIO's webhooks.
+    pub queues: Vec<(String, String)>,
 }
 
 impl PlannedSettings {
     pub(super) fn new(
         sections: &[config::Section],
-        base: &BaseConfig,
+        setup: &Setup,
         findings: &mut Findings,
     ) -> Self {
-        for (subsystem, key) in EXTERNAL_SERVICES {
-            let variable = format!("{subsystem}_{key}").to_uppercase();
-            if base.environment.names().any(|name| name == variable) {
-                findings.unsupported(format!("variable MINIO_{variable}"), NEEDS_SERVICE);
-            }
-        }
+        let base = &*setup.base_config;
+        let of_minio = effective::sections(sections, &base.environment);
         let mut stored = Stored::default().with(&TURNED_ON.join("\n")).expect("valid settings");
-        for source in sections {
-            match Section::parse(&source.name) {
-                Some(section) => add_section(&mut stored, &section, source, findings),
-                None if source.is_enabled() => report_subsystem(&source.name, findings),
-                None => {}
-            }
-        }
+        sections.iter().for_each(|source| add_section(&mut stored, source));
+        of_minio.iter().for_each(|source| keep_webhook_off(&mut stored, source, findings));
         drop_impossible_parity(&mut stored, base, findings);
         let effective = base
             .consider(&stored)
             .map_err(|reason| findings.unsupported("server settings", reason))
             .ok();
+        for source in &of_minio {
+            unsupported::report_section(source, effective.as_ref(), findings);
+        }
+        unsupported::report_variables(&base.environment, setup.master_key.is_some(), findings);
+        if let Some(config) = &effective {
+            compare_regions(effective::region(sections, &base.environment), config, findings);
+        }
         // An error here has been reported above.
         let providers =
             Providers::decide(&base.environment.over(stored.as_variables())).unwrap_or_default();
-        Self { stored, effective, providers }
+        let enabled = || of_minio.iter().filter(|source| source.is_enabled());
+        let compresses = enabled().any(|source| source.name() == "compression");
+        let queues = enabled()
+            .filter(|source| source.subsystem().ends_with("_webhook"))
+            .filter_map(|it| Some((it.name().to_owned(), it.values().get("queue_dir")?.clone())))
+            .collect();
+        Self { stored, effective, providers, compresses, queues }
     }
 
     pub(super) fn has_event_target(&self, name: &str) -> bool {
@@ -66,24 +65,9 @@ impl PlannedSettings {
     }
 }
 
-fn report_subsystem(name: &str, findings: &mut Findings) {
-    let item = format!("setting {name}");
-    if EXTERNAL_SERVICES.iter().any(|(subsystem, _)| *subsystem == name) {
-        findings.unsupported(item, NEEDS_SERVICE);
-    } else if name == "compression" {
-        findings
-            .leave(item, "compressed objects stay readable, and new objects are not compressed");
-    } else {
-        findings.differs("setting", name, UNSUPPORTED);
-    }
-}
-
-fn add_section(
-    stored: &mut Stored,
-    section: &Section<'_>,
-    source: &config::Section,
-    findings: &mut Findings,
-) {
+/// [`unsupported`] reports the values that are left out.
+fn add_section(stored: &mut Stored, source: &config::Section) {
+    let Some(section) = &Section::parse(&source.name) else { return };
     let subsystem = section.subsystem;
     for (key, value) in &source.values {
         let is_retired =
@@ -91,25 +75,35 @@ fn add_section(
         if is_retired || (subsystem.name, key.as_str(), value.as_str()) == USUAL_OF_MINIO {
             continue;
         }
-        let item = format!("setting {} {key}", source.name);
-        // The error would quote the value, which may be a secret.
-        match (stored.add(section, key, value.clone()), key.as_str()) {
-            (Ok(()), "queue_dir") => {
-                findings.leave(
-                    format!("entries that MinIO queued in {value}"),
-                    "they are not delivered",
-                );
-            }
-            (Ok(()), _) => {}
-            (Err(_), "root_access") => {
-                findings.unsupported(item, "Basalt cannot disable the root user")
-            }
-            (Err(_), _) => findings.leave(item, UNSUPPORTED),
-        }
+        // MinIO disables root for any value but `on`.
+        let value = if key == "root_access" && value != "on" { "off" } else { value.as_str() };
+        let _ = stored.add(section, key, value.to_owned());
     }
     // MinIO stores `enable=off` by default. It must not disable an endpoint from the environment.
     if stored.lacks_endpoint(section) {
         stored.unset(section, "enable");
+    }
+}
+
+/// An endpoint in the environment enables a webhook in Basalt, but not in MinIO.
+fn keep_webhook_off(stored: &mut Stored, source: &EffectiveSection, findings: &mut Findings) {
+    if let Some(variable) = source.variable("endpoint").filter(|_| !source.is_enabled())
+        && let Some(section) = Section::parse(source.name())
+        && stored.add(&section, "enable", "off".to_owned()).is_ok()
+    {
+        findings.leave(format!("variable {variable}"), "this webhook is not enabled in MinIO");
+    }
+}
+
+/// Basalt reads the variables of the region in another order than MinIO.
+fn compare_regions(of_minio: Option<&str>, config: &DynamicConfig, findings: &mut Findings) {
+    let own = config.region.as_deref();
+    if own != of_minio {
+        let [own, of_minio] = [own, of_minio].map(|region| region.unwrap_or("any region"));
+        let reason = format!(
+            "clients must sign for {own} instead of {of_minio}; use only MINIO_SITE_REGION"
+        );
+        findings.differs("setting", "site.region", reason);
     }
 }
 

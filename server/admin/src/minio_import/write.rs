@@ -20,6 +20,7 @@ use basalt_store::minio::Phase;
 use futures_util::{StreamExt, stream};
 
 use super::buckets::PlannedBucket;
+use super::identities::PlannedSession;
 use super::{Error, Finding, Plan, Setup};
 
 /// Drives flush concurrent writes together, and the buckets' waits for their caches overlap.
@@ -61,6 +62,15 @@ pub(super) async fn import(
         .await?;
     writer.put_all(&planned.ldap_mappings).await?;
     writer.put_all(&planned.access_keys).await?;
+    // The sessions of one federated user share a record, so they are written one at a time.
+    let mut by_parent = BTreeMap::<_, Vec<_>>::new();
+    for session in &planned.sessions {
+        by_parent
+            .entry(session.key.guest.as_ref().map_or(&session.name, |it| &it.name))
+            .or_default()
+            .push(session);
+    }
+    writer.for_each(by_parent.values(), async |all| writer.put_sessions(all).await).await?;
     writer.put_all(&plan.tiers).await?;
     writer.for_each(&plan.buckets, async |bucket| writer.put_bucket(bucket).await).await?;
 
@@ -72,6 +82,10 @@ pub(super) async fn import(
     })?;
     for finding in plan.left_behind() {
         tracing::warn!("not imported from MinIO: {finding}");
+    }
+    for difference in plan.differences() {
+        let (name, reason) = (difference.name(), &difference.reason);
+        tracing::warn!(?name, ?reason, "accepted difference from MinIO");
     }
     store.minio().finish_import().await?;
     tracing::info!("imported from MinIO: {}", plan.counts());
@@ -126,6 +140,14 @@ impl Writer<'_> {
     async fn put<T: IamRecord + Clone>(&self, name: &str, record: &T) -> Result<(), Error> {
         let put = self.identities.change(name, |_| Ok::<_, Infallible>(Some(record.clone())));
         put.await.map_err(|IdentityUpdateError::Failed(error)| error.into())
+    }
+
+    async fn put_sessions(&self, sessions: &[&PlannedSession]) -> Result<(), Error> {
+        for PlannedSession { name, key, token } in sessions {
+            self.put(name, &self.identities.minio_session(name, key, token.reveal()).await?)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn put_bucket(&self, bucket: &PlannedBucket) -> Result<(), Error> {

@@ -1,17 +1,19 @@
 //! Imports generated MinIO drives, and looks at the result as clients do.
 
 mod check;
+mod differences;
 mod refusals;
+mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_admin::minio_import::{self, Error, Finding, Plan, Setup};
+use basalt_admin::minio_import::{self, Accepted, Difference, Error, Finding, Plan, Setup};
 use basalt_config::environment::Environment;
 use basalt_engine::seam::Spawn;
 use basalt_fixture::admin::{self, ROOT};
 use basalt_fixture::world::World;
-use basalt_minio::system::testing::{binary, service_account};
+use basalt_minio::system::testing::{binary, service_account, session_token};
 use basalt_minio::testing::{Generator, keys, layout};
 use basalt_s3::testing::{ACCESS, NOW_MS};
 use basalt_settings::BaseConfig;
@@ -61,6 +63,16 @@ impl Minio {
         self.iam(&format!("service-accounts/{name}/identity.json"), &document);
     }
 
+    /// Adds temporary credentials that expire in `ms`, and returns their token.
+    fn session(&mut self, name: &str, parent: &str, claims: &Value, key: &str, ms: u64) -> String {
+        let (mut document, token) =
+            (service_account(parent, SECRET, claims), session_token(key, claims));
+        document["credentials"]["sessionToken"] = token.as_str().into();
+        document["credentials"]["expiration"] = date::iso(NOW_MS + ms).into();
+        self.iam(&format!("sts/{name}/identity.json"), &document);
+        token
+    }
+
     /// Takes lines of `mc admin config set`.
     fn settings(&mut self, lines: &[&str]) {
         let mut document = json!({});
@@ -75,8 +87,18 @@ impl Minio {
     }
 
     fn preflight(&self, world: &World) -> Result<Plan, Error> {
+        self.preflight_with(world, setup())
+    }
+
+    /// The plan, with these differences accepted.
+    fn accepting(&self, world: &World, names: &str) -> Plan {
+        let accepted = Accepted::parse([names]).unwrap();
+        self.preflight_with(world, Setup { accepted, ..setup() }).unwrap()
+    }
+
+    fn preflight_with(&self, world: &World, setup: Setup) -> Result<Plan, Error> {
         let (runtime, minio) = (world.store.runtime().clone(), self.0.deployment().0);
-        let preflight = async move { minio_import::preflight(&runtime, &minio, &setup()).await };
+        let preflight = async move { minio_import::preflight(&runtime, &minio, &setup).await };
         world.simulation.block_on(&world.runtime, preflight)
     }
 
@@ -105,6 +127,7 @@ fn setup() -> Setup {
         file_users: vec!["alice".to_owned()],
         master_key: None,
         base_config,
+        accepted: Accepted::default(),
     }
 }
 
@@ -151,6 +174,10 @@ fn items(findings: &[Finding]) -> Vec<&str> {
     findings.iter().map(|finding| finding.item.as_str()).collect()
 }
 
+fn names(differences: &[Difference]) -> Vec<String> {
+    differences.iter().map(Difference::name).collect()
+}
+
 #[test]
 fn identities_keep_their_restrictions() {
     let (world, mut minio) = (World::new(1), Minio::new());
@@ -170,7 +197,7 @@ fn identities_keep_their_restrictions() {
         &json!({ "status": "enabled", "members": ["member", "gone"] }),
     );
     minio.mapping("groups/team", "not-a");
-    minio.iam("sts/TEMPORARY/identity.json", &user("on"));
+    minio.session("TEMPORARY", "writer", &json!({}), "minioadmin", 60_000);
     let only_b = restricted_by(&policy("Allow", "b"));
     minio.access_key("inherits", "limited", &inherited(), &[]);
     minio.access_key("narrow", "writer", &only_b, &[]);
@@ -185,7 +212,6 @@ fn identities_keep_their_restrictions() {
     assert_eq!(
         items(minio.preflight(&world).unwrap().left_behind()),
         [
-            "temporary credentials (1)",
             "policy missing of user limited",
             "member gone of group team",
             "access key expired of writer",
@@ -226,10 +252,7 @@ fn access_keys_of_federated_users_work_while_their_providers_are_offline() {
     claims["roleArn"] = "arn:minio:iam:::role/removed".into();
     minio.access_key("by-role", "third", &claims, &[]);
 
-    assert_eq!(
-        items(minio.preflight(&world).unwrap().left_behind()),
-        ["access key by-role of third"]
-    );
+    assert_eq!(names(minio.accepting(&world, "access-key").differences()), ["access-key/by-role"]);
     minio.import(&world);
     assert_eq!(
         ["ldap", "by-claim", "demoted", "by-role"].map(|key| writable(&world, key)),
@@ -314,16 +337,9 @@ fn assert_configured(world: &World) {
 #[test]
 fn settings_are_imported_or_named() {
     let (world, minio) = (World::new(1), configured());
-    let plan = minio.preflight(&world).unwrap();
-    assert_eq!(
-        items(plan.left_behind()),
-        [
-            "setting notify_kafka:log",
-            "setting subnet license",
-            "setting storage_class rrs",
-            "notification rule of bucket full for arn:minio:sqs::log:kafka",
-        ]
-    );
+    let plan = minio.accepting(&world, "event-target,event-rule");
+    assert_eq!(items(plan.left_behind()), ["setting storage_class rrs", "setting subnet license"]);
+    assert_eq!(names(plan.differences()), ["event-target/notify_kafka:log", "event-rule/full"]);
     assert!(!plan.to_string().contains(SECRET), "{plan}");
     minio.import(&world);
     assert_configured(&world);

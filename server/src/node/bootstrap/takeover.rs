@@ -131,6 +131,11 @@ async fn check(
     match minio_import::preflight(&runtime, &minio, &setup).await {
         Ok(_) => Ok(Some(survey)),
         Err(minio_import::Error::Unavailable(cause)) => Err(Obstacle::Unavailable(cause)),
+        Err(differences @ minio_import::Error::Differs(_)) => Err(Obstacle::Refused(refused(
+            differences.to_string(),
+            "remove each difference, or accept it with --accept NAME or BASALT_ACCEPT=NAME. This \
+             start changed nothing",
+        ))),
         Err(findings) => Err(Obstacle::Refused(refused(
             findings.to_string(),
             "correct this, and verify it with `basalt minio check`. This start changed nothing",

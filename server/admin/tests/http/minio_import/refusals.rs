@@ -60,7 +60,6 @@ fn restrictions_that_cannot_be_enforced() {
 #[test]
 fn server_settings() {
     for (item, line) in [
-        ("setting api root_access", "api root_access=off"),
         ("setting etcd", "etcd endpoints=http://etcd.test"),
         ("setting policy_plugin", "policy_plugin url=http://plugin.test"),
         ("server settings", "identity_ldap server_addr=ldap.test"),
