@@ -125,13 +125,14 @@ fn generate(
     for (bucket, (name, versioning)) in BUCKETS.into_iter().enumerate() {
         generator.bucket(name);
         for (index, key) in KEYS.into_iter().enumerate() {
-            let mut old = Vec::new();
+            let (mut old, mut previous) = (Vec::new(), None);
             for _ in 0..prng.below(5) {
-                let put = Put {
-                    pool: prng.index(pools.len()),
-                    ..draw_put(prng, versioning, encryptions)
-                };
+                // Within a pool, the later of two writes with the same time is the newer version.
+                let tied = previous.filter(|_| prng.below(3) == 0);
+                let (pool, time_ns) = tied.unwrap_or_else(|| (prng.index(pools.len()), None));
+                let put = Put { pool, time_ns, ..draw_put(prng, versioning, encryptions) };
                 let written = generator.put(name, key, &put);
+                previous = Some((pool, Some(written.time_ns)));
                 let etag = Etag { md5: written.etag.0, parts: written.etag.1 }.to_string();
                 let content = put.parts.iter().flat_map(|(_, part)| part.clone()).collect();
                 expected.bodies.borrow_mut().insert(etag.clone(), content);
@@ -164,7 +165,9 @@ fn draw_put(prng: &mut Prng, versioning: Versioning, encryptions: &[Encryption])
         ),
         _ => Put::new(body(prng)),
     };
-
+    // A copy inherits checksums that are encrypted with the key of its source.
+    let put =
+        if prng.coin() { put.header("x-minio-internal-crc", " \0\x04\0inherited") } else { put };
     Put {
         is_versioned,
         is_compressed: prng.below(5) == 0,

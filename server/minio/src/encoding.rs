@@ -95,9 +95,8 @@ impl Encoding {
             checksums: attributes.internal.get("crc").cloned().unwrap_or_default().into(),
             are_checksums_encrypted: is_encrypted,
         };
-        let is_consistent = encoding.has_valid_sizes()
-            && encoding.stored_size() == record.stored_size
-            && (!is_compressed || total.is_none_or(|total| total == encoding.size()));
+        let is_consistent =
+            encoding.has_valid_sizes() && encoding.stored_size() == record.stored_size;
         is_consistent.then_some(encoding).ok_or_else(inconsistent)
     }
 
@@ -143,15 +142,15 @@ impl Encoding {
         !self.checksums.is_empty()
     }
 
-    /// The checksums of an encrypted object need its object key.
-    pub fn checksums(&self, key: Option<&[u8; 32]>) -> Result<Vec<Checksum>> {
-        let parsed = if self.are_checksums_encrypted && self.has_checksums() {
-            let key = hmac(key.ok_or_else(missing_key)?, b"object-checksum");
-            dare::decrypt(&key, &self.checksums).and_then(|plain| checksum::parse(&plain))
-        } else {
-            checksum::parse(&self.checksums)
-        };
-        parsed.ok_or_else(|| damaged("the checksums of a version are malformed"))
+    /// Those of an encrypted object need its object key. A copy inherits the stored bytes of its
+    /// source's checksums, whatever key they had, and MinIO returns none if they do not decode.
+    pub fn checksums(&self, key: Option<&[u8; 32]>) -> Vec<Checksum> {
+        if !self.are_checksums_encrypted || !self.has_checksums() {
+            return checksum::parse(&self.checksums);
+        }
+        let plain =
+            key.and_then(|key| dare::decrypt(&hmac(key, b"object-checksum"), &self.checksums));
+        checksum::parse(&plain.unwrap_or_default())
     }
 
     /// A decoder for a range of the client's bytes, and the range of stored bytes to feed it. It

@@ -170,17 +170,16 @@ impl Envelope {
     }
 
     /// The object key for SSE-S3 and SSE-KMS. A stored context overrides members of `context`.
-    pub(crate) fn open(&self, keys: &Keys, path: &[u8], mut context: Context) -> Result<[u8; 32]> {
-        if let Sse::Kms { context: stored, .. } = &self.sse
-            && !stored.is_empty()
-        {
-            let stored: Option<Context> = from_base64(stored)
-                .and_then(|json| serde_json::from_slice(&json).ok())
-                .ok_or_else(|| damaged("the encryption context is malformed"))?;
-            context.extend(stored.unwrap_or_default());
+    pub(crate) fn open(&self, keys: &Keys, path: &[u8], context: Context) -> Result<[u8; 32]> {
+        let open = |context| keys.open_data_key(&self.key_id, &self.data_key, context);
+        let mut extended = context.clone();
+        if let Sse::Kms { context: stored, .. } = &self.sse {
+            let stored = from_base64(stored).and_then(|json| serde_json::from_slice(&json).ok());
+            extended.extend::<Context>(stored.unwrap_or_default());
         }
+        // A copy without a context of its own inherits that of its source, to which its key is not bound.
+        let outer = open(&extended).or_else(|_| open(&context))?;
         let domain = if self.sse == Sse::S3 { "SSE-S3" } else { "SSE-KMS" };
-        let outer = keys.open_data_key(&self.key_id, &self.data_key, &context)?;
         let key = self.sealed.unseal(&outer, domain, path);
         key.ok_or_else(|| damaged("the data key does not open the object key"))
     }

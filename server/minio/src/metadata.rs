@@ -30,6 +30,8 @@ pub(crate) struct Record {
     pub data_directory: Option<[u8; 16]>,
     pub parts: Vec<PartRecord>,
     pub attributes: Attributes,
+    /// The hash of the version in its header, or zeros if the file has no headers.
+    pub signature: [u8; 4],
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,8 +103,15 @@ impl Record {
     pub(crate) fn is_same_write(&self, other: &Self) -> bool {
         let summary = |it: &Self| (it.id, it.time_ns, it.is_marker, it.stored_size, it.coding);
         let part = |part: &PartRecord| (part.number, part.stored_size);
+        // Two writes of the null version can have the same time and size.
         summary(self) == summary(other)
+            && (self.data_directory == other.data_directory || self.etag() == other.etag())
             && self.parts.iter().map(part).eq(other.parts.iter().map(part))
+    }
+
+    pub(crate) fn etag(&self) -> Option<&str> {
+        let text = |name| self.attributes.text(name);
+        Some(text("etag").or_else(|| text("md5sum"))?.trim_matches('"'))
     }
 
     /// The version id, as clients and the map of inline data spell it.
@@ -124,7 +133,7 @@ impl Record {
 
     /// Only a hint: a copy inherits the mark of its source, and may have part files all the same.
     pub(crate) fn is_inline(&self) -> bool {
-        self.attributes.internal.contains_key("inline-data") && !self.is_tiered()
+        self.attributes.internal.contains_key("inline-data") && self.has_local_data()
     }
 
     pub(crate) fn has_local_data(&self) -> bool {

@@ -1,12 +1,12 @@
 //! Everything that a deployment has for one key, joined over its pools. No I/O.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::message::Found;
 use crate::metadata::{Record, json};
+use crate::order::{self, Counted};
 use crate::path::{self, XL_JSON, XL_META};
 use crate::quorum::{SetVotes, Vote, precedence};
 use crate::version::{Location, Name};
@@ -18,7 +18,7 @@ const EMPTY_MD5: &[u8] = b"d41d8cd98f00b204e9800998ecf8427e";
 
 #[derive(Clone, Debug, Default)]
 pub struct Object {
-    /// The visible versions, newest first, strictly ordered by time and id.
+    /// The visible versions, newest first. Several may have the same time.
     pub versions: Vec<Version>,
     /// Free versions, and deleted versions whose deletion is still to be replicated.
     pub hidden: Vec<Version>,
@@ -58,11 +58,7 @@ impl Object {
             counted.extend(decision.counted.into_iter().map(|record| (record, set)));
             remains.extend(decision.remains);
         }
-        counted.sort_by(|(a, _), (b, _)| {
-            let by_time = (a.id, b.time_ns).cmp(&(b.id, a.time_ns));
-            by_time.then_with(|| precedence(b).cmp(&precedence(a)))
-        });
-        counted.dedup_by_key(|(record, _)| record.id);
+        keep_one_per_id(&mut counted);
         for (record, drives) in remains {
             let same_id = counted.binary_search_by_key(&record.id, |(other, _)| other.id);
             if !same_id.is_ok_and(|at| counted[at].0.time_ns >= record.time_ns) {
@@ -71,7 +67,7 @@ impl Object {
                     Some(format!("version {id} is on {drives} of the drives, below its quorum"));
             }
         }
-        counted.sort_by_key(|(record, _)| Reverse((record.time_ns, record.id)));
+        order::newest_first(&mut counted)?;
         for (record, set) in counted {
             let list = if record.is_hidden() { &mut object.hidden } else { &mut object.versions };
             list.push(Version::new(set.name.clone(), record, Location::Shards(set.clone()))?);
@@ -137,6 +133,20 @@ impl Object {
         object.versions.push(Version::new(name, Arc::new(record), Location::File(path))?);
         Ok(object)
     }
+}
+
+/// Sorts by id. Of an id in several pools, the latest write stays, and then that of the lowest pool.
+/// If pools have copies of one write, its latest state stays.
+fn keep_one_per_id(counted: &mut Vec<Counted>) {
+    counted.sort_by_key(|(record, set)| (record.id, !record.time_ns, set.set));
+    counted.dedup_by(|other, kept| {
+        let is_copy = other.0.id == kept.0.id
+            && (other.0.time_ns, other.0.etag()) == (kept.0.time_ns, kept.0.etag());
+        if is_copy && precedence(&other.0) > precedence(&kept.0) {
+            std::mem::swap(other, kept);
+        }
+        other.0.id == kept.0.id
+    });
 }
 
 fn key_files(directory: &[u8], records: &[Arc<Record>], names: &[&str]) -> KeyFiles {

@@ -6,7 +6,7 @@ mod generator;
 mod memory;
 mod xl_meta;
 
-pub use content::{Encryption, Put};
+pub use content::{Encryption, Put, restored_until};
 pub use drives::{Health, TestDrives};
 pub use generator::{Generator, Written};
 pub use memory::MemoryFiles;

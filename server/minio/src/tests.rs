@@ -5,6 +5,7 @@ mod fuzz;
 mod images;
 mod listing;
 mod local_files;
+mod order;
 mod quorum;
 mod reading;
 

@@ -1,28 +1,36 @@
 //! A version as clients see it, derived from the record that the drives agree on.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use basalt_wire::{date, percent};
 use bytes::Bytes;
 
-use crate::error::damaged;
 use crate::keys::{Context, Envelope, hmac};
 use crate::metadata::{Attributes, Record};
 use crate::quorum::SetVotes;
 use crate::text::from_hex;
-use crate::{Encoding, Error, Keys, Result, Sse, dare, path, uuid_text};
+use crate::{Encoding, Keys, Result, Sse, dare, path, uuid_text};
 
-const CONTENT_HEADERS: [&str; 6] = [
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "expires",
+/// Among the headers of a version on a tier, it has the state of the restored copy. Two more
+/// headers with this prefix describe the request.
+pub const RESTORE_HEADER: &str = "x-amz-restore";
+/// Attributes that have a field of their own, or that MinIO never returns.
+const NO_HEADERS: [&str; 9] = [
+    "etag",
+    "last-modified",
+    "md5sum",
+    "purgestatus",
+    "x-amz-meta-x-amz-unencrypted-content-length",
+    "x-amz-meta-x-amz-unencrypted-content-md5",
+    "x-amz-replication-status",
+    "x-amz-storage-class",
+    "x-amz-tagging",
 ];
-/// MinIO never returns these.
-const DROPPED_HEADERS: [&str; 2] =
-    ["x-amz-meta-x-amz-unencrypted-content-length", "x-amz-meta-x-amz-unencrypted-content-md5"];
+/// The same for whole families of attributes.
+const NO_HEADER_PREFIXES: [&str; 3] =
+    ["x-amz-object-lock-", "x-amz-server-side-encryption", "x-minio-multipart-"];
+const USER_PREFIXES: [&str; 2] = ["x-amz-meta-", "x-minio-meta-"];
 
 #[derive(Clone, Debug)]
 pub struct Version {
@@ -32,12 +40,13 @@ pub struct Version {
     pub is_marker: bool,
     /// The client's bytes.
     pub size: u64,
-    /// Content headers and `x-amz-meta-*`, sorted, with names in lower case.
+    /// Content headers and user metadata, sorted, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub tags: Vec<(String, String)>,
     pub is_reduced_redundancy: bool,
     /// With its end in milliseconds since 1970.
     pub retention: Option<(RetentionMode, u64)>,
+    /// It is on if the retention or the legal hold cannot be decoded.
     pub legal_hold: Option<bool>,
     pub is_multipart: bool,
     pub replication: Replication,
@@ -75,6 +84,24 @@ pub struct TierObject {
     pub version: String,
 }
 
+/// The value of [`RESTORE_HEADER`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restore {
+    Ongoing,
+    Finished { expiry_ms: u64 },
+}
+
+impl Restore {
+    /// Releases before 2022 wrote no quotes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.replace('"', "");
+        let Some((_, expiry)) = text.split_once("expiry-date=") else {
+            return (text == "ongoing-request=true").then_some(Self::Ongoing);
+        };
+        Some(Self::Finished { expiry_ms: u64::try_from(date::parse_http(expiry)?).ok()? * 1000 })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Name {
     pub bucket: String,
@@ -110,19 +137,24 @@ impl Version {
             version: internal("transitioned-versionid"),
         });
         let class = attributes.text("x-amz-storage-class");
+        let retention = retention(attributes);
+        let legal_hold = match (&retention, legal_hold(attributes)) {
+            (Ok(_), Ok(legal_hold)) => legal_hold,
+            _ => Some(true),
+        };
         Ok(Self {
             id: record.id,
             time_ns: record.time_ns,
             is_marker: record.is_marker,
             size: encoding.size(),
             headers: headers(attributes),
-            tags: tags(attributes)?,
+            tags: tags(attributes).unwrap_or_default(),
             is_reduced_redundancy: class == Some("REDUCED_REDUNDANCY"),
-            retention: retention(attributes)?,
-            legal_hold: legal_hold(attributes)?,
+            retention: retention.unwrap_or_default(),
+            legal_hold,
             is_multipart: encoding.parts.len() > 1
                 || encoding.has_part_keys
-                || stored_etag(attributes).is_some_and(|etag| etag.contains('-')),
+                || record.etag().is_some_and(|etag| etag.contains('-')),
             replication: replication(attributes),
             tier,
             has_local_data: record.has_local_data(),
@@ -151,24 +183,70 @@ impl Version {
         (self.record.coding.data.max(1), self.record.coding.parity)
     }
 
-    /// The ETag that clients see: its digest, and the number after its dash or else 0.
+    /// The ETag that clients see: its digest, and the number after its dash or else 0. One that has
+    /// another form is replaced by its hash, with a number so that no client takes it for an MD5.
     pub fn etag(&self, keys: &Keys) -> Result<([u8; 16], u32)> {
-        let Some(text) = stored_etag(&self.record.attributes) else {
+        let Some(text) = self.record.etag() else {
             return Ok(([0; 16], (!self.is_marker).into()));
         };
-        let unknown = || Error::Unsupported(format!("the ETag `{text}` is not an MD5 digest"));
+        Ok(self.decode_etag(text, keys)?.unwrap_or_else(|| {
+            let hash = hmac(&[0; 32], text.as_bytes());
+            (std::array::from_fn(|at| hash[at]), self.encoding.parts.len() as u32)
+        }))
+    }
+
+    fn decode_etag(&self, text: &str, keys: &Keys) -> Result<Option<([u8; 16], u32)>> {
         let (digits, parts) = text.split_once('-').unwrap_or((text, "0"));
-        let mut digest = from_hex(digits).ok_or_else(unknown)?;
+        let mut digest = from_hex(digits).unwrap_or_default();
         if digest.len() == 48 {
             let is_decrypted = self.encoding.encryption == Some(Sse::S3);
             digest = if is_decrypted && let Some(key) = self.object_key(keys)? {
-                dare::decrypt(&hmac(&key, b"SSE-etag"), &digest)
-                    .ok_or_else(|| damaged("the encrypted ETag failed authentication"))?
+                dare::decrypt(&hmac(&key, b"SSE-etag"), &digest).unwrap_or_default()
             } else {
                 digest.split_off(32)
             };
         }
-        digest.try_into().ok().zip(parts.parse().ok()).ok_or_else(unknown)
+        Ok(digest.try_into().ok().zip(parts.parse().ok()))
+    }
+
+    /// Describes the attributes that cannot be decoded, and so are only in MinIO's files.
+    pub fn losses(&self, keys: &Keys) -> Result<Vec<String>> {
+        let (attributes, mut losses) = (&self.record.attributes, Vec::new());
+        for error in [retention(attributes).err(), legal_hold(attributes).err()].iter().flatten() {
+            losses.push(format!("{error}, so the version gets a legal hold"));
+        }
+        if let Err(error) = tags(attributes) {
+            losses.push(format!("{error}, so the version has no tags"));
+        }
+        if let Some(text) = self.record.etag()
+            && self.decode_etag(text, keys)?.is_none()
+        {
+            losses.push(format!("the ETag `{text}` is not an MD5 digest, so it is replaced"));
+        }
+        if let Some(total) = attributes.internal_text("actual-size")
+            && self.encoding.is_compressed
+            && total.parse() != Ok(self.size)
+        {
+            losses.push(format!("the size `{total}` is not that of the parts, which is used"));
+        }
+        Ok(losses)
+    }
+
+    /// Describes the attributes that clients get in another form than from MinIO.
+    pub fn changes(&self) -> Vec<String> {
+        let attributes = &self.record.attributes;
+        let is_latin = |name: &String| str::from_utf8(&attributes.public[name]).is_err();
+        let recoded = self.headers.iter().filter(|(name, _)| is_latin(name));
+        let mut changes: Vec<_> = recoded
+            .map(|(name, _)| format!("the header {name} is converted from ISO 8859-1 to UTF-8"))
+            .collect();
+        if let Some(class) = attributes.text("x-amz-storage-class")
+            && self.tier.is_none()
+            && !["STANDARD", "REDUCED_REDUNDANCY"].contains(&class)
+        {
+            changes.push(format!("the storage class {class} becomes STANDARD"));
+        }
+        changes
     }
 
     /// `None` if the version is not encrypted, or with SSE-C.
@@ -184,52 +262,68 @@ impl Version {
     }
 }
 
-fn stored_etag(attributes: &Attributes) -> Option<&str> {
-    Some(attributes.text("etag").or_else(|| attributes.text("md5sum"))?.trim_matches('"'))
-}
-
 fn headers(attributes: &Attributes) -> Vec<(String, String)> {
-    let visible = attributes.public.iter().filter(|(name, value)| {
-        (CONTENT_HEADERS.contains(&name.as_str()) && !value.is_empty())
-            || (name.starts_with("x-amz-meta-") && !DROPPED_HEADERS.contains(&name.as_str()))
-    });
-    let text = |value: &[u8]| match str::from_utf8(value) {
-        Ok(text) => text.to_owned(),
-        // HTTP's original character set is ISO 8859-1.
-        Err(_) => value.iter().copied().map(char::from).collect(),
+    let starts_with_any = |name: &str, all: &[&str]| all.iter().any(|one| name.starts_with(one));
+    let header = |(name, value): (&String, &Vec<u8>)| {
+        let is_shown = !NO_HEADERS.contains(&name.as_str())
+            && !starts_with_any(name, &NO_HEADER_PREFIXES)
+            && (!value.is_empty() || starts_with_any(name, &USER_PREFIXES));
+        if !is_shown {
+            return None;
+        }
+        let text = match str::from_utf8(value) {
+            Ok(text) => text.to_owned(),
+            // HTTP's original character set is ISO 8859-1.
+            Err(_) => value.iter().copied().map(char::from).collect(),
+        };
+        Some((name.clone(), if name == "expires" { expires(&text)? } else { text }))
     };
-    visible.map(|(name, value)| (name.clone(), text(value))).collect()
+    attributes.public.iter().filter_map(header).collect()
 }
 
-fn tags(attributes: &Attributes) -> Result<Vec<(String, String)>> {
-    let query = attributes.text("x-amz-tagging").unwrap_or_default();
+/// MinIO returns only a date in HTTP's preferred form, whose day may have one digit and whose
+/// weekday may be wrong.
+fn expires(text: &str) -> Option<String> {
+    let (_, rest) = text.split_once(", ").filter(|(weekday, _)| weekday.len() == 3)?;
+    let seconds = date::parse_http(&format!("Mon, {rest}")).filter(|_| rest.ends_with(" GMT"))?;
+    Some(u64::try_from(seconds).map_or_else(|_| text.to_owned(), |it| date::http(it * 1000)))
+}
+
+/// Unlike [`Attributes::text`], it does not take bytes that are not UTF-8 for an absent value.
+fn lossy_text<'a>(attributes: &'a Attributes, name: &str) -> Option<Cow<'a, str>> {
+    let value = attributes.public.get(name).filter(|value| !value.is_empty())?;
+    Some(String::from_utf8_lossy(value))
+}
+
+fn tags(attributes: &Attributes) -> Result<Vec<(String, String)>, String> {
+    let query = lossy_text(attributes, "x-amz-tagging").unwrap_or_default();
     let tag = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let decoded = percent::decode(name, true).zip(percent::decode(value, true));
-        decoded.ok_or_else(|| damaged(format!("the tag `{pair}` is malformed")))
+        decoded.ok_or_else(|| format!("the tag `{pair}` is malformed"))
     };
     query.split('&').filter(|pair| !pair.is_empty()).map(tag).collect()
 }
 
-pub(crate) fn retention(attributes: &Attributes) -> Result<Option<(RetentionMode, u64)>> {
-    let Some(mode) = attributes.text("x-amz-object-lock-mode") else { return Ok(None) };
+pub(crate) fn retention(attributes: &Attributes) -> Result<Option<(RetentionMode, u64)>, String> {
+    let Some(mode) = lossy_text(attributes, "x-amz-object-lock-mode") else { return Ok(None) };
     let mode = match mode.to_ascii_uppercase().as_str() {
         "GOVERNANCE" => RetentionMode::Governance,
         "COMPLIANCE" => RetentionMode::Compliance,
-        _ => return Err(damaged(format!("the retention mode `{mode}` is unknown"))),
+        _ => return Err(format!("the retention mode `{mode}` is unknown")),
     };
     let until = attributes.text("x-amz-object-lock-retain-until-date").and_then(date::parse_iso_ns);
-    let until = until.ok_or_else(|| damaged("a retention has no valid date"))?;
+    let until = until.ok_or("the retention has no valid date")?;
     Ok(Some((mode, (until.max(0) / 1_000_000) as u64)))
 }
 
-pub(crate) fn legal_hold(attributes: &Attributes) -> Result<Option<bool>> {
-    let parse = |status: &str| match status.to_ascii_uppercase().as_str() {
+pub(crate) fn legal_hold(attributes: &Attributes) -> Result<Option<bool>, String> {
+    let parse = |status: Cow<str>| match status.to_ascii_uppercase().as_str() {
         "ON" => Ok(true),
         "OFF" => Ok(false),
-        _ => Err(damaged(format!("the legal hold status `{status}` is unknown"))),
+        _ => Err(format!("the legal hold status `{status}` is unknown")),
     };
-    attributes.text("x-amz-object-lock-legal-hold").map(parse).transpose()
+    lossy_text(attributes, "x-amz-object-lock-legal-hold").map(parse).transpose()
 }
 
 fn replication(attributes: &Attributes) -> Replication {

@@ -319,6 +319,8 @@ pub struct ObjectInfo {
     pub metadata: Metadata,
     pub tags: Tags,
     pub checksums: Vec<Checksum>,
+    /// The parts that a composite checksum covers. MinIO's copies have them without an ETag of parts.
+    pub checksum_parts: u32,
     pub protection: ObjectLockState,
     /// `None` if no legal hold was ever set.
     pub legal_hold: Option<bool>,

@@ -9,6 +9,7 @@ mod format;
 mod generated;
 mod images;
 mod refusals;
+mod repaired;
 mod steps;
 
 use std::io::Write;

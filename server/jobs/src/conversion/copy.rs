@@ -1,7 +1,7 @@
 //! Copies one version's stored bytes into payloads, and builds the record that lists them. Several
 //! pieces become the parts of an internal upload.
 
-use basalt_engine::record::{Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record};
+use basalt_engine::record::{Etag, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, OperationId, VersionId};
@@ -10,7 +10,7 @@ use basalt_store::api::{Condition, Source};
 use basalt_store::encryption::envelope::{Encryption, ObjectKey};
 use basalt_store::error::{Error, Result};
 use basalt_store::format::manifest;
-use basalt_store::format::metadata::{encode_checksums, encode_checksums_and_parts};
+use basalt_store::format::metadata::encode_checksums_and_parts;
 use basalt_store::format::minio_stub::{ConvertedData, MinioStub};
 use basalt_store::minio::{derived_id, records};
 use basalt_store::register::head::KeyRead;
@@ -60,6 +60,8 @@ impl<'a> VersionCopy<'a> {
             let may_resume = MinioStub::needs_files(&fields.extension);
             MinioStub::set(&mut fields.extension, self.stub().await?.as_ref());
             fields.kind = Kind::Data;
+            fields.checksums = self.checksums(fields.etag)?;
+            fields.metadata = records::completed_metadata(fields.metadata.clone(), self.version);
             fields.operation = OperationId(self.of.converter.store.runtime().random_u128());
             self.check_space().await?;
             let (payloads, copy, digests) = match &self.pieces[..] {
@@ -100,6 +102,12 @@ impl<'a> VersionCopy<'a> {
         Ok(())
     }
 
+    /// As the record stores them, without the part table.
+    pub(super) fn checksums(&self, etag: Etag) -> Result<Bytes> {
+        let key = self.version.object_key(self.of.deployment.keys())?;
+        Ok(records::encoded_checksums(&self.version.encoding, key.as_ref(), etag))
+    }
+
     /// `None` for a plain version, which becomes an ordinary object.
     async fn stub(&self) -> Result<Option<MinioStub>> {
         if records::is_plain(self.version) {
@@ -124,7 +132,7 @@ impl<'a> VersionCopy<'a> {
     ) -> Result<()> {
         let encoding = &self.version.encoding;
         let has_table = fields.etag.parts > 0 && records::is_plain(self.version);
-        let table = if has_table { records::part_table(encoding, None)? } else { Bytes::new() };
+        let table = if has_table { records::part_table(encoding, None) } else { Bytes::new() };
         if payloads.len() > PAYLOADS_INLINE_MAX {
             let bytes = manifest::encode(&payloads, &table);
             let (size, mut body) = (bytes.len() as u64, BytesSource::new(bytes));
@@ -134,8 +142,7 @@ impl<'a> VersionCopy<'a> {
             return Ok(());
         }
         if has_table {
-            let checksums = encode_checksums(&records::checksums_of(encoding, None)?);
-            fields.checksums = encode_checksums_and_parts(checksums, &table);
+            fields.checksums = encode_checksums_and_parts(fields.checksums.clone(), &table);
         }
         fields.form = if payloads.is_empty() { PayloadForm::None } else { PayloadForm::Inline };
         fields.payloads = payloads;

@@ -1,7 +1,7 @@
 //! Converts one key, and decides whether its files may be removed.
 //!
 //! Invariant: files are removed only if every drive has the key's head, and each of their versions was
-//! either deleted by a client, or is on every drive and was read back. A copy is committed only in
+//! either deleted by a client, or is on every drive and was read back as by a GET. A copy is committed only in
 //! place of the record that was read, so a client's change always wins.
 
 use basalt_engine::record::{Etag, Fields, Kind};
@@ -141,7 +141,12 @@ impl Converter {
                     bucket,
                     key,
                 };
-                conversion.run(&found.versions).await?
+                let converted = conversion.run(&found.versions).await;
+                self.store
+                    .objects()
+                    .correct_minio_order(bucket, &conversion.key.name_bytes(), &found.versions)
+                    .await?;
+                converted?
             }
             None => {
                 // Clients could not list, and so did not delete, a version that has no record.
@@ -262,9 +267,9 @@ impl KeyConversion<'_> {
                         None => Box::pin(copy.digest_files()).await?,
                     };
                     let object = get::Object::new(at.clone(), None, record.clone(), found.copy);
-                    if copy.reads_back(&object, &digests).await? {
+                    if let Some(evidence) = Box::pin(copy.read_back(&object, &digests)).await? {
                         Box::pin(copy.end_upload(Some((&at, &object.record)))).await?;
-                        return copy.confirm_files(&digests).await.map(|()| true);
+                        return copy.confirm_files(&digests, evidence).await.map(|()| true);
                     }
                 }
                 if copies == COPIES_MAX {

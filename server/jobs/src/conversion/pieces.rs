@@ -28,7 +28,7 @@ pub(super) struct PieceDigests {
 /// No piece is empty or spans two parts, so the pieces' MD5s normally give the ETag.
 pub(super) fn pieces_of(version: &Version) -> Vec<Piece> {
     let (mut pieces, mut start) = (Vec::new(), 0);
-    for part in version.encoding.parts.iter().filter(|_| version.tier.is_none()) {
+    for part in version.encoding.parts.iter().filter(|_| version.has_local_data) {
         let part_end = start + part.stored_size;
         while start < part_end {
             let end = part_end.min(start + PIECE_BYTES_MAX);

@@ -1,6 +1,8 @@
 //! A store that has taken over generated MinIO drives. The tests run the conversion step by step.
 
+mod attributes;
 mod converting;
+mod order;
 mod repairs;
 mod serving;
 

@@ -1,19 +1,28 @@
 //! Tier references for the objects that MinIO put on a tier. Conversion stores one before it removes
-//! the metadata that names such an object.
+//! the metadata that names such an object. The sweep that visits them also ends MinIO's restores.
 //!
 //! Invariant: several versions can share one object, so none is deleted until all keys are converted
 //! and the references list all of them.
 
-use basalt_engine::units::Keyspace;
+use basalt_engine::record::{Fields, PayloadForm, Record};
+use basalt_engine::seam::Random;
+use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_minio::Version;
+use basalt_store::Span;
+use basalt_store::api::{Condition, ObjectInfo};
 use basalt_store::error::{Error, Result};
+use basalt_store::format::minio_stub::MinioStub;
 use basalt_store::minio::{derived_id, records};
+use basalt_store::object::get::Object;
 use basalt_store::payload::tier::TierRequest;
 use basalt_store::register::bucket_record::CachedBucket;
+use basalt_store::register::write::Write;
+use basalt_store::staging::stage::{self, BytesSource};
 use basalt_store::version::VersionName;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::sweep::ReferenceState;
+use super::sweep::{JOB, ReferenceState};
 use super::{Tiering, reference};
 
 #[derive(Serialize, Deserialize)]
@@ -69,7 +78,7 @@ impl Tiering {
         MinioTierReference { tier, object, versions }: &MinioTierReference,
         is_tier_down: bool,
     ) -> Result<ReferenceState> {
-        let (objects, minio) = (self.store.objects(), self.store.minio());
+        let (objects, minio, mut held) = (self.store.objects(), self.store.minio(), None);
         for ReferringVersion { bucket, key, name, id } in versions {
             self.store
                 .sets()
@@ -80,11 +89,23 @@ impl Tiering {
             match objects.object_in(bucket, known, &key, name, false).await {
                 Ok(found) if found.record.version().0 == *id => {
                     let is_head = found.key.space() == Keyspace::Objects;
-                    return Ok(ReferenceState::Held { bytes: found.record.size(), is_head });
+                    held.get_or_insert(ReferenceState::Held {
+                        bytes: found.record.size(),
+                        is_head,
+                    });
+                    if !is_tier_down
+                        && let Err(error) =
+                            Box::pin(self.expire_restore((bucket, &key), &found)).await
+                    {
+                        self.store.registers().report_skipped(JOB, (bucket, &key), &error);
+                    }
                 }
                 Ok(_) | Err(Error::NoSuchVersion | Error::IsMarker { .. }) => {}
                 Err(error) => return Err(error),
             }
+        }
+        if let Some(held) = held {
+            return Ok(held);
         }
         if is_tier_down || minio.has_files().await? {
             return Ok(ReferenceState::Open);
@@ -100,6 +121,55 @@ impl Tiering {
             .await?;
         self.store.values().update(before, None).await?;
         Ok(ReferenceState::None)
+    }
+
+    /// Frees a copy that MinIO restored, once it has expired and the tier proves to have the data.
+    async fn expire_restore(&self, (bucket, key): (&str, &Bytes), object: &Object) -> Result<()> {
+        let (objects, minio, record) = (self.store.objects(), self.store.minio(), &object.record);
+        if !MinioStub::has_restored_copy(record) {
+            return Ok(());
+        }
+        let ObjectInfo { restore: None, tier: Some(tier), class, .. } = objects.info_of(object)
+        else {
+            return Ok(());
+        };
+        // While the files are there, conversion would copy the data again.
+        if minio.is_unconverted().await? || minio.finding((bucket, key)).await?.is_some() {
+            return Ok(());
+        }
+        let Some(descriptor) = objects.stored_descriptor(object).await? else { return Ok(()) };
+        let (name, end) = (descriptor.tier_object.clone(), descriptor.encoding.stored_size());
+        let last = TierRequest::Fetch { name, span: Span { start: end.saturating_sub(1), end } };
+        if self.store.payload_io().request_tier(&tier, last).await?.len() != 1 {
+            return Err(Error::Tier { tier, reason: "its object is truncated".to_owned() });
+        }
+
+        let home = objects.route_when_open(bucket, key).await?;
+        let (registers, stager, set) = (home.registers(), home.stager(), home.place.set);
+        let stored = Key::new(Keyspace::Objects, minio.incarnation(bucket), key);
+        let (head, name) = (registers.read_key(set, &stored).await?, object.name);
+        let found =
+            registers.version_named(set, &stored, &head, name.unwrap_or(VersionName::Null), false);
+        let Some(found) = found.await?.filter(|now| now.record.operation() == record.operation())
+        else {
+            return Ok(());
+        };
+        let (at, bytes) = (found.key(stored.clone()), descriptor.encode());
+        let before = registers.read_key(set, &at).await?;
+        let operation = OperationId(home.runtime().random_u128());
+        let layout = stager.layout(operation, home.place, class, bytes.len() as u64, 0, &before)?;
+        let (layout, mut body) =
+            (layout.expect("a descriptor is not empty"), BytesSource::new(bytes));
+        let staged = stage::stage(&stager, &at, operation, layout, &mut body).await?;
+        let freed = Record::encode(&Fields {
+            operation: staged.operation,
+            form: PayloadForm::Inline,
+            payloads: Vec::from_iter(staged.layout),
+            lineage: record.lineage().map(|lineage| found.which.after_update(lineage)),
+            ..record.fields()
+        });
+        let unchanged = Condition::Record(record.operation());
+        registers.write_key(set, Write::staged(at, freed, unchanged, &before, staged.copy)).await
     }
 }
 

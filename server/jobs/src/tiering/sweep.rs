@@ -24,7 +24,7 @@ use super::Tiering;
 use super::minio::MinioTierReference;
 use super::reference::{self, TierReference};
 
-const JOB: &str = "tier sweep";
+pub(super) const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
 const RACES_MAX: usize = 16;
 const REMOVALS_IN_FLIGHT: usize = 4;

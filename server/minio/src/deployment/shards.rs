@@ -268,7 +268,7 @@ impl Shards {
         }
         // The first releases with inline data did not mark it, so it is tried without a mark too.
         let bytes = match file {
-            _ if record.parts.len() > 1 || record.is_tiered() => None,
+            _ if record.parts.len() > 1 => None,
             Some(file) => {
                 let rest = |at| Some(file.slice(at as usize..));
                 find_inline(&self.inline_name, file.len() as u64, rest).map(|inline| {

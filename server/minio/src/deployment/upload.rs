@@ -223,7 +223,7 @@ fn parse_part(upload: &Record, number: u32, bytes: &[u8]) -> Option<Record> {
     let checksums = record.attributes.internal.entry("crc".to_owned()).or_default();
     for (name, value) in value.member("crc").members()? {
         let (kind, value) = (ChecksumKind::named(name.text()?)?, from_base64(value.text()?)?);
-        Checksum { kind, value, is_composite: false, parts: Vec::new() }.write(checksums);
+        Checksum::whole(kind, value).write(checksums);
     }
     Some(record)
 }

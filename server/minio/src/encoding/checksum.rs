@@ -22,6 +22,8 @@ pub struct Checksum {
     pub value: Vec<u8>,
     /// The value is the checksum of the parts' checksums.
     pub is_composite: bool,
+    /// Of a composite checksum; otherwise 0. A copy keeps it, although the copy has only one part.
+    pub part_count: u32,
     /// Empty if they were not stored.
     pub parts: Vec<Vec<u8>>,
 }
@@ -49,36 +51,44 @@ impl ChecksumKind {
     }
 }
 
-pub(crate) fn parse(mut input: &[u8]) -> Option<Vec<Checksum>> {
-    let mut all = Vec::new();
-    while !input.is_empty() {
-        let flags = read_varint(&mut input)?;
-        let algorithm = flags & !(TRAILING | MULTIPART | WITH_PARTS | FULL_OBJECT);
-        let kind = ChecksumKind::ALL.into_iter().find(|kind| kind.properties().1 == algorithm)?;
-        let length = kind.properties().2;
-        let value = input.split_off(..length)?.to_vec();
-        let count = if flags & MULTIPART == 0 { 0 } else { read_varint(&mut input)? };
-        let listed = if flags & WITH_PARTS == 0 { 0 } else { count };
-        let parts = (0..listed).map(|_| Some(input.split_off(..length)?.to_vec()));
-        // S3 has no composite CRC64NVME.
-        let is_composite =
-            flags & (MULTIPART | FULL_OBJECT) == MULTIPART && kind != ChecksumKind::Crc64Nvme;
-        all.push(Checksum { kind, value, is_composite, parts: parts.collect::<Option<_>>()? });
-    }
-    Some(all)
+/// The checksums up to the first that is malformed, which are those that MinIO returns.
+pub(crate) fn parse(mut input: &[u8]) -> Vec<Checksum> {
+    std::iter::from_fn(|| take(&mut input)).collect()
+}
+
+fn take(input: &mut &[u8]) -> Option<Checksum> {
+    let flags = read_varint(input)?;
+    let algorithm = flags & !(TRAILING | MULTIPART | WITH_PARTS | FULL_OBJECT);
+    let kind = ChecksumKind::ALL.into_iter().find(|kind| kind.properties().1 == algorithm)?;
+    let length = kind.properties().2;
+    let value = input.split_off(..length)?.to_vec();
+    let count = if flags & MULTIPART == 0 { 0 } else { u32::try_from(read_varint(input)?).ok()? };
+    let listed = if flags & WITH_PARTS == 0 { 0 } else { count };
+    let parts = (0..listed).map(|_| Some(input.split_off(..length)?.to_vec()));
+    // S3 has no composite CRC64NVME.
+    let is_composite =
+        flags & (MULTIPART | FULL_OBJECT) == MULTIPART && kind != ChecksumKind::Crc64Nvme;
+    let part_count = if is_composite { count } else { 0 };
+    Some(Checksum { kind, value, is_composite, part_count, parts: parts.collect::<Option<_>>()? })
 }
 
 impl Checksum {
+    /// The checksum of all bytes of a single PUT or part.
+    pub fn whole(kind: ChecksumKind, value: Vec<u8>) -> Self {
+        Self { kind, value, is_composite: false, part_count: 0, parts: Vec::new() }
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let multipart = match (self.is_composite, self.parts.is_empty()) {
-            (true, _) => MULTIPART | WITH_PARTS,
-            (false, false) => MULTIPART | WITH_PARTS | FULL_OBJECT,
-            (false, true) => 0,
+        let (multipart, count) = match (self.is_composite, self.parts.len() as u64) {
+            (true, 0) => (MULTIPART, self.part_count.into()),
+            (true, count) => (MULTIPART | WITH_PARTS, count),
+            (false, 0) => (0, 0),
+            (false, count) => (MULTIPART | WITH_PARTS | FULL_OBJECT, count),
         };
         write_varint(self.kind.properties().1 | multipart, out);
         out.extend(&self.value);
         if multipart != 0 {
-            write_varint(self.parts.len() as u64, out);
+            write_varint(count, out);
             out.extend(self.parts.iter().flatten());
         }
     }

@@ -72,6 +72,10 @@ pub(crate) fn find_inline(
     None
 }
 
+fn signature_in(header: &[u8]) -> Option<[u8; 4]> {
+    msgpack::parse(header)?.items()?.get(2)?.bytes()?.try_into().ok()
+}
+
 /// Decodes the copies of one key's metadata. A version is decoded only once for all drives that
 /// agree on its header, which includes a hash of the body.
 #[derive(Default)]
@@ -97,7 +101,8 @@ impl Parser {
         let mut members = map.members().unwrap_or_default().iter();
         let bodies = members.find(|(name, _)| name.text() == Some("Versions"));
         let bodies = bodies.and_then(|(_, bodies)| bodies.items()).ok_or_else(malformed)?;
-        bodies.iter().map(|value| body::parse(value).map(Arc::new)).collect()
+        // These formats append each new version.
+        bodies.iter().rev().map(|value| body::parse(value).map(Arc::new)).collect()
     }
 
     fn parse_index(&mut self, file: &Bytes, mut index: &[u8]) -> Result<Vec<Arc<Record>>> {
@@ -116,7 +121,9 @@ impl Parser {
             if let Some(record) = self.known.get(&key) {
                 return Ok(record.clone());
             }
-            let record = Arc::new(body::parse(&msgpack::parse(body).ok_or_else(malformed)?)?);
+            let record = body::parse(&msgpack::parse(body).ok_or_else(malformed)?)?;
+            let signature = signature_in(header).unwrap_or_default();
+            let record = Arc::new(Record { signature, ..record });
             self.known.insert(key, record.clone());
             Ok(record)
         };

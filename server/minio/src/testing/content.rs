@@ -108,6 +108,11 @@ impl Put {
     }
 }
 
+/// The value of `x-amz-restore` for a restored copy.
+pub fn restored_until(expiry_ms: u64) -> String {
+    format!(r#"ongoing-request="false", expiry-date="{}""#, date::http(expiry_ms))
+}
+
 pub(super) struct Content {
     /// Without id, time and coding.
     pub record: Record,

@@ -273,7 +273,7 @@ impl Generator {
                 files.remove_tree(path::join(directory, uuid_text(data)));
             }
         }
-        versions.extend(new);
+        versions.splice(..0, new);
         if versions.is_empty() {
             files.remove_file(path);
             files.remove_empty_dir(directory);

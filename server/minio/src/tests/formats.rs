@@ -140,11 +140,28 @@ fn the_descriptor_has_its_documented_bytes() {
         are_checksums_encrypted: false,
     };
     assert_eq!(hex(&encoding.to_bytes()), hex(&bytes));
-    assert_eq!(encoding.checksums(None).unwrap()[0].kind, ChecksumKind::Crc32);
+    assert_eq!(encoding.checksums(None)[0].kind, ChecksumKind::Crc32);
     assert_eq!(Encoding::from_bytes(bytes), Ok(encoding));
     let customer = (Some(Sse::Customer(SealedKey([0xee; 96]))), format!("0103{}", "ee".repeat(96)));
     for (encryption, digits) in [(None, "00".into()), (Some(Sse::S3), "0101".into()), customer] {
         let bytes = Encoding { encryption, ..Encoding::default() }.to_bytes();
         assert_eq!(hex(&bytes), format!("0100{digits}00000000000000000000"));
+    }
+}
+
+#[test]
+fn only_an_expires_header_that_minio_parses_is_returned() {
+    let date = Some("Thu, 02 Jan 2031 03:04:05 GMT");
+    for (stored, returned) in [
+        ("Thu, 02 Jan 2031 03:04:05 GMT", date),
+        ("Sun, 2 Jan 2031 03:04:05 GMT", date),
+        ("Thu, 02 Jan 2031 03:04:05 +0000", None),
+        ("2031-01-02T03:04:05Z", None),
+        ("0", None),
+    ] {
+        let mut fixture = Fixture::one_set(1);
+        fixture.put(Put::new("data").header("expires", stored));
+        let headers = fixture.current().headers;
+        assert_eq!(headers.first().map(|(_, value)| value.as_str()), returned, "{stored}");
     }
 }

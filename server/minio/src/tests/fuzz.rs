@@ -36,7 +36,13 @@ fn mutate(name: &str, seeds: &[impl AsRef<[u8]>], mut target: impl FnMut(Vec<u8>
 
 fn composite() -> Checksum {
     let parts = vec![vec![1; 4], vec![2; 4]];
-    Checksum { kind: ChecksumKind::Crc32c, value: vec![3; 4], is_composite: true, parts }
+    Checksum {
+        kind: ChecksumKind::Crc32c,
+        value: vec![3; 4],
+        is_composite: true,
+        part_count: 2,
+        parts,
+    }
 }
 
 fn elaborate() -> Put {
@@ -193,9 +199,9 @@ fn minio_checksums() {
     let mut seed = vec![0x81, 2, 1, 2, 3, 4, 5, 6, 7, 8];
     composite().write(&mut seed);
     mutate("minio_checksums", &[seed], |bytes| {
-        let (parsed, mut again) = (checksum::parse(&bytes).unwrap_or_default(), Vec::new());
+        let (parsed, mut again) = (checksum::parse(&bytes), Vec::new());
         parsed.iter().for_each(|checksum| checksum.write(&mut again));
-        assert_eq!(checksum::parse(&again), Some(parsed));
+        assert_eq!(checksum::parse(&again), parsed);
     });
 }
 

@@ -19,7 +19,10 @@ use super::{decode, list_all, query, read_all, read_range, run};
 use crate::format::{self, Format};
 use crate::testing::{Health, TestDrives};
 use crate::text::{from_base64, hex};
-use crate::{Deployment, DriveId, Entry, Keys, Layout, LocalFiles, SYSTEM_BUCKET, Sse, Version};
+use crate::{
+    Deployment, DriveId, Entry, Keys, Layout, LocalFiles, RESTORE_HEADER, SYSTEM_BUCKET, Sse,
+    Version,
+};
 
 #[test]
 fn four() {
@@ -191,8 +194,8 @@ impl Image<'_> {
         };
         let object_key = object_key.as_ref();
         let mut checksums = json!({});
-        for checksum in version.encoding.checksums(object_key).unwrap() {
-            let count = checksum.is_composite.then(|| format!("-{}", parts.len()));
+        for checksum in version.encoding.checksums(object_key) {
+            let count = checksum.is_composite.then(|| format!("-{}", checksum.part_count));
             checksums[format!("x-amz-checksum-{}", checksum.kind.name().to_lowercase())] =
                 json!(BASE64_STANDARD.encode(checksum.value) + &count.unwrap_or_default());
         }
@@ -235,7 +238,12 @@ impl Image<'_> {
 
 /// The headers of a HEAD response.
 fn headers(version: &Version) -> Value {
-    let mut all = json!(BTreeMap::from_iter(version.headers.clone()));
+    // The images' records of MinIO's responses omit the headers of a restore.
+    let (of_restore, recorded): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        version.headers.iter().cloned().partition(|(name, _)| name.starts_with(RESTORE_HEADER));
+    let restore = of_restore.get(RESTORE_HEADER).and_then(|text| crate::Restore::parse(text));
+    assert_eq!(restore.is_some(), version.tier.is_some() && version.has_local_data);
+    let mut all = json!(recorded);
     if let Some(tier) = &version.tier {
         all["x-amz-storage-class"] = json!(tier.tier);
     } else if version.is_reduced_redundancy {

@@ -175,25 +175,27 @@ fn uploads_have_readable_parts() {
     for layout in [plain_layout(), layout(&[(2, 4), (3, 4)])] {
         let (pool, mut fixture) = (layout.pools.len() - 1, Fixture::new(layout));
         let (kind, parts) = (ChecksumKind::Crc32, vec![vec![1; 4], vec![2; 4]]);
-        let checksum = Checksum { kind, value: Vec::new(), is_composite: true, parts };
+        let checksum =
+            Checksum { kind, value: Vec::new(), is_composite: true, part_count: 0, parts };
         let put = Put {
             pool,
             is_compressed: true,
             encryption: Some(Encryption::S3),
             checksum: Some(checksum),
             positions: Some(vec![0, 2, 3]),
-            ..Put::multipart(vec![(2, content(70_000)), (10, content(5))]).header("Expires", "0")
+            ..Put::multipart(vec![(2, content(70_000)), (10, content(5))])
+                .header("Cache-Control", "0")
         };
         let id = fixture.generator.upload(BUCKET, KEY, &put);
         let find =
             |key: &str, id| run(fixture.deployment.upload(BUCKET, key.as_bytes(), id)).unwrap();
         let upload = find(KEY, &id).unwrap();
-        assert_eq!(upload.version.headers, [("expires".to_owned(), "0".to_owned())]);
+        assert_eq!(upload.version.headers, [("cache-control".to_owned(), "0".to_owned())]);
         let read = |part| Bytes::from(read_all(&fixture.deployment, part).unwrap());
         assert!(upload.parts.iter().map(|(number, part)| (*number, read(part))).eq(put.parts));
         if !upload.version.is_plain_file() {
             assert_eq!(upload.checksum, Some((kind, true)));
-            assert_eq!(upload.parts[1].1.encoding.checksums(None).unwrap()[0].value, [2; 4]);
+            assert_eq!(upload.parts[1].1.encoding.checksums(None)[0].value, [2; 4]);
         }
         assert!(find("another", &id).is_none() && find(KEY, "../..").is_none());
     }

@@ -452,8 +452,8 @@ impl<'a> ReadParameters<'a> {
         if let Some(part) = part.filter(|_| info.etag.parts > 0) {
             set_checksums(answer, &part.checksums, 0);
             set_checksum_type(answer, &info.checksums);
-        } else if is_whole {
-            set_checksums(answer, &info.checksums, info.etag.parts);
+        } else if is_whole && (self.part.is_none() || info.checksum_parts == info.etag.parts) {
+            set_checksums(answer, &info.checksums, info.checksum_parts);
             set_checksum_type(answer, &info.checksums);
         }
     }

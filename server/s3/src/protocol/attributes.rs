@@ -381,6 +381,7 @@ mod tests {
             metadata: Vec::new(),
             tags: Vec::new(),
             checksums: Vec::new(),
+            checksum_parts: 0,
         }
     }
     const ETAG: &str = "\"abababababababababababababababab\"";

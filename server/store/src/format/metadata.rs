@@ -7,8 +7,9 @@
 //! as a status. A legal hold that is explicitly off is stored as its header.
 //!
 //! Each checksum is: algorithm (u8), composite (u8, 0 or 1), then the value, whose length depends
-//! on the algorithm. The byte 255 ends the list and is followed by the part table. A leading 254
-//! means that the checksums are encrypted with the object's key.
+//! on the algorithm. The byte 255 ends the list and is followed by the part table or, if the ETag has
+//! no parts, by the number of parts (u32) of a composite checksum. A leading 254 means that the
+//! checksums are encrypted with the object's key.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -28,7 +29,9 @@ const ENCRYPTED: u8 = 254;
 /// as the header that it is.
 pub const HOLD_OFF: (&str, &str) = ("x-amz-object-lock-legal-hold", "OFF");
 /// The pairs of headers and tags together: the rest of a record is for parts, checksums and the replication status.
-const PAIRS_BYTES_MAX: usize = 13_648;
+pub(crate) const PAIRS_BYTES_MAX: usize = 13_648;
+/// What a tag takes beside its key and value. A header takes less.
+pub(crate) const PAIR_OVERHEAD_BYTES: usize = 4 + TAG_PREFIX.len();
 
 /// Fails unless the headers and tags in encoded `metadata` fit into a record.
 pub(crate) fn check_length(metadata: &Bytes) -> Result<()> {
@@ -115,6 +118,20 @@ pub(crate) fn with_hold(metadata: Bytes, is_held: bool) -> Bytes {
     if is_held || check_length(&marked).is_ok() { marked } else { metadata }
 }
 
+/// Adds each of the `headers` that the metadata lacks and has room for.
+pub(crate) fn with_missing_headers<'a>(
+    mut metadata: Bytes,
+    headers: impl Iterator<Item = &'a (String, String)>,
+) -> Bytes {
+    let Some(pairs) = decode_pairs(metadata.clone()) else { return metadata };
+    for (name, value) in headers.filter(|(name, _)| pairs.iter().all(|pair| pair.0 != *name)) {
+        let mut out = BytesMut::from(&metadata[..]);
+        put_pair("", name, value, &mut out);
+        metadata = Some(out.freeze()).filter(|it| check_length(it).is_ok()).unwrap_or(metadata);
+    }
+    metadata
+}
+
 /// Replaces the pairs whose names begin with `beginning` by `new`: prefix, name and value.
 fn replaced<'a>(
     metadata: Bytes,
@@ -175,6 +192,16 @@ pub fn encode_checksums_and_parts(checksums: Bytes, parts: &Bytes) -> Bytes {
     out.put_u8(PARTS_FOLLOW);
     out.put_slice(parts);
     out.freeze()
+}
+
+/// Encoded checksums of an object without parts, then the number of parts that they cover.
+pub(crate) fn with_part_count(checksums: Bytes, count: u32) -> Bytes {
+    encode_checksums_and_parts(checksums, &Bytes::copy_from_slice(&count.to_le_bytes()))
+}
+
+/// The inverse of [`with_part_count`].
+pub(crate) fn part_count_in(checksums: Bytes) -> Option<u32> {
+    parts_in(checksums)?.try_get_u32_le().ok()
 }
 
 /// The part table behind the checksums; `None` if there is none.

@@ -2,7 +2,7 @@
 //! from payloads that hold a [`Descriptor`] and the compressed or encrypted bytes. The stub takes
 //! the place of an envelope in the record extension. See `docs/internals/format.md`, "MinIO stub".
 
-use basalt_engine::record::{RecordExtension, Transform};
+use basalt_engine::record::{PayloadForm, Record, RecordExtension, Transform};
 use basalt_minio::{Encoding, SealedKey};
 use bytes::{Buf, BufMut, Bytes};
 
@@ -36,7 +36,7 @@ pub struct ConvertedData {
 /// How the stored bytes are decoded. It can have megabytes, so it precedes them in the payloads.
 #[derive(Clone)]
 pub struct Descriptor {
-    /// The name of the tier's object that holds the stored bytes; empty if the payloads do.
+    /// The name of the tier's object that holds the stored bytes; empty if only the payloads do.
     pub tier_object: String,
     pub encoding: Encoding,
 }
@@ -85,13 +85,13 @@ impl MinioStub {
         extension.wrapped_key = stub.map(Self::encode).unwrap_or_default();
     }
 
-    /// The length of the fields that MinIO's metadata determines.
-    pub(crate) fn text_bytes(&self) -> usize {
-        let of_kms = match &self.encryption {
-            Some(Encryption::Master { name, context }) => name.len() + context.len(),
-            _ => 0,
-        };
-        of_kms + self.tier.as_ref().map_or(0, String::len)
+    /// Whether a converted version on MinIO's tier also has its stored bytes in its payloads.
+    pub fn has_restored_copy(record: &Record) -> bool {
+        let stub = Self::of(&record.extension()).filter(|stub| stub.tier.is_some());
+        stub.and_then(|stub| stub.converted).is_some_and(|converted| {
+            let bytes: u64 = record.payloads().map(|layout| layout.bytes).sum();
+            record.form() == PayloadForm::Manifest || bytes > converted.descriptor_bytes
+        })
     }
 
     /// The envelope against which requests for the object `key` are checked.

@@ -6,14 +6,17 @@ use basalt_engine::record::{
     WRAPPED_KEY_BYTES_MAX,
 };
 use basalt_engine::units::{OperationId, VersionId};
-use basalt_minio::{ChecksumKind, Encoding, Keys, Sse, Version};
+use basalt_minio::{ChecksumKind, Encoding, Keys, RESTORE_HEADER, Restore, Sse, Version};
 use bytes::Bytes;
 
 use super::derived_id;
-use crate::api::{Algorithm, Checksum, StorageClass};
+use crate::api::{Algorithm, Checksum, Metadata, RestoreStatus, StorageClass, Tags};
 use crate::encryption::envelope::Encryption;
 use crate::error::{Error, Result};
-use crate::format::metadata::{check_length, encode_checksums, encode_metadata, with_hold};
+use crate::format::metadata::{
+    PAIR_OVERHEAD_BYTES, PAIRS_BYTES_MAX, encode_checksums, encode_metadata, with_hold,
+    with_missing_headers, with_part_count,
+};
 use crate::format::minio_stub::MinioStub;
 use crate::format::parts::{self, PartEntry};
 use crate::format::replication_status::VersionReplication;
@@ -24,10 +27,36 @@ use crate::version::VersionName;
 
 /// Room that a stub leaves for its bucket's name, the wrapped object key and a later tier stub.
 const STUB_RESERVE_BYTES: usize = 320;
+const KMS_ARN_PREFIX: &str = "arn:aws:kms:";
 
-/// Says why a version cannot be carried over.
+/// Says what is lost or changed when a version is carried over, or why it cannot be.
 pub fn check_version(version: &Version, keys: &Keys) -> std::result::Result<(), String> {
-    fields_of(("", b""), version, keys).map(drop).map_err(|error| error.to_string())
+    let losses = fields_of(("", b""), version, keys).and_then(|_| losses_of(version, keys));
+    let differences = [losses.map_err(|error| error.to_string())?, version.changes()].concat();
+    if differences.is_empty() { Ok(()) } else { Err(differences.join("; ")) }
+}
+
+/// Describes the attributes that the version's record lacks. Conversion keeps the files that have them.
+pub fn losses_of(version: &Version, keys: &Keys) -> Result<Vec<String>> {
+    let mut losses = version.losses(keys)?;
+    let (.., dropped) = fitting_pairs(version);
+    losses.extend(
+        dropped.iter().map(|name| format!("a record cannot hold the header or tag {name:?}")),
+    );
+    if matches!(&version.encoding.encryption, Some(Sse::Kms { context, .. }) if !fits_stub(version, context))
+    {
+        losses.push("the SSE-KMS context is too long to be returned".to_owned());
+    }
+    Ok(losses)
+}
+
+fn fits_stub(version: &Version, context: &str) -> bool {
+    let name = match &version.encoding.encryption {
+        Some(Sse::Kms { key_id, .. }) => key_id.trim_start_matches(KMS_ARN_PREFIX),
+        _ => "",
+    };
+    let tier = version.tier.as_ref().map_or(0, |object| object.tier.len());
+    name.len() + context.len() + tier <= WRAPPED_KEY_BYTES_MAX - STUB_RESERVE_BYTES
 }
 
 pub fn name_of(version: &Version) -> VersionName {
@@ -80,27 +109,27 @@ pub(crate) fn algorithm_of(kind: ChecksumKind) -> Algorithm {
 }
 
 /// None if they are encrypted and there is no `key`.
-fn readable_checksums(
-    encoding: &Encoding,
-    key: Option<&[u8; 32]>,
-) -> Result<Vec<basalt_minio::Checksum>> {
-    if encoding.encryption.is_some() && key.is_none() {
-        return Ok(Vec::new());
+pub fn checksums_of(encoding: &Encoding, key: Option<&[u8; 32]>) -> Vec<Checksum> {
+    encoding.checksums(key).into_iter().map(checksum_of).collect()
+}
+
+fn checksum_of(sum: basalt_minio::Checksum) -> Checksum {
+    Checksum { algorithm: algorithm_of(sum.kind), value: sum.value, composite: sum.is_composite }
+}
+
+/// The checksums as a record with this ETag stores them, without a part table.
+pub fn encoded_checksums(encoding: &Encoding, key: Option<&[u8; 32]>, etag: Etag) -> Bytes {
+    let sums = encoding.checksums(key);
+    let count = sums.iter().map(|sum| sum.part_count).find(|count| *count > 0 && etag.parts == 0);
+    let encoded = encode_checksums(&Vec::from_iter(sums.into_iter().map(checksum_of)));
+    match count {
+        Some(count) => with_part_count(encoded, count),
+        None => encoded,
     }
-    Ok(encoding.checksums(key)?)
 }
 
-pub fn checksums_of(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Vec<Checksum>> {
-    let translate = |sum: basalt_minio::Checksum| Checksum {
-        algorithm: algorithm_of(sum.kind),
-        value: sum.value,
-        composite: sum.is_composite,
-    };
-    Ok(readable_checksums(encoding, key)?.into_iter().map(translate).collect())
-}
-
-pub fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Bytes> {
-    let sums = readable_checksums(encoding, key)?;
+pub fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Bytes {
+    let sums = encoding.checksums(key);
     let sums = sums.iter().find(|sum| sum.parts.len() == encoding.parts.len());
     let entries = encoding.parts.iter().enumerate().map(|(index, part)| PartEntry {
         number: part.number,
@@ -111,7 +140,7 @@ pub fn part_table(encoding: &Encoding, key: Option<&[u8; 32]>) -> Result<Bytes> 
             composite: false,
         }),
     });
-    Ok(parts::encode(&entries.collect::<Vec<_>>()))
+    parts::encode(&entries.collect::<Vec<_>>())
 }
 
 /// The stub of a version whose data is still in MinIO's files.
@@ -121,8 +150,8 @@ pub fn stub_of(bucket: &str, version: &Version) -> MinioStub {
         Some(Sse::S3) => (Some(Encryption::Server), None),
         Some(Sse::Kms { key_id, context }) => (
             Some(Encryption::Master {
-                name: key_id.trim_start_matches("arn:aws:kms:").to_owned(),
-                context,
+                name: key_id.trim_start_matches(KMS_ARN_PREFIX).to_owned(),
+                context: if fits_stub(version, &context) { context } else { String::new() },
             }),
             None,
         ),
@@ -142,18 +171,51 @@ fn unsupported(reason: impl ToString) -> Error {
     basalt_minio::Error::Unsupported(reason.to_string()).into()
 }
 
+/// The headers and tags that fit into a record, and the names of the others. The longest header is
+/// left out first and tags last, because policies may depend on them.
+fn fitting_pairs(version: &Version) -> (Metadata, Tags, Vec<String>) {
+    let (mut headers, mut tags) = (version.headers.clone(), version.tags.clone());
+    let invalid = headers.extract_if(.., |(name, _)| name.contains(':'));
+    let mut dropped: Vec<String> = invalid.map(|(name, _)| name).collect();
+    let size = |(name, value): &(String, String)| PAIR_OVERHEAD_BYTES + name.len() + value.len();
+    let mut bytes: usize = headers.iter().chain(&tags).map(size).sum();
+    for pairs in [&mut headers, &mut tags] {
+        while bytes > PAIRS_BYTES_MAX
+            && let Some(longest) = (0..pairs.len()).max_by_key(|at| size(&pairs[*at]))
+        {
+            bytes -= size(&pairs[longest]);
+            dropped.push(pairs.remove(longest).0);
+        }
+    }
+    (headers, tags, dropped)
+}
+
 /// The headers, tags and legal hold as a record stores them.
-pub(crate) fn attributes_of(version: &Version) -> Result<Bytes> {
-    let mut pairs = version.headers.iter().chain(&version.tags);
-    if pairs.any(|(name, value)| name.len() + value.len() > usize::from(u16::MAX / 2)) {
-        return Err(unsupported("a header or tag is longer than 32 KiB"));
-    }
-    if let Some((name, _)) = version.headers.iter().find(|(name, _)| name.contains(':')) {
-        return Err(unsupported(format!("the header name {name:?} contains a colon")));
-    }
-    let metadata = encode_metadata(&version.headers, &version.tags);
-    check_length(&metadata).map_err(unsupported)?;
-    Ok(if version.legal_hold == Some(false) { with_hold(metadata, false) } else { metadata })
+pub(crate) fn attributes_of(version: &Version) -> Bytes {
+    let (headers, tags, _) = fitting_pairs(version);
+    let metadata = encode_metadata(&headers, &tags);
+    if version.legal_hold == Some(false) { with_hold(metadata, false) } else { metadata }
+}
+
+/// Adds the headers that an import by release 0.2.0 has left out.
+pub fn completed_metadata(metadata: Bytes, version: &Version) -> Bytes {
+    with_missing_headers(metadata, fitting_pairs(version).0.iter())
+}
+
+/// Takes MinIO's restore status out of the headers of a version on its tier. It ends at its expiry.
+pub(crate) fn take_restore_status(headers: &mut Metadata, now_ms: u64) -> Option<RestoreStatus> {
+    let at = headers.iter().position(|(name, _)| name == RESTORE_HEADER)?;
+    let status = match Restore::parse(&headers.remove(at).1) {
+        Some(Restore::Ongoing) => RestoreStatus::Ongoing { days: 0 },
+        Some(Restore::Finished { expiry_ms }) if now_ms < expiry_ms => {
+            RestoreStatus::Restored { expiry_ms }
+        }
+        _ => {
+            headers.retain(|(name, _)| !name.starts_with(RESTORE_HEADER));
+            return None;
+        }
+    };
+    Some(status)
 }
 
 /// The record of a version without its lineage and position. It refers to MinIO's files for the data.
@@ -165,18 +227,18 @@ pub fn fields_of(at: (&str, &[u8]), version: &Version, keys: &Keys) -> Result<Fi
     if !version.is_marker {
         let stub = stub_of(at.0, version);
         let parts = &version.encoding.parts;
-        if stub.text_bytes() > WRAPPED_KEY_BYTES_MAX - STUB_RESERVE_BYTES {
-            return Err(unsupported("the SSE-KMS context or the tier name is too long"));
+        if !fits_stub(version, "") {
+            return Err(unsupported("the name of the master key or of the tier is too long"));
         }
         if parts.len() > 10_000 || parts.iter().any(|part| part.number > 10_000) {
             return Err(unsupported("a part number is above 10,000"));
         }
         let (md5, parts) = version.etag(keys)?;
-        let checksums = checksums_of(&version.encoding, version.object_key(keys)?.as_ref())?;
+        let key = version.object_key(keys)?;
         (fields.size, fields.etag) = (version.size, Etag { md5, parts });
         fields.class = class_of(version) as u8;
-        fields.checksums = encode_checksums(&checksums);
-        fields.metadata = attributes_of(version)?;
+        fields.checksums = encoded_checksums(&version.encoding, key.as_ref(), fields.etag);
+        fields.metadata = attributes_of(version);
         fields.extension.protection = protection_of(version);
         MinioStub::set(&mut fields.extension, Some(&stub));
     }
@@ -210,6 +272,11 @@ pub fn pending_targets(key: &[u8], version: &Version, rules: Option<&Rules>) -> 
         !replication.is_replica || rules.hand_on(*target, version.time_ns / NS_PER_MS)
     });
     &wanted | &among(&replication.pending)
+}
+
+/// Each run of a key's versions that have the same time.
+pub(crate) fn ties(versions: &[Version]) -> impl Iterator<Item = &[Version]> {
+    versions.chunk_by(|a, b| a.time_ns == b.time_ns).filter(|tied| tied.len() > 1)
 }
 
 /// A key's versions from the oldest on, each with a position above that of the one before.

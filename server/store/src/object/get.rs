@@ -1,6 +1,7 @@
 //! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
 
 use basalt_engine::record::{Kind, PayloadForm, Record, RecordExtension};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join};
@@ -12,12 +13,13 @@ use crate::api::{ObjectInfo, ObjectPart, StorageClass};
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
-use crate::format::metadata::{decode_with_hold, parts_in, read_checksums};
+use crate::format::metadata::{decode_with_hold, part_count_in, parts_in, read_checksums};
 use crate::format::minio_stub::MinioStub;
 use crate::format::parts;
 use crate::format::replication_status::VersionReplication;
 use crate::format::tier_stub::{Stub, restore_of};
 use crate::minio::awaits_import;
+use crate::minio::records::take_restore_status;
 use crate::payload::body::ObjectBody;
 use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
@@ -33,7 +35,7 @@ impl Objects {
         key: &Bytes,
         version: Option<VersionName>,
     ) -> Result<ObjectInfo> {
-        Ok(self.object(bucket, key, version, false).await?.info(self.requested_encryption()))
+        Ok(self.info_of(&self.object(bucket, key, version, false).await?))
     }
 
     /// Calls `select` once with the object's metadata. It returns the range to read (`None` for no
@@ -46,7 +48,7 @@ impl Objects {
         select: impl FnOnce(&ObjectInfo) -> Option<Span>,
     ) -> Result<(ObjectInfo, Option<ObjectBody>)> {
         let object = self.object(bucket, key, version, true).await?;
-        let info = object.info(self.requested_encryption());
+        let info = self.info_of(&object);
         let Some(span) = select(&info) else { return Ok((info, None)) };
         let body = self.body(object, span).await?.with_admission();
         Ok((info, Some(body)))
@@ -60,7 +62,7 @@ impl Objects {
         version: Option<VersionName>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>)> {
         let object = self.object(bucket, key, version, false).await?;
-        Ok((object.info(self.requested_encryption()), self.parts_of(&object).await?))
+        Ok((self.info_of(&object), self.parts_of(&object).await?))
     }
 
     /// As [`Self::get`], for callers that select by part.
@@ -72,14 +74,22 @@ impl Objects {
         select: impl FnOnce(&ObjectInfo, &[ObjectPart]) -> Option<Span>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody>)> {
         let object = self.object(bucket, key, version, true).await?;
-        let (info, parts) =
-            (object.info(self.requested_encryption()), self.parts_of(&object).await?);
+        let (info, parts) = (self.info_of(&object), self.parts_of(&object).await?);
         let Some(span) = select(&info, &parts) else { return Ok((info, parts, None)) };
         let body = self.body(object, span).await?.with_admission();
         Ok((info, parts, Some(body)))
     }
 
-    async fn parts_of(&self, object: &Object) -> Result<Vec<ObjectPart>> {
+    /// The attributes that a GET or HEAD returns.
+    pub fn info_of(&self, object: &Object) -> ObjectInfo {
+        let mut info = object.info(self.requested_encryption());
+        if matches!(&object.location, DataLocation::Minio(data) if data.stub.tier.is_some()) {
+            info.restore = take_restore_status(&mut info.metadata, self.runtime().wall().0);
+        }
+        info
+    }
+
+    pub async fn parts_of(&self, object: &Object) -> Result<Vec<ObjectPart>> {
         if object.record.etag().parts == 0 {
             return Ok(Vec::new());
         }
@@ -216,7 +226,7 @@ impl Objects {
     }
 
     /// Opens `span` of an object. Every read of an object's bytes starts here.
-    async fn body(&self, object: Object, span: Span) -> Result<ObjectBody> {
+    pub async fn body(&self, object: Object, span: Span) -> Result<ObjectBody> {
         assert!(span.start <= span.end && span.end <= object.record.size());
         let tier = match object.location {
             DataLocation::Drives => None,
@@ -315,6 +325,13 @@ impl Object {
             RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
             RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
         });
+        let (mut checksums, mut checksum_parts) =
+            (checksums.unwrap_or_default(), record.etag().parts);
+        if checksum_parts == 0 && checksums.iter().any(|sum| sum.composite) {
+            checksum_parts = part_count_in(record.checksums()).unwrap_or(0);
+            // Release 0.2.0 stored no count. Without one, clients would compare the value with the body.
+            checksums.retain(|sum| !sum.composite || checksum_parts > 0);
+        }
         ObjectInfo {
             operation: record.operation(),
             size: record.size(),
@@ -330,7 +347,8 @@ impl Object {
             restore: tier_stub.and_then(|_| restore_of(&record.extension())),
             legal_hold: (is_held || is_hold_off).then_some(is_held),
             envelope,
-            checksums: checksums.unwrap_or_default(),
+            checksums,
+            checksum_parts,
         }
     }
 }

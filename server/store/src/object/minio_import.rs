@@ -5,13 +5,19 @@
 //! history and any node can continue. Each record is valid only in the slot after the head that was
 //! read, so a slow import cannot follow a client's write or delete.
 
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use basalt_engine::record::{Fields, Lineage, ObjectLockState, Record};
 use basalt_engine::seam::Random;
-use basalt_engine::units::{Key, OperationId};
+use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_minio::Version;
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use super::routed::RoutedKey;
+use super::Objects;
+use super::routed::{RoutedKey, WritableKey};
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
@@ -66,7 +72,8 @@ impl RoutedKey {
             if !awaits_import(&read) {
                 return Ok(read);
             }
-            let all = self.imported_fields(bucket, key, versions).await?;
+            let versions = self.in_resumed_order(bucket, key, &read, versions).await?;
+            let all = self.imported_fields(bucket, key, &versions).await?;
             let position = |metadata| VersionReplication::of(metadata).stamps.order_ns;
             for _ in 0..all.len() + RACES_MAX {
                 if !awaits_import(&read) {
@@ -97,6 +104,33 @@ impl RoutedKey {
             }
             Err(Error::Busy)
         })
+    }
+
+    /// Release 0.2.0 imported versions with equal times by id. If it was interrupted among them, those
+    /// that it has imported count as the oldest, so that none is skipped or repeated.
+    async fn in_resumed_order<'a>(
+        &self,
+        bucket: &Bucket,
+        key: &Key,
+        read: &KeyRead,
+        versions: &'a [Version],
+    ) -> Result<Cow<'a, [Version]>> {
+        let id = |version: &Version| records::version_id((&bucket.name, key.name()), version);
+        let head = read.head().map(|(_, head)| head.version());
+        let is_reached = |tied: &&[Version]| tied.iter().any(|one| Some(id(one)) == head);
+        let Some(tied) = records::ties(versions).find(is_reached) else {
+            return Ok(Cow::Borrowed(versions));
+        };
+        let (registers, mut imported) = (self.registers(), BTreeSet::new());
+        for version in tied {
+            let name = records::name_of(version);
+            if registers.version_named(self.place.set, key, read, name, false).await?.is_some() {
+                imported.insert(version.id);
+            }
+        }
+        let mut versions = versions.to_vec();
+        versions.sort_by_key(|one| (Reverse(one.time_ns), imported.contains(&one.id)));
+        Ok(Cow::Owned(versions))
     }
 
     /// The records of all versions, oldest first. [`Self::following`] completes each.
@@ -138,6 +172,61 @@ impl RoutedKey {
             Lineage { has_external_ids: lineage.has_external_ids || has_id, ..lineage }
         });
         Fields { operation: OperationId(self.runtime().random_u128()), lineage, ..fields.clone() }
+    }
+}
+
+impl Objects {
+    /// Gives an imported key's versions with equal times the order that they have in MinIO's files,
+    /// which an import by release 0.2.0 did not. It writes nothing if they have it.
+    pub fn correct_minio_order<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a Bytes,
+        versions: &'a [Version],
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let tied: BTreeSet<_> = records::ties(versions).flatten().map(|one| one.id).collect();
+            if tied.is_empty() || awaits_import(&self.minio().read_log(&bucket.name, key).await?) {
+                return Ok(());
+            }
+            let stored = Key::new(Keyspace::Objects, bucket.incarnation, key);
+            let correct = async |home: WritableKey| {
+                // The newest first, so that the version that is to be current rises before another falls.
+                for (position, version) in records::oldest_first(versions).into_iter().rev() {
+                    if tied.contains(&version.id) {
+                        home.set_position((&bucket.name, &stored), version, position).await?;
+                    }
+                }
+                Ok(())
+            };
+            self.write_routed(bucket, key, correct).await?;
+            self.make_latest_current(&bucket.name, key).await
+        })
+    }
+}
+
+impl WritableKey {
+    async fn set_position(
+        &self,
+        (bucket, key): (&str, &Key),
+        version: &Version,
+        position: u64,
+    ) -> Result<()> {
+        let id = records::version_id((bucket, key.name()), version);
+        let change = |fields: &mut Fields, former: &Record| {
+            let mut state = VersionReplication::of(fields.metadata.clone());
+            let is_moved = state.stamps.order_ns.replace(position).is_some_and(|it| it != position);
+            state.write(fields);
+            (former.version() == id && is_moved).then_some(()).ok_or(Error::PreconditionFailed)
+        };
+        let name = Some(records::name_of(version));
+        match self.update_version_or_marker(key, (true, true), name, change).await {
+            Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
+            updated => {
+                self.registers().forget_versions(key);
+                updated.map(drop)
+            }
+        }
     }
 }
 

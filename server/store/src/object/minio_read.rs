@@ -16,7 +16,6 @@ use super::get::{DataLocation, Object};
 use crate::api::Body;
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
-use crate::format::metadata::encode_checksums;
 use crate::format::minio_stub::{Descriptor, MinioStub};
 use crate::format::tier_stub::Stub;
 use crate::minio::{awaits_import, records};
@@ -41,6 +40,16 @@ pub(super) struct MinioData {
 enum Location {
     Files(Box<Version>),
     Converted(Box<Object>),
+}
+
+impl Location {
+    /// For a version on MinIO's tier.
+    fn has_restored_copy(&self) -> bool {
+        match self {
+            Self::Files(version) => version.has_local_data,
+            Self::Converted(object) => MinioStub::has_restored_copy(&object.record),
+        }
+    }
 }
 
 impl Objects {
@@ -100,10 +109,9 @@ impl Objects {
             else {
                 return Ok(object);
             };
-            let checksums = records::checksums_of(&descriptor.encoding, Some(key.bytes()))?;
-            let fields =
-                Fields { checksums: encode_checksums(&checksums), ..object.record.fields() };
-            object.record = Record::encode(&fields);
+            let (encoding, etag) = (&descriptor.encoding, object.record.etag());
+            let checksums = records::encoded_checksums(encoding, Some(key.bytes()), etag);
+            object.record = Record::encode(&Fields { checksums, ..object.record.fields() });
             Ok(object)
         })
     }
@@ -119,7 +127,7 @@ impl Objects {
             match (self.descriptor(&location).await?, &location) {
                 (Some(descriptor), _) => {
                     let key = self.object_key(object, &data.stub, &location).await?;
-                    records::part_table(&descriptor.encoding, key.as_ref()).map(Some)
+                    Ok(Some(records::part_table(&descriptor.encoding, key.as_ref())))
                 }
                 (None, Location::Converted(plain)) => self.part_table(plain).await,
                 (None, Location::Files(_)) => unreachable!("the files have the descriptor"),
@@ -143,22 +151,27 @@ impl Objects {
             let key = self.object_key(object, &data.stub, &location).await?;
             let (stored, decoder) =
                 descriptor.encoding.decoder(key.as_ref(), span.start..span.end)?;
-            let source = match (data.stub.tier.clone(), location) {
-                (Some(tier), _) => StoredBytes::Tier { tier, name: descriptor.tier_object },
+            let tier = data.stub.tier.clone().map(|tier| (tier, descriptor.tier_object));
+            let source = match (tier.clone().filter(|_| !location.has_restored_copy()), location) {
+                (Some((tier, name)), _) => StoredBytes::Tier { tier, name },
                 (None, Location::Converted(object)) => StoredBytes::Payloads(Box::new(
                     self.stored_bytes(&object, stored.clone()).await?,
                 )),
                 (None, Location::Files(version)) => {
                     let (this, at) = (self.clone(), VersionAt::of(object, &data.stub.bucket));
+                    let is_on_tier = tier.is_some();
                     let converted = Box::new(move |range| -> LocalBoxFuture<'static, _> {
                         let (this, at) = (this.clone(), at.clone());
                         Box::pin(async move {
                             let Some(object) = this.converted(&at).await? else { return Ok(None) };
+                            if is_on_tier && !MinioStub::has_restored_copy(&object.record) {
+                                return Ok(None);
+                            }
                             this.stored_bytes(&object, range).await.map(Some)
                         })
                     });
                     let deployment = self.minio().deployment()?.clone();
-                    StoredBytes::Files { deployment, version, converted }
+                    StoredBytes::Files { deployment, version, converted, tier }
                 }
             };
             let body = ObjectBody::of(&self.payload_io(), &object.key);
@@ -206,6 +219,11 @@ impl Objects {
             Location::Files(version) => return Ok(Some(Descriptor::of(version))),
             Location::Converted(object) => object,
         };
+        self.stored_descriptor(object).await
+    }
+
+    /// The descriptor in the payloads of a converted version, if it has one.
+    pub async fn stored_descriptor(&self, object: &Object) -> Result<Option<Descriptor>> {
         let end @ 1.. = descriptor_bytes(object) else { return Ok(None) };
         let mut body = self.raw_body(object, Span { start: 0, end }).await?;
         let mut whole = BytesMut::new();
@@ -232,6 +250,12 @@ impl Objects {
         };
         let Some(envelope) = envelope else { return Ok(None) };
         Ok(Some(*self.keyring().unwrap_key(&envelope).await?.bytes()))
+    }
+
+    /// The object key with which a GET decrypts a converted SSE-S3 or SSE-KMS version.
+    pub async fn converted_key(&self, object: &Object) -> Result<Option<[u8; 32]>> {
+        let DataLocation::Minio(data) = &object.location else { return Ok(None) };
+        self.object_key(object, &data.stub, &Location::Converted(Box::new(object.clone()))).await
     }
 
     /// A range of the bytes that MinIO stored, from a converted version.

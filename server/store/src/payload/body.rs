@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, join};
 
 use super::PayloadIo;
-use super::minio::MinioBody;
+use super::minio::{MinioBody, StoredObserver};
 use super::read::{PayloadReader, ReadAdmission};
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
@@ -84,6 +84,13 @@ impl ObjectBody {
 
     pub(crate) fn in_minio_encoding(self, body: MinioBody) -> Self {
         Self { minio: Some(Box::new(body)), ..self }
+    }
+
+    /// Has no effect unless the body is in MinIO's encoding.
+    pub fn observe_stored_bytes(&mut self, observer: StoredObserver) {
+        if let Some(minio) = &mut self.minio {
+            minio.observer = Some(observer);
+        }
     }
 
     /// Uses the memory budget of the body that reads this one.

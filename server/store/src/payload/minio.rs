@@ -26,9 +26,21 @@ const WINDOW_BYTES_MIN: u64 = 1 << 20;
 pub(crate) type OpenConverted =
     Box<dyn Fn(Range<u64>) -> LocalBoxFuture<'static, Result<Option<ObjectBody>>>>;
 
+/// Is called with the offset and content of the stored bytes that are decoded.
+pub type StoredObserver = Box<dyn FnMut(u64, &[u8])>;
+
 pub(crate) enum StoredBytes {
-    Files { deployment: Deployment, version: Box<Version>, converted: OpenConverted },
-    Tier { tier: String, name: String },
+    Files {
+        deployment: Deployment,
+        version: Box<Version>,
+        converted: OpenConverted,
+        /// The tier and the name there, if the files are a restored copy.
+        tier: Option<(String, String)>,
+    },
+    Tier {
+        tier: String,
+        name: String,
+    },
     Payloads(Box<ObjectBody>),
 }
 
@@ -42,12 +54,22 @@ pub(crate) struct MinioBody {
     permit: Option<Permit>,
     /// Counts the last fetch from a tier in shared memory.
     fetched: Option<Lease>,
+    pub(super) observer: Option<StoredObserver>,
 }
 
 impl MinioBody {
     pub(crate) fn new(source: StoredBytes, remaining: Range<u64>, decoder: Decoder) -> Self {
-        let (window, permit, fetched) = (None, None, None);
-        Self { source, remaining, decoder, window, window_bytes: WINDOW_BYTES, permit, fetched }
+        let (window, permit, fetched, observer) = (None, None, None, None);
+        Self {
+            source,
+            remaining,
+            decoder,
+            window,
+            window_bytes: WINDOW_BYTES,
+            permit,
+            fetched,
+            observer,
+        }
     }
 
     pub(super) fn payloads(&self) -> Option<&ObjectBody> {
@@ -70,6 +92,9 @@ impl MinioBody {
                     decoded => return Ok(decoded),
                 }
                 let stored = self.next_stored(payload_io, turn).await?;
+                if let Some(observer) = &mut self.observer {
+                    observer(self.remaining.start, &stored);
+                }
                 self.remaining.start += stored.len() as u64;
                 self.decoder.push(stored);
             }
@@ -131,15 +156,19 @@ impl MinioBody {
                     self.window = Some(reader);
                     self.window_bytes = WINDOW_BYTES.min(2 * self.window_bytes);
                 }
-                (StoredBytes::Files { converted, .. }, Some(reader)) => {
+                (StoredBytes::Files { converted, tier, .. }, Some(reader)) => {
                     let failure = match reader.next().await {
                         Ok(Some(bytes)) => return Ok(bytes),
                         ended => ended.err(),
                     };
                     (self.window, self.permit) = (None, None);
                     if let Some(failure) = failure {
-                        let body = converted(self.remaining.clone()).await?.ok_or(failure)?;
-                        self.source = StoredBytes::Payloads(Box::new(body));
+                        self.source = match (converted(self.remaining.clone()).await?, tier.clone())
+                        {
+                            (Some(body), _) => StoredBytes::Payloads(Box::new(body)),
+                            (None, Some((tier, name))) => StoredBytes::Tier { tier, name },
+                            (None, None) => return Err(failure.into()),
+                        };
                     }
                 }
             }

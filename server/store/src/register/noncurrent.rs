@@ -329,7 +329,7 @@ impl Registers {
 
     /// Whatever has to be before a version may be proposed after the head that was `read`, with the lineage
     /// that [`lineage_after`] gives it.
-    pub(crate) async fn preserve_head(
+    pub async fn preserve_head(
         &self,
         set: SetIndex,
         key: &Key,

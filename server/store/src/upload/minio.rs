@@ -77,7 +77,7 @@ impl Uploads {
                 algorithm: records::algorithm_of(kind),
                 composite,
             }),
-            attributes: records::attributes_of(&found.version)?,
+            attributes: records::attributes_of(&found.version),
             protection: records::protection_of(&found.version),
             envelope: self
                 .keyring()
@@ -106,7 +106,7 @@ impl Uploads {
                     size: part.size,
                     etag: Etag { md5, parts },
                     modified_ms: part.time_ns / NS_PER_MS,
-                    checksums: records::checksums_of(&part.encoding, object_key.as_ref())?,
+                    checksums: records::checksums_of(&part.encoding, object_key.as_ref()),
                 };
                 Ok((listed, part))
             };

@@ -111,6 +111,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         metadata: vec![("content-type".to_owned(), "application/xml".to_owned())],
         tags: Vec::new(),
         checksums: Vec::new(),
+        checksum_parts: 0,
         protection: ObjectLockState::default(),
         legal_hold: None,
         stamps: basalt_store::Stamps::default(),
