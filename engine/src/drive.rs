@@ -82,8 +82,8 @@ use superblock_writer::SuperblockWriter;
 use truncation::TruncationCheck;
 
 pub use fast_path::{FastPathResult, PendingReply};
-pub use free_space::SegmentSpace;
-pub use opening::{FormatOptions, announced_bytes};
+pub use free_space::{RESERVE_SEGMENTS, SLACK_DIVISOR, SegmentSpace};
+pub use opening::{FormatOptions, announced_bytes, announced_bytes_with, segment_length};
 pub use read_leases::READ_GRACE_PERIOD;
 pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;

@@ -88,7 +88,10 @@ fn run_with(seed: u64, faults: Faults) -> Ran {
     // Wrapped keys come from the kernel, so only runs without them write the same bytes when replayed.
     let encryptions = [Encryption::Customer(CUSTOMER_KEY), Encryption::S3, Encryption::Kms];
     let encryptions = if seed.is_multiple_of(2) { &encryptions[..1] } else { &encryptions };
-    let files = generate(&mut prng, &options, encryptions, &expected);
+    let victims: Vec<usize> = (0..options.sets).map(|_| prng.index(options.drives)).collect();
+    // Remains on one drive are doubtful while another is lost or offline, so only victims are stale.
+    let stale = (faults == Faults::Random && prng.coin()).then_some(&victims[..]);
+    let files = generate(&mut prng, (&options, stale), encryptions, &expected);
     let of_run = expected.clone();
     let ran = super::run_script(
         seed,
@@ -100,7 +103,7 @@ fn run_with(seed: u64, faults: Faults) -> Ran {
             let has_several_pools = faults == Faults::Random && files.layout.pools.len() > 1;
             let machine = Machine { minio: Some(files.clone()), has_several_pools, ..machine };
             Rc::new(Run { world, machine, shared, files, expected: of_run })
-                .script(options, faults, prng)
+                .script(options, (faults, victims), prng)
                 .await;
         },
     );
@@ -112,9 +115,10 @@ fn body(prng: &mut Prng) -> Bytes {
     (0..1 + prng.index(words)).flat_map(|_| prng.next_u64().to_le_bytes()).collect()
 }
 
+/// `stale` has, for each set, the position of a drive that has missed writes and deletes.
 fn generate(
     prng: &mut Prng,
-    options: &Options,
+    (options, stale): (&Options, Option<&[usize]>),
     encryptions: &[Encryption],
     expected: &Expected,
 ) -> Rc<MinioFiles> {
@@ -130,7 +134,17 @@ fn generate(
                 // Within a pool, the later of two writes with the same time is the newer version.
                 let tied = previous.filter(|_| prng.below(3) == 0);
                 let (pool, time_ns) = tied.unwrap_or_else(|| (prng.index(pools.len()), None));
-                let put = Put { pool, time_ns, ..draw_put(prng, versioning, encryptions) };
+                let mut put = Put { pool, time_ns, ..draw_put(prng, versioning, encryptions) };
+                if let Some(stale) = stale.filter(|_| prng.coin()) {
+                    let set = generator.layout().sets_of(key.as_bytes())[put.pool];
+                    let stale = stale[usize::from(set)] as u8;
+                    if put.is_versioned || old.is_empty() {
+                        // A version that the other drives have deleted.
+                        generator.put(name, key, &Put { positions: Some(vec![stale]), ..put });
+                        continue;
+                    }
+                    put.positions = Some((0..drives).filter(|at| *at != stale).collect());
+                }
                 let written = generator.put(name, key, &put);
                 previous = Some((pool, Some(written.time_ns)));
                 let etag = Etag { md5: written.etag.0, parts: written.etag.1 }.to_string();
@@ -186,8 +200,12 @@ struct Run {
 }
 
 impl Run {
-    async fn script(self: Rc<Self>, options: Options, faults: Faults, mut prng: Prng) {
-        let victims: Vec<usize> = (0..options.sets).map(|_| prng.index(options.drives)).collect();
+    async fn script(
+        self: Rc<Self>,
+        options: Options,
+        (faults, victims): (Faults, Vec<usize>),
+        mut prng: Prng,
+    ) {
         for (places, victim) in self.machine.places.iter().zip(&victims) {
             places[*victim].may_fail.set(true);
         }

@@ -34,12 +34,12 @@ const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 /// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
 const RETURN_PAUSE_FACTOR: u32 = 20;
 /// The capacity divided by this is left to dead data, which limits what compaction has to copy.
-const SLACK_DIVISOR: u64 = 24;
+pub const SLACK_DIVISOR: u64 = 24;
+/// The segments of an empty drive that new objects must leave free.
+pub const RESERVE_SEGMENTS: u64 = 4;
 /// With several erasure sets, records and small shards may exceed the announced capacity by this part of the
 /// slack, or by a segment. A full set then still takes the records of objects whose data goes to another set.
 const SMALL_WRITES_DIVISOR: u64 = 8;
-/// [`State::put_reserve`] of an empty drive, in segments.
-const RESERVE_SEGMENTS: u64 = 4;
 
 /// The space of a drive in whole segments.
 #[derive(Clone, Copy, Debug)]

@@ -67,7 +67,7 @@ pub struct FormatOptions {
     pub sets: SetCount,
     pub level: FeatureLevel,
     pub map: SetMap,
-    /// Lengths other than those that fit the capacity; for tests.
+    /// Lengths other than those that fit the present capacity.
     pub journal_blocks: Option<BlockCount>,
     pub segment_blocks: Option<BlockCount>,
 }
@@ -454,10 +454,21 @@ impl State {
 
 /// The capacity that a new drive announces if its storage can reach `storage_bytes`.
 pub fn announced_bytes(storage_bytes: u64) -> u64 {
+    announced_bytes_with(storage_bytes, segment_length(storage_bytes))
+}
+
+/// As [`announced_bytes`], for a drive that is formatted with segments of another length.
+pub fn announced_bytes_with(storage_bytes: u64, segment: BlockCount) -> u64 {
     let length = BlockCount::covering(storage_bytes);
-    let (journal, segment) = region_lengths(length, length);
+    let (journal, _) = region_lengths(length, length);
     let segments = length.0.saturating_sub(REGION_END.0 + journal.0) / segment.0;
     announced(BlockCount(segments * segment.0), segment).bytes()
+}
+
+/// The length of a new drive's segments if its storage can reach `storage_bytes`.
+pub fn segment_length(storage_bytes: u64) -> BlockCount {
+    let length = BlockCount::covering(storage_bytes);
+    region_lengths(length, length).1
 }
 
 /// The lengths of the journal and of a segment.

@@ -27,6 +27,8 @@ const FURTHER: &str = ".from-block-";
 const BLOCKS_MAX: BlockCount = BlockCount(1 << 50);
 /// Share of the space that is left to the file system itself, in percent.
 const SPARE_PERCENT: u64 = 5;
+/// The same after a takeover. MinIO fills a file system to 99 %, and its objects have to fit again.
+pub const TAKEOVER_SPARE_PERCENT: u64 = 1;
 
 /// How far a drive in a directory grows.
 #[derive(Clone, Copy, Default, Debug)]
@@ -35,13 +37,19 @@ pub struct Growth {
     pub sharing: usize,
     /// A limit for each file below that of the file system.
     pub file_max: Option<BlockCount>,
+    /// The deployment was taken over from MinIO.
+    pub is_takeover: bool,
 }
 
 /// The bytes that a drive can hold which has `held_bytes` now, on a file system with `free_bytes` that so many drives are
 /// `sharing`. The result stays the same while they all grow.
 pub fn capacity_bytes(held_bytes: u64, free_bytes: u64, sharing: usize) -> u64 {
+    capacity_beside(SPARE_PERCENT, held_bytes, free_bytes, sharing)
+}
+
+fn capacity_beside(spare_percent: u64, held_bytes: u64, free_bytes: u64, sharing: usize) -> u64 {
     let own = held_bytes + free_bytes / sharing.max(1) as u64;
-    held_bytes.max(own - own / 100 * SPARE_PERCENT)
+    held_bytes.max(own - own / 100 * spare_percent)
 }
 
 /// The first block of the file called `name`, if it is a further file of the data file called `first`.
@@ -69,6 +77,7 @@ pub struct DriveStorage {
     runtime: GlommioRuntime,
     path: PathBuf,
     sharing: usize,
+    spare_percent: u64,
     file_max: BlockCount,
     /// In order; the first begins at block 0.
     files: RefCell<Vec<Rc<DataFile>>>,
@@ -155,6 +164,7 @@ impl DriveStorage {
             runtime: runtime.clone(),
             path: path.to_path_buf(),
             sharing: growth.sharing,
+            spare_percent: if growth.is_takeover { TAKEOVER_SPARE_PERCENT } else { SPARE_PERCENT },
             file_max: growth.file_max.map_or(file_max, |given| given.min(file_max)),
             files: RefCell::new(vec![DataFile::new(BlockIndex(0), first)]),
             length: Cell::new(length),
@@ -413,7 +423,8 @@ impl Storage for DriveStorage {
             let Geometry { length, unreserved, .. } = file.storage.geometry();
             held += length.bytes() - unreserved.bytes();
         }
-        let capacity = capacity_bytes(held, free.bytes(), self.sharing) / BLOCK_BYTES as u64;
+        let capacity = capacity_beside(self.spare_percent, held, free.bytes(), self.sharing)
+            / BLOCK_BYTES as u64;
         self.length_max.set(BlockCount(capacity));
         let Geometry { length, unreserved, .. } = self.geometry();
         Ok(BlockCount(capacity.saturating_sub(length.0 - unreserved.0)))

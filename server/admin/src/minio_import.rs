@@ -24,6 +24,7 @@ mod write;
 
 use std::sync::Arc;
 
+use basalt_cluster::takeover::space::FileSystemShare;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
 use basalt_minio::{Deployment, DriveId};
@@ -93,7 +94,7 @@ pub fn check<'a>(
     runtime: &'a RuntimeHandle,
     minio: &'a Deployment,
     setup: &'a Setup,
-    free_bytes: &'a [(DriveId, u64)],
+    drives: &'a [(DriveId, FileSystemShare)],
     progress: &'a dyn Fn(&Progress),
 ) -> LocalBoxFuture<'a, Result<Report, Error>> {
     Box::pin(async move {
@@ -104,7 +105,7 @@ pub fn check<'a>(
             is_refused: plan.findings.verdict().is_err(),
             root_access: plan.settings.effective.as_ref().is_none_or(|it| it.permits_root),
             found: plan.counts(),
-            space: estimate::space(&scan.sets, free_bytes),
+            space: estimate::space(&scan.sets, drives),
             time,
             objects: scan.counts,
             scan_seconds: scan.elapsed.as_secs_f64(),

@@ -11,7 +11,7 @@
 mod contents;
 pub mod device;
 pub mod hung;
-mod label;
+pub(crate) mod label;
 pub mod location;
 mod marker;
 mod mounts;

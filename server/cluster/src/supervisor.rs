@@ -67,6 +67,14 @@ pub trait DriveLocation: 'static {
     fn is_set_given_up(&self) -> impl Future<Output = bool>;
     /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
     fn write_format_notice(&self) {}
+
+    /// Says that the deployment was taken over from MinIO, before the storage is opened.
+    fn note_takeover(&self) {}
+
+    /// The size that the storage can reach once MinIO's files are gone, if the location has any.
+    fn bytes_without_minio(&self) -> impl Future<Output = Option<u64>> {
+        std::future::ready(None)
+    }
 }
 
 /// The size parameters of a drive.
@@ -144,6 +152,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         position: DriveIndex,
         sizes: Sizes,
     ) -> Rc<Self> {
+        if crate::takeover::is_takeover(deployment) {
+            location.note_takeover();
+        }
         let state = RefCell::new(State::Down("not opened yet".to_owned()));
         Rc::new(Self {
             location,

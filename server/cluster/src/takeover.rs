@@ -7,6 +7,7 @@
 //!   and is how the store reads and removes MinIO's files.
 //! - [`gate`] holds back clients until the import is complete, and writes during a revert.
 
+mod audit;
 pub mod calls;
 pub mod description;
 mod drive;
@@ -16,6 +17,7 @@ pub mod marker;
 pub mod node;
 mod removal;
 pub mod router;
+pub mod space;
 pub mod survey;
 
 use basalt_engine::units::DeploymentId;

@@ -14,6 +14,7 @@ mod pieces;
 mod pools;
 mod progress;
 mod removal;
+mod space;
 pub(crate) mod status;
 mod survey;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Everything that a deployment has for one key, joined over its pools. No I/O.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,14 +8,19 @@ use bytes::Bytes;
 use crate::message::Found;
 use crate::metadata::{Record, json};
 use crate::order::{self, Counted};
-use crate::path::{self, XL_JSON, XL_META};
-use crate::quorum::{SetVotes, Vote, precedence};
+use crate::path::{self, SYSTEM_BUCKET, XL_JSON, XL_META};
+use crate::quorum::{Remains, SetVotes, Vote, precedence};
 use crate::version::{Location, Name};
 use crate::{Distribution, DriveId, Error, Layout, Result, Version};
 
 /// The only drive of a plain-file deployment.
 pub(crate) const PLAIN_DRIVE: DriveId = DriveId { set: 0, position: 0 };
 const EMPTY_MD5: &[u8] = b"d41d8cd98f00b204e9800998ecf8427e";
+const FILE_BLOCK_BYTES: u64 = 4 << 10;
+/// By default, MinIO keeps no larger shard inside `xl.meta`.
+const INLINE_BYTES_MAX: u64 = 128 << 10;
+/// A version's entry in `xl.meta` is at least this long.
+const ENTRY_BYTES_MIN: u64 = 128;
 
 #[derive(Clone, Debug, Default)]
 pub struct Object {
@@ -22,8 +28,12 @@ pub struct Object {
     pub versions: Vec<Version>,
     /// Free versions, and deleted versions whose deletion is still to be replicated.
     pub hidden: Vec<Version>,
-    /// Describes remains that no counted version explains or supersedes.
+    /// Describes remains that may be all that is left of a version.
     pub doubt: Option<String>,
+    /// The drives with those remains. Empty if the doubt concerns all files of the key.
+    pub doubted_drives: Vec<DriveId>,
+    /// A drive has a version that was deleted or overwritten without it, or never acknowledged.
+    pub has_stale_files: bool,
     /// A drive is offline or lacks the metadata of a counted version.
     pub is_degraded: bool,
     /// Every drive replied or is blank.
@@ -56,16 +66,22 @@ impl Object {
                 object.doubt = Some(error.to_string());
             }
             counted.extend(decision.counted.into_iter().map(|record| (record, set)));
-            remains.extend(decision.remains);
+            remains.extend(decision.remains.into_iter().map(|remains| (remains, set)));
         }
         keep_one_per_id(&mut counted);
-        for (record, drives) in remains {
+        let doubts_all_files = object.doubt.is_some();
+        for (remains, set) in remains {
+            let Remains { record, .. } = &remains;
             let same_id = counted.binary_search_by_key(&record.id, |(other, _)| other.id);
-            if !same_id.is_ok_and(|at| counted[at].0.time_ns >= record.time_ns) {
-                let id = record.name();
-                object.doubt =
-                    Some(format!("version {id} is on {drives} of the drives, below its quorum"));
+            let is_superseded = same_id.is_ok_and(|at| counted[at].0.time_ns >= record.time_ns);
+            if is_superseded || is_obsolete(set, &remains) {
+                object.has_stale_files = true;
+            } else {
+                object.add_doubt(set, &remains);
             }
+        }
+        if doubts_all_files {
+            object.doubted_drives.clear();
         }
         order::newest_first(&mut counted)?;
         for (record, set) in counted {
@@ -73,6 +89,36 @@ impl Object {
             list.push(Version::new(set.name.clone(), record, Location::Shards(set.clone()))?);
         }
         Ok(object)
+    }
+
+    fn add_doubt(&mut self, set: &SetVotes, Remains { record, positions, .. }: &Remains) {
+        let (id, drives) = (record.name(), positions.len());
+        self.doubt = Some(format!("version {id} is on {drives} of the drives, below its quorum"));
+        let may_have_it = set.votes.iter().enumerate().filter(|(position, vote)| {
+            positions.contains(position) || matches!(vote, Vote::Unreadable(_))
+        });
+        let drive = |(position, _)| DriveId { set: set.set, position: position as u8 };
+        self.doubted_drives.extend(may_have_it.map(drive));
+    }
+
+    /// The least space that the files of the visible versions take on each drive.
+    pub fn file_bytes(&self) -> u64 {
+        let (mut metadata, mut data, mut directories) = (0_u64, 0_u64, BTreeSet::new());
+        for version in &self.versions {
+            metadata += if version.is_plain_file() { 0 } else { ENTRY_BYTES_MIN };
+            let parts = version.encoding.parts.iter().filter(|_| version.has_local_data);
+            let shards =
+                parts.map(|part| part.stored_size.div_ceil(version.shard_counts().0 as u64));
+            let bytes = shards.clone().fold(0, u64::saturating_add);
+            if bytes <= INLINE_BYTES_MAX && !version.is_plain_file() {
+                metadata += bytes;
+            } else if version.record.data_directory.is_none_or(|id| directories.insert(id)) {
+                // Versions may share a data directory.
+                let files = shards.map(|bytes| bytes.next_multiple_of(FILE_BLOCK_BYTES));
+                data = files.fold(data, u64::saturating_add);
+            }
+        }
+        data.saturating_add(metadata.next_multiple_of(FILE_BLOCK_BYTES))
     }
 
     /// A drive with unreadable metadata is assumed to have the files of the `counted` versions.
@@ -147,6 +193,12 @@ fn keep_one_per_id(counted: &mut Vec<Counted>) {
         }
         other.0.id == kept.0.id
     });
+}
+
+/// Whether nothing is lost with these remains. One drive's record is enough to read a version that is
+/// on a tier, and a missing system document can widen access.
+fn is_obsolete(set: &SetVotes, Remains { record, is_outvoted, .. }: &Remains) -> bool {
+    *is_outvoted && (!record.is_tiered() || record.is_hidden()) && set.name.bucket != SYSTEM_BUCKET
 }
 
 fn key_files(directory: &[u8], records: &[Arc<Record>], names: &[&str]) -> KeyFiles {

@@ -93,9 +93,18 @@ pub(crate) struct SetVotes {
 pub(crate) struct Decision {
     /// At most one for each version id.
     pub counted: Vec<Arc<Record>>,
-    /// Writes without a quorum, each with its number of drives.
-    pub remains: Vec<(Arc<Record>, usize)>,
+    pub remains: Vec<Remains>,
     pub is_degraded: bool,
+}
+
+/// A write without a quorum.
+pub(crate) struct Remains {
+    pub record: Arc<Record>,
+    /// The drives that have it.
+    pub positions: Vec<usize>,
+    /// A majority of sound drives lacks it, so it was deleted or never acknowledged. The other drives
+    /// are fewer than its data shards. Drives that have yet to vote cannot make it count.
+    pub is_outvoted: bool,
 }
 
 /// The positions and records of the drives that have one write.
@@ -196,7 +205,11 @@ impl SetVotes {
             });
             let possible = group.len() + self.lost() + healing.count();
             self.exclude(possible, read_quorum.max(self.majority()))?;
-            decision.remains.push((record.clone(), group.len()));
+            decision.remains.push(Remains {
+                record: record.clone(),
+                positions: group.iter().map(|member| member.0).collect(),
+                is_outvoted: possible + self.majority() <= self.votes.len(),
+            });
         }
         Ok(decision)
     }

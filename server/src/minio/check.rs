@@ -14,7 +14,7 @@ use basalt_cluster::drives;
 use basalt_cluster::format::BOOTSTRAP_COORDINATOR;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers};
-use basalt_cluster::takeover::calls::{Call, Conclusion};
+use basalt_cluster::takeover::calls::{Answer, Call, Conclusion};
 use basalt_cluster::takeover::node::{LocalService, Mode};
 use basalt_cluster::takeover::router::{RECONNECT_TIMEOUT, Router};
 use basalt_config::environment::Environment;
@@ -184,8 +184,15 @@ async fn examine(
             tracing::info!("{progress}");
         }
     };
-    let report = minio_import::check(&runtime, &minio, &setup, &survey.free_bytes, &progress).await;
-    let report = report.map_err(|error| interrupted(error.to_string()))?;
+    let report = minio_import::check(&runtime, &minio, &setup, &survey.space, &progress).await;
+    let mut report = report.map_err(|error| interrupted(error.to_string()))?;
+    for (node, answer) in router.call_all(Call::Audit).await {
+        match answer {
+            Ok(Answer::Audit(paths)) => report.add_inaccessible(&node, paths),
+            Ok(_) => {}
+            Err(failure) => return Err(interrupted(format!("{node}: {failure}"))),
+        }
+    }
     Ok(Conclusion::Checked {
         text: report.to_string(),
         json: serde_json::to_string(&report).expect("a report has texts and numbers"),

@@ -6,6 +6,7 @@
 pub mod kept;
 mod phase;
 pub mod records;
+pub mod space;
 pub mod usage;
 
 use std::cell::{Cell, OnceCell};

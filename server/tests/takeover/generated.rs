@@ -275,32 +275,58 @@ impl Drop for Mount {
     }
 }
 
-#[test]
-fn a_drive_that_is_90_percent_full_is_converted() {
-    let cluster = &mut Cluster::new();
+/// A plain-file drive of 1000 MiB with `count` objects of `bytes` each. `None` unless the test is root.
+fn full_drive(cluster: &mut Cluster, count: u32, bytes: usize) -> Option<Mount> {
     fs::create_dir(cluster.path("data")).unwrap();
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=1000m", "tmpfs"]).arg(cluster.path("data"));
     if !mount.output().is_ok_and(|output| output.status.success()) {
-        return crate::skip("the conversion of a full drive. It needs root, to mount a tmpfs.");
+        crate::skip("the conversion of a full drive. It needs root, to mount a tmpfs.");
+        return None;
     }
-    let _mount = Mount(cluster.path("data"));
+    let mount = Mount(cluster.path("data"));
     let mut generator = generate(testing::plain_layout());
     generator.bucket("large");
     write(&generator, cluster);
-    // So small a drive has segments of 2 MiB. These objects fill them about as well as large
-    // objects fill the 64 MiB segments of a real drive.
-    let content = |index: u32| index.to_le_bytes().repeat(252 << 8);
-    for index in 0..3660 {
-        fs::write(cluster.path(&format!("data/d1/large/{index}")), content(index)).unwrap();
+    for index in 0..count {
+        fs::write(cluster.path(&format!("data/d1/large/{index}")), filler(index, bytes)).unwrap();
     }
+    Some(mount)
+}
+
+fn filler(index: u32, bytes: usize) -> Vec<u8> {
+    index.to_le_bytes().repeat(bytes / 4)
+}
+
+#[test]
+fn a_drive_that_is_90_percent_full_is_converted() {
+    let (cluster, bytes) = (&mut Cluster::new(), 252 << 10);
+    let Some(_mount) = full_drive(cluster, 3660, bytes) else { return };
     cluster.serve(CONFIRM);
-    cluster.await_line(0, &["gets small segments"]);
+
+    // Space that is taken after the start is missed while there is still a way back.
+    fs::write(cluster.path("data/other"), filler(0, 30 << 20)).unwrap();
+    cluster.kill_all();
+    cluster.serve(&[]);
+    fail(&mut cluster.minio(&["convert", "start"]), "would run out of space");
+    assert_eq!(cluster.status()["phase"], "serving");
+    fs::remove_file(cluster.path("data/other")).unwrap();
+    cluster.kill_all();
+    cluster.serve(&[]);
+
     steps::convert(cluster);
     read_all(cluster);
     for index in (0..3660).step_by(100) {
-        assert!(
-            cluster.call(&Request::new("GET", "large", &index.to_string())).body == content(index)
-        );
+        let response = cluster.call(&Request::new("GET", "large", &index.to_string()));
+        assert!(response.body == filler(index, bytes));
     }
+}
+
+#[test]
+fn objects_that_fill_small_segments_badly_are_refused_before_the_point_of_no_return() {
+    let cluster = &mut Cluster::new();
+    let Some(_mount) = full_drive(cluster, 768, 1200 << 10) else { return };
+    cluster.serve(CONFIRM);
+    fail(&mut cluster.minio(&["convert", "start"]), "would run out of space");
+    succeed(&mut cluster.minio(&["revert"]));
 }

@@ -1,9 +1,11 @@
 //! Estimates the free space and the time that conversion needs. A check must not write, so the
 //! time is extrapolated from reads.
 
+use basalt_cluster::takeover::space::FileSystemShare;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_minio::{Deployment, DriveId, Version};
+use basalt_store::minio::space::{Room, SetForecast, shortage};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
@@ -16,16 +18,17 @@ pub(super) const READS_AT_ONCE: usize = 8;
 /// Of one version in the sample.
 const READ_BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes on each drive of an erasure set, without metadata.
+/// Bytes on each drive of an erasure set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct SetSpace {
     /// Counted from 1.
     pub set: u16,
+    /// The shards alone, before and after conversion.
     pub bytes_before: u64,
     pub bytes_after: u64,
-    /// The growth, plus the largest key, whose files are removed only after all its versions are copied.
+    /// With all overheads.
     pub free_bytes_needed: u64,
-    /// On the fullest of the drives whose free space is known.
+    /// On the drive with the least to spare.
     pub free_bytes: Option<u64>,
 }
 
@@ -35,20 +38,28 @@ impl SetSpace {
     }
 }
 
-pub(super) fn space(sets: &[SetUsage], free_bytes: &[(DriveId, u64)]) -> Vec<SetSpace> {
-    let of_set = |(set, usage): (u16, &SetUsage)| SetSpace {
-        set: set + 1,
-        bytes_before: usage.before,
-        bytes_after: usage.after,
-        free_bytes_needed: usage
-            .after
-            .saturating_sub(usage.before)
-            .saturating_add(usage.largest_key),
-        free_bytes: free_bytes
-            .iter()
-            .filter(|(drive, _)| drive.set == set)
-            .map(|(_, free)| *free)
-            .min(),
+pub(super) fn space(sets: &[SetUsage], drives: &[(DriveId, FileSystemShare)]) -> Vec<SetSpace> {
+    let drives_of = |set| drives.iter().filter(move |(id, _)| id.set == set).map(|(_, it)| *it);
+    // The takeover weights the sets by their usable capacity.
+    let forecast = |(set, SetUsage { coding, demand, .. }): (u16, &SetUsage)| {
+        let drive_bytes = drives_of(set).map(|drive| drive.total_bytes).min().unwrap_or(0);
+        let weight = drive_bytes * coding.data_shards();
+        SetForecast { coding: *coding, weight, demand: demand.clone() }
+    };
+    let forecasts: Vec<SetForecast> = (0..).zip(sets).map(forecast).collect();
+    let of_set = |(set, usage): (u16, &SetUsage)| {
+        let shortages = drives_of(set).map(|FileSystemShare { total_bytes, free_bytes }| {
+            let room = Room::of_file_system(total_bytes, free_bytes);
+            (shortage(&forecasts, set.into(), room), free_bytes)
+        });
+        let worst = shortages.max();
+        SetSpace {
+            set: set + 1,
+            bytes_before: usage.before,
+            bytes_after: usage.after,
+            free_bytes_needed: worst.map_or(0, |(lack, free)| free.saturating_add_signed(lack)),
+            free_bytes: worst.map(|(_, free)| free),
+        }
     };
     (0..).zip(sets).map(of_set).collect()
 }
@@ -131,19 +142,6 @@ async fn read(minio: &Deployment, version: &Version) -> basalt_minio::Result<u64
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_fullest_drive_needs_room_for_the_growth_and_the_largest_key() {
-        let sets = [
-            SetUsage { before: 100, after: 150, largest_key: 10 },
-            SetUsage { before: 150, after: 100, largest_key: 10 },
-        ];
-        let free = [(0, 0, 900), (0, 1, 59), (1, 0, 10)]
-            .map(|(set, position, free)| (DriveId { set, position }, free));
-        let found =
-            space(&sets, &free).into_iter().map(|set| (set.free_bytes_needed, set.is_short()));
-        assert_eq!(found.collect::<Vec<_>>(), [(60, true), (10, false)]);
-    }
 
     #[test]
     fn a_time_needs_a_measurement() {

@@ -31,6 +31,15 @@ pub struct Report {
 }
 
 impl Report {
+    /// Adds the `paths` on a node that conversion could not read or remove, each with the cause.
+    pub fn add_inaccessible(&mut self, node: &str, paths: Vec<(String, String)>) {
+        let remedy = Some("make MinIO's user the owner of all files, and none of them immutable");
+        self.problems.extend(paths.into_iter().map(|(path, cause)| Finding {
+            remedy,
+            ..Finding::new(format!("{path} on {node}"), cause)
+        }));
+    }
+
     /// Whether a first start with the same arguments would refuse.
     pub fn is_refused(&self) -> bool {
         self.is_refused
@@ -105,6 +114,14 @@ impl Display for ObjectCounts {
              {encrypted} encrypted, {on_tiers} on tiers)",
             size(self.bytes)
         )?;
+        if *degraded_keys > 0 || self.stale_keys > 0 {
+            writeln!(
+                f,
+                "  drives have missed changes ({} keys have stale files, which conversion \
+                 removes); `mc admin heal --recursive` in MinIO restores full redundancy now",
+                self.stale_keys
+            )?;
+        }
         match self.incompletely_checked_keys {
             0 => Ok(()),
             keys => {

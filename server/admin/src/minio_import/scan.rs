@@ -7,7 +7,9 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_minio::{Deployment, Entry, ListQuery, Object, Sse, Version};
-use basalt_store::minio::check_version;
+use basalt_store::ClassParity;
+use basalt_store::minio::space::{Coding, Demand};
+use basalt_store::minio::{check_version, is_too_long};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::Serialize;
@@ -33,6 +35,8 @@ pub struct ObjectCounts {
     pub encrypted: u64,
     pub on_tiers: u64,
     pub degraded_keys: u64,
+    /// Keys of which a drive has files that it should have deleted.
+    pub stale_keys: u64,
     /// Keys for which a drive did not reply.
     pub incompletely_checked_keys: u64,
     pub uploads: u64,
@@ -46,12 +50,26 @@ pub struct Progress {
     pub elapsed: Duration,
 }
 
-/// Bytes of shards on each drive of one erasure set.
-#[derive(Clone, Copy, Default)]
+/// The space on each drive of one erasure set.
 pub(super) struct SetUsage {
+    /// The bytes of the shards alone.
     pub before: u64,
     pub after: u64,
-    pub largest_key: u64,
+    pub coding: Coding,
+    pub demand: Demand,
+}
+
+impl SetUsage {
+    /// If the settings are refused, the estimate assumes a parity of up to 4.
+    fn new(minio: &Deployment, plan: &Plan, set: u16) -> Self {
+        let drives = minio.drives_of(set).len() as u8;
+        let usual = (drives / 2).min(4);
+        let settings = plan.settings.effective.as_ref();
+        let parity = settings.and_then(|settings| settings.parity.get(usize::from(set)).copied());
+        let parity = parity.unwrap_or(ClassParity { standard: usual, reduced_redundancy: usual });
+        let coding = Coding { drives: drives.into(), parity };
+        Self { before: 0, after: 0, coding, demand: Demand::default() }
+    }
 }
 
 /// The small or the large versions.
@@ -92,7 +110,8 @@ pub(super) async fn scan(
     plan: &Plan,
     progress: &dyn Fn(&Progress),
 ) -> Result<Scan, Error> {
-    let (began, sets) = (runtime.now(), vec![SetUsage::default(); minio.set_count().into()]);
+    let began = runtime.now();
+    let sets = (0..minio.set_count()).map(|set| SetUsage::new(minio, plan, set)).collect();
     let found = RefCell::new(Scan { sets, ..Scan::default() });
     let scanner =
         Scanner { runtime, minio, plan, progress, began, reported: Cell::new(began), found };
@@ -169,16 +188,22 @@ impl Scanner<'_> {
             Ok(object) => object,
             Err(error) => return self.problem(Finding::new(path, error)),
         };
-        if let Some(doubt) = &object.doubt {
-            self.problem(Finding::new(&path, format!("conversion will keep its files: {doubt}")));
+        if is_too_long(key) {
+            return self.problem(Finding::new(path, "the path is longer than any key"));
         }
+        if let Some(doubt) = &object.doubt {
+            let remedy = Some("heal it with `mc admin heal`, or delete it, while MinIO runs");
+            let reason = format!("conversion will keep its files: {doubt}");
+            self.problem(Finding { remedy, ..Finding::new(&path, reason) });
+        }
+        self.found.borrow_mut().counts.stale_keys += u64::from(object.has_stale_files);
         for version in &object.versions {
             if let Err(reason) = self.check(version) {
                 self.problem(Finding::new(name_of(&path, version), reason));
             }
         }
         if !object.versions.is_empty() {
-            self.count(&path, set, &object);
+            self.count((&path, key), set, &object);
         }
     }
 
@@ -192,12 +217,13 @@ impl Scanner<'_> {
         }
     }
 
-    fn count(&self, path: &str, set: u16, object: &Object) {
+    fn count(&self, (path, key): (&str, &[u8]), set: u16, object: &Object) {
         let Scan { counts, sets, small, large, .. } = &mut *self.found.borrow_mut();
         counts.keys += 1;
         counts.degraded_keys += u64::from(object.is_degraded);
         counts.incompletely_checked_keys += u64::from(!object.is_complete);
-        let (usage, mut key_bytes) = (&mut sets[usize::from(set)], 0_u64);
+        let usage = &mut sets[usize::from(set)];
+        usage.demand.add(key, object, usage.coding);
         for version in &object.versions {
             counts.versions += u64::from(!version.is_marker);
             counts.delete_markers += u64::from(version.is_marker);
@@ -208,28 +234,11 @@ impl Scanner<'_> {
             let stored = if version.has_local_data { version.encoding.stored_size() } else { 0 };
             usage.before =
                 usage.before.saturating_add(stored.div_ceil(version.shard_counts().0 as u64));
-            key_bytes =
-                key_bytes.saturating_add(stored.div_ceil(self.data_shards_after(set, version)));
+            usage.after =
+                usage.after.saturating_add(stored.div_ceil(usage.coding.data_shards_of(version)));
             let class = if stored <= SMALL_BYTES_MAX { &mut *small } else { &mut *large };
             class.add(path, version, stored, self.runtime.random_u64());
         }
-        usage.after = usage.after.saturating_add(key_bytes);
-        usage.largest_key = usage.largest_key.max(key_bytes);
-    }
-
-    /// If the settings are refused, the estimate assumes that the parity stays as it is.
-    fn data_shards_after(&self, set: u16, version: &Version) -> u64 {
-        let settings = self.plan.settings.effective.as_ref();
-        let Some(classes) = settings.and_then(|settings| settings.parity.get(usize::from(set)))
-        else {
-            return version.shard_counts().0 as u64;
-        };
-        let parity = if version.is_reduced_redundancy {
-            classes.reduced_redundancy
-        } else {
-            classes.standard
-        };
-        (self.minio.drives_of(set).len() as u64).saturating_sub(parity.into()).max(1)
     }
 
     /// MinIO does not store an upload's bucket and key, so it is named by its directory.

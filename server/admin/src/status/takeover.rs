@@ -1,11 +1,19 @@
 //! The admin routes of `basalt minio convert` and `basalt minio revert`. All are idempotent.
 
-use basalt_cluster::takeover::calls::{Call, Failure};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_cluster::takeover::calls::{Answer, Call, Failure};
+use basalt_cluster::takeover::description::Slot;
 use basalt_cluster::takeover::marker::Stage;
 use basalt_cluster::takeover::router::Router;
+use basalt_cluster::takeover::space::DriveSpace;
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
 use basalt_iam::policy::Action;
 use basalt_jobs::Jobs;
 use basalt_store::minio::Phase;
+use basalt_store::minio::space::{Room, SetForecast};
 use basalt_store::{Error, Result};
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};
@@ -18,6 +26,9 @@ use serde_json::{Value, json};
 use super::ClusterStatus;
 
 const KEPT_PAGE_KEYS: usize = 1000;
+/// How long one request to start the conversion waits for the survey.
+const SURVEY_WAIT: Duration = Duration::from_secs(10);
+const SURVEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TakeoverCall {
@@ -151,22 +162,52 @@ impl ClusterStatus {
             Phase::Importing => {
                 return Err(Error::TakeoverDelayed("the import has not finished".to_owned()));
             }
-            // The first round finds missing drives while it changes nothing.
             Phase::Serving => {
-                for stage in [Stage::Fenced, Stage::Converting] {
-                    let failures = router.failures(Call::Mark(stage)).await.join("; ");
-                    if !failures.is_empty() {
-                        return Err(Error::TakeoverDelayed(format!(
-                            "conversion needs every drive: {failures}"
-                        )));
-                    }
-                }
+                // This finds missing drives while it changes nothing.
+                mark_all(router, Stage::Fenced).await?;
+                self.require_space(router).await?;
+                mark_all(router, Stage::Converting).await?;
             }
             // The phase that was read may be undecided.
             Phase::Reverted => self.store.minio().revert().await?,
             Phase::Converting | Phase::Converted => {}
         }
         self.store.minio().start_conversion(bytes_per_second).await
+    }
+
+    async fn require_space(&self, router: &Router) -> Result<()> {
+        let (sets, mut drives) = (self.await_survey().await?, BTreeMap::<Slot, DriveSpace>::new());
+        for (node, answer) in router.call_all(Call::Space).await {
+            match answer {
+                Ok(Answer::Space(measured)) => drives.extend(measured),
+                // Release 0.2.0 chose the segments by the capacity, which the drive's status has.
+                Ok(_) | Err(Failure::Unsupported) => {}
+                Err(failure) => return Err(needs_every_drive(&format!("{node}: {failure}"))),
+            }
+        }
+        let complete = |set: SetIndex, drive: DriveIndex, room: &mut Room| {
+            if let Some(space) = drives.get(&Slot { set: set.0, position: drive.0 }) {
+                room.segment = BlockCount(space.segment_blocks);
+                room.other_bytes = space.other_bytes;
+            }
+        };
+        self.store.converter().require_space(&sets, &complete).await
+    }
+
+    async fn await_survey(&self) -> Result<Vec<SetForecast>> {
+        let runtime = self.store.runtime();
+        let deadline = runtime.now().plus(SURVEY_WAIT);
+        while runtime.now() < deadline {
+            if let Some(sets) = self.store.converter().forecast().await? {
+                return Ok(sets);
+            }
+            runtime.sleep(SURVEY_POLL_INTERVAL).await;
+        }
+        Err(Error::TakeoverDelayed(
+            "the keys are still being counted, so it is not known yet whether the space suffices; \
+             `basalt minio convert status` shows the count"
+                .to_owned(),
+        ))
     }
 
     async fn revert(&self, router: &Router) -> Result<()> {
@@ -206,6 +247,15 @@ impl ClusterStatus {
         self.end(false, false).await;
         Ok(Released { failures })
     }
+}
+
+async fn mark_all(router: &Router, stage: Stage) -> Result<()> {
+    let failures = router.failures(Call::Mark(stage)).await.join("; ");
+    if failures.is_empty() { Ok(()) } else { Err(needs_every_drive(&failures)) }
+}
+
+fn needs_every_drive(failures: &str) -> Error {
+    Error::TakeoverDelayed(format!("conversion needs every drive: {failures}"))
 }
 
 /// A node that is unreachable stops writing when it reads the phase.

@@ -36,7 +36,7 @@ impl Label {
 }
 
 /// Reads from the device, and not from the page cache. This call blocks.
-pub(super) fn read_superblocks(path: &Path) -> io::Result<Buffer> {
+pub(crate) fn read_superblocks(path: &Path) -> io::Result<Buffer> {
     let mut region = Buffer::zeroed(BlockCount(REGION_END.0));
     direct(OFlags::empty()).open(storage_of(path))?.read_exact_at(&mut region, 0)?;
     Ok(region)

@@ -24,6 +24,7 @@ use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
 use crate::takeover::fence::SYSTEM_DIRECTORY;
 use crate::takeover::marker::MARKER_FILE;
+use crate::takeover::space::FileSystemShare;
 
 /// How long a killed process may take to let its files go.
 pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -42,6 +43,7 @@ pub struct LocalDriveLocation {
     was_mounted: Cell<bool>,
     /// The other path at which this position's drive was last found.
     moved_to: RefCell<Option<PathBuf>>,
+    is_takeover: Cell<bool>,
 }
 
 impl LocalDriveLocation {
@@ -52,6 +54,7 @@ impl LocalDriveLocation {
             lock: RefCell::new(None),
             was_mounted: Cell::new(false),
             moved_to: RefCell::new(None),
+            is_takeover: Cell::new(false),
         }
     }
 
@@ -74,7 +77,11 @@ impl LocalDriveLocation {
     }
 
     fn growth(&self) -> Growth {
-        Growth { sharing: self.place.sharing, file_max: self.place.file_max }
+        Growth {
+            sharing: self.place.sharing,
+            file_max: self.place.file_max,
+            is_takeover: self.is_takeover.get(),
+        }
     }
 
     async fn is_device(&self) -> Result<bool, Error> {
@@ -195,6 +202,19 @@ impl DriveLocation for LocalDriveLocation {
 
     fn name(&self) -> String {
         self.place.path.display().to_string()
+    }
+
+    fn note_takeover(&self) {
+        self.is_takeover.set(true);
+    }
+
+    async fn bytes_without_minio(&self) -> Option<u64> {
+        let sharing = self.place.sharing;
+        let measure = move |path: &Path| {
+            let has_files = path.join(SYSTEM_DIRECTORY).exists();
+            Ok(FileSystemShare::of(path, sharing).ok().filter(|_| has_files))
+        };
+        Some(self.ask(measure).await.ok()??.total_bytes)
     }
 
     fn write_format_notice(&self) {

@@ -203,6 +203,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         map: SetMap,
     ) -> Result<(), Error> {
         let storage = self.location.create().await?;
+        let now = basalt_engine::seam::Storage::geometry(&storage).length_max.bytes();
+        let later = self.location.bytes_without_minio().await;
+        let grown = later.map(|later| basalt_store::minio::space::segment_length(now, later));
         let format = FormatOptions {
             drive,
             deployment: self.deployment,
@@ -215,7 +218,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 false => level,
             },
             journal_blocks: self.sizes.journal_blocks,
-            segment_blocks: self.sizes.segment_blocks,
+            segment_blocks: self.sizes.segment_blocks.or(grown),
         };
         Drive::format(&self.runtime, &storage, &format).await
     }

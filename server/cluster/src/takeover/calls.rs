@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::description::Slot;
 use super::marker::{Marker, Stage};
+use super::space::DriveSpace;
 use super::survey::NodeSurvey;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +34,10 @@ pub enum Call {
     Mark(Stage),
     /// Rejects further writes, and succeeds once none is in flight.
     StopWrites,
+    /// Measures the node's formatted drives.
+    Space,
+    /// Names the files that a check has passed, and that conversion could not read or remove.
+    Audit,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,6 +52,9 @@ pub enum Conclusion {
 pub enum Answer {
     Done,
     Survey(NodeSurvey),
+    Space(Vec<(Slot, DriveSpace)>),
+    /// Paths, and what is wrong with them.
+    Audit(Vec<(String, String)>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]

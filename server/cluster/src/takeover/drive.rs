@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use basalt_engine::runtime::thread_pool::ThreadPool;
-use basalt_minio::{LocalFiles, Reply, Request};
+use basalt_minio::{Reply, Request};
 
+use super::audit::AuditedFiles;
 use super::calls::Failure;
 use super::description::Slot;
 use super::fence::{self, FORMAT_FILE};
@@ -26,7 +27,7 @@ const WRITING_THREADS: usize = 4;
 pub(super) struct LocalDrive {
     pub(super) slot: Slot,
     pub(super) location: Drive,
-    pub(super) files: basalt_minio::Drive<LocalFiles>,
+    pub(super) files: basalt_minio::Drive<AuditedFiles>,
     pub(super) readers: Arc<ThreadPool>,
     pub(super) writers: Arc<ThreadPool>,
     /// The moment until which requests fail at once, because one has timed out.
@@ -57,11 +58,11 @@ impl Identified {
 }
 
 impl LocalDrive {
-    pub(super) fn new(slot: Slot, location: Drive, cache_bytes: usize) -> Self {
+    pub(super) fn new(slot: Slot, location: Drive, cache_bytes: usize, is_check: bool) -> Self {
         Self {
             slot,
             files: basalt_minio::Drive::with_cache(
-                LocalFiles::new(location.path.clone()),
+                AuditedFiles::new(location.path.clone(), is_check),
                 cache_bytes,
             ),
             location,

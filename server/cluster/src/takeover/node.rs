@@ -24,6 +24,7 @@ use super::drive::LocalDrive;
 use super::gate::{Admission, Gate};
 use super::marker::Marker;
 use super::removal;
+use super::space::DriveSpace;
 use super::survey::{self, Found, NodeSurvey};
 use crate::drives::Drive;
 
@@ -62,10 +63,13 @@ impl Node {
         master_keys: Vec<KeyFingerprint>,
         cache_bytes: usize,
     ) -> Arc<Self> {
+        let is_check = mode == Mode::Checking;
         Arc::new(Self {
             mode,
             drives: drives
-                .map(|(slot, it)| (slot, Arc::new(LocalDrive::new(slot, it, cache_bytes))))
+                .map(|(slot, it)| {
+                    (slot, Arc::new(LocalDrive::new(slot, it, cache_bytes, is_check)))
+                })
                 .collect(),
             master_keys,
             takeover: OnceLock::new(),
@@ -109,6 +113,13 @@ impl LocalService {
     pub(super) async fn perform(&self, call: Call, data: Bytes) -> Outcome {
         match (call, self.node.mode) {
             (Call::Survey, _) => return Ok((Answer::Survey(self.survey().await), Bytes::new())),
+            (Call::Space, Mode::Running) => {
+                return Ok((Answer::Space(self.space().await?), Bytes::new()));
+            }
+            (Call::Audit, Mode::Checking) => {
+                let found = self.node.drives.values().flat_map(|it| it.files.files().obstacles());
+                return Ok((Answer::Audit(found.collect()), Bytes::new()));
+            }
             (Call::Preview(slot), Mode::Checking | Mode::Starting)
             | (Call::Read(slot), Mode::Running) => {
                 let request = Request::decode(data).map_err(Failure::of)?;
@@ -172,6 +183,14 @@ impl LocalService {
             (*slot, found.unwrap_or_else(|failure| Found::unreadable(&failure)))
         });
         NodeSurvey { drives: join_all(drives).await, master_keys: self.node.master_keys.clone() }
+    }
+
+    async fn space(&self) -> Result<Vec<(Slot, DriveSpace)>, Failure> {
+        let measure = |drive: &LocalDrive| DriveSpace::of(&drive.location).map_err(Failure::of);
+        let drives = self.node.drives.keys().map(async |slot| {
+            self.run(*slot, Access::Read, measure).await.map(|space| (*slot, space))
+        });
+        join_all(drives).await.into_iter().collect()
     }
 
     async fn stop_writes(&self) -> Result<(), Failure> {

@@ -75,7 +75,7 @@ impl Router {
 
     /// No client repeats the calls of a check, and a brief disconnection must not look like damage.
     async fn call(&self, node: NodeIndex, call: Call, data: Bytes) -> Outcome {
-        if !matches!(call, Call::Survey | Call::Preview(_)) {
+        if !matches!(call, Call::Survey | Call::Preview(_) | Call::Audit) {
             return self.call_once(node, call, data).await;
         }
         let runtime = &self.local.runtime;

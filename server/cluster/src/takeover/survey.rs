@@ -8,12 +8,13 @@ use std::{fs, io};
 use basalt_config::error::CommandError;
 use basalt_minio::format::Format;
 use basalt_minio::{DriveId, Kind, Layout, Pool};
-use rustix::fs::{Access, AtFlags, CWD, accessat, statvfs};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use serde::{Deserialize, Serialize};
 
 use super::description::{Description, KeyFingerprint, SetDescription, Slot};
 use super::fence::{self, FORMAT_FILE, SYSTEM_DIRECTORY};
 use super::marker::{Marker, if_present};
+use super::space::FileSystemShare;
 use crate::drives::{self, Drive, Fault, State, device};
 
 /// Basalt's smallest drive, and room for the import.
@@ -123,9 +124,7 @@ fn examine_directory(Drive { path, sharing, .. }: &Drive) -> io::Result<Found> {
             return Ok(Found::unusable(cause, "run Basalt as the user that MinIO runs as"));
         }
     }
-    let space = statvfs(path)?;
-    let [total_bytes, free_bytes] = [space.f_blocks, space.f_bavail]
-        .map(|blocks| blocks * space.f_frsize / (*sharing).max(1) as u64);
+    let FileSystemShare { total_bytes, free_bytes } = FileSystemShare::of(path, *sharing)?;
     if free_bytes < FREE_BYTES_MIN {
         let cause = format!("it has only {} MiB of free space", free_bytes >> 20);
         return Ok(Found::unusable(cause, "delete objects through MinIO, or grow the file system"));
@@ -159,7 +158,7 @@ pub struct CommandLine<'a> {
 pub struct Survey {
     pub minio: Description,
     pub blank: BTreeSet<Slot>,
-    pub free_bytes: Vec<(DriveId, u64)>,
+    pub space: Vec<(DriveId, FileSystemShare)>,
 }
 
 /// `None` if no drive is MinIO's.
@@ -211,10 +210,14 @@ pub fn decide(
     }
     let blank = found.iter().filter(|(_, found)| matches!(found, Found::Blank));
     let id = |it: &Located<'_>| DriveId { set: it.slot.set, position: it.drive.position };
+    let share = |&Located { total_bytes, free_bytes, .. }: &Located<'_>| FileSystemShare {
+        total_bytes,
+        free_bytes,
+    };
     Ok(Some(Survey {
         minio: Description { layout: Layout { deployment, kind, pools }, sets, master_keys },
         blank: blank.map(|(slot, _)| *slot).collect(),
-        free_bytes: drives.iter().map(|it| (id(it), it.free_bytes)).collect(),
+        space: drives.iter().map(|it| (id(it), share(it))).collect(),
     }))
 }
 

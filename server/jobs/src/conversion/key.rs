@@ -156,7 +156,7 @@ impl Converter {
                 !found.versions.is_empty()
             }
         };
-        if let Some(reason) = &found.doubt {
+        if let Some(reason) = found.doubt.as_ref().filter(|_| found.doubted_drives.is_empty()) {
             return Err(doubt(reason));
         }
         if has_deleted_versions && minio.finding(at).await? == Some(Finding::DoubtfulVersions) {
@@ -167,7 +167,10 @@ impl Converter {
         for version in found.versions.iter().chain(&found.hidden).filter(|one| one.tier.is_some()) {
             Box::pin(self.store.tiering().refer_to_minio_object(at, version)).await?;
         }
-        Ok(())
+        let Some(reason) = &found.doubt else { return Ok(()) };
+        minio.keep(at, &doubt(reason), Finding::DoubtfulVersions).await?;
+        Box::pin(self.remove_undoubted(found)).await?;
+        Err(doubt(reason))
     }
 }
 

@@ -126,7 +126,10 @@ impl SetConversion {
                 progress
                     .begin(if progress.degraded > 0 { Pass::Degraded } else { Pass::All }, now_ms);
             }
-            Pass::Surveyed if now_ms.abs_diff(progress.saved_ms) > SURVEY_INTERVAL_MS => {
+            Pass::Surveyed
+                if progress.demand.is_none()
+                    || now_ms.abs_diff(progress.saved_ms) > SURVEY_INTERVAL_MS =>
+            {
                 progress.begin(Pass::Survey, now_ms);
             }
             Pass::Degraded | Pass::All if self.is_confirmed => {}
@@ -154,6 +157,7 @@ impl SetConversion {
         };
         let keys = self.own_keys(keys, progress).await?;
         if progress.pass == Pass::Survey {
+            self.converter.add_demand(self.set, &keys, progress);
             self.converter.survey(&bucket, keys, progress).await?;
             progress.after = Some(last.to_vec());
             self.converter.save(self.set, progress).await?;

@@ -6,6 +6,7 @@ use basalt_minio::Object;
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::set_keys::MINIO_PROGRESS;
+use basalt_store::minio::space::Demand;
 use basalt_store::minio::{from_json, to_json};
 use basalt_store::register::write::Write;
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,12 @@ pub(super) struct Progress {
     pub degraded: u64,
     /// The result of the last whole survey.
     pub total: Option<Amount>,
+    /// The space for the keys that the survey has counted so far, and for those of the last whole
+    /// survey. Both are absent once conversion has started, and after a step of release 0.2.0.
+    #[serde(default)]
+    pub surveyed_demand: Option<Box<Demand>>,
+    #[serde(default)]
+    pub demand: Option<Box<Demand>>,
     pub converted: Amount,
     /// The keys that this pass has left for the next, and the last reason.
     pub deferred: u64,
@@ -84,8 +91,14 @@ impl Progress {
     pub(super) fn begin(&mut self, pass: Pass, now_ms: u64) {
         (self.pass, self.pass_started_ms) = (pass, now_ms);
         (self.bucket, self.after, self.deferred) = Default::default();
-        if pass == Pass::Survey {
-            (self.surveyed, self.bucket_usage, self.degraded) = Default::default();
+        let counted = self.surveyed_demand.take();
+        match pass {
+            Pass::Survey => {
+                (self.surveyed, self.bucket_usage, self.degraded) = Default::default();
+                self.surveyed_demand = Some(Box::default());
+            }
+            Pass::Surveyed => self.demand = counted,
+            Pass::Degraded | Pass::All | Pass::Done => self.demand = None,
         }
     }
 
@@ -118,6 +131,7 @@ impl Converter {
         let Some(record) = read.live() else {
             return Ok(Progress {
                 pass_started_ms: self.store.runtime().wall().0,
+                surveyed_demand: Some(Box::default()),
                 ..Progress::default()
             });
         };

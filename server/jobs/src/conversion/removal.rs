@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::units::{Key, Keyspace};
-use basalt_minio::{DriveError, DriveId, KeyFiles, Kind};
+use basalt_minio::{DriveError, DriveId, KeyFiles, Kind, Object};
 use basalt_store::error::{Error, Result};
 use basalt_store::minio::kept::Finding;
 use basalt_store::minio::{Removal, derived_id};
@@ -11,6 +11,7 @@ use basalt_store::register::write::Write;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
+use super::Converter;
 use super::key::SourceBucket;
 use super::passes::SetConversion;
 use super::progress::{Progress, Removing};
@@ -22,6 +23,22 @@ const REMOVAL_KEYS: usize = 64;
 
 pub(super) fn hash(key: &[u8]) -> u64 {
     derived_id(&[key]) as u64
+}
+
+impl Converter {
+    /// Frees the files of a converted key that is kept, on the drives that have nothing doubtful. These
+    /// drives lack the doubtful versions afterwards as they did before, so the doubt stays the same.
+    pub(super) async fn remove_undoubted(&self, found: &Object) -> Result<()> {
+        let minio = self.store.minio();
+        let remover = minio.remover()?;
+        let files = found.files.iter().filter(|(drive, _)| !found.doubted_drives.contains(drive));
+        let removals =
+            files.map(|(drive, files)| remover.remove(*drive, Removal::Keys(vec![files.clone()])));
+        for error in join_all(removals).await.into_iter().filter_map(|removed| removed.err()) {
+            tracing::debug!(?error, "could not free the files of a kept key");
+        }
+        Ok(())
+    }
 }
 
 impl SetConversion {

@@ -32,6 +32,8 @@ pub struct ListQuery {
 pub struct Page {
     pub entries: Vec<Entry>,
     pub next: Option<After>,
+    /// Half the drives of a set are offline, so a key that only they have is left out.
+    pub may_lack_keys: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -109,13 +111,15 @@ impl Merge<'_> {
 
     /// Unless all drives have replied, it fails where a further reply could change the page.
     fn page(&self, has_all_replies: bool) -> Result<Page> {
-        let unlisted = Name::new(&self.query.bucket, b"");
+        let (unlisted, mut may_lack_keys) = (Name::new(&self.query.bucket, b""), false);
         for set in self.sets.keys() {
             let votes = self.votes(*set, &unlisted);
             votes.exclude_unseen_writes()?;
             if !votes.has_enough_replies() {
                 return Err(votes.unavailable());
             }
+            may_lack_keys |=
+                2 * votes.votes.iter().filter(|it| it.is_open()).count() >= votes.votes.len();
         }
         // Only keys that every walk has passed can be decided.
         let ends = self.walks().filter_map(|(_, walk)| walk.next.as_ref());
@@ -132,7 +136,7 @@ impl Merge<'_> {
         names.retain(|(key, ..)| end.is_none_or(|end| end.covers(key)));
         names.sort();
         names.dedup();
-        let mut page = Page { entries: Vec::new(), next: end.cloned() };
+        let mut page = Page { entries: Vec::new(), next: end.cloned(), may_lack_keys };
         for same in names.chunk_by(|a, b| a.0 == b.0) {
             if page.entries.len() == self.query.limit {
                 page.next = page.entries.last().map(|last| match last {
@@ -179,6 +183,7 @@ impl Merge<'_> {
         let mut object = Object::decide(self.layout, &votes)?;
         for set in holders.iter().filter(|set| !homes.contains(set)) {
             object.add_files(self.layout, &self.votes(*set, name), &[]);
+            object.doubted_drives.clear();
             object.doubt = Some(format!(
                 "the key has files in erasure set {}, where it does not belong",
                 set + 1

@@ -27,7 +27,9 @@ fn each_kind_of_version_has_its_quorum() {
             fixture.put_on(0..drives, Put { parity: Some(parity), ..put.clone() });
             let object = fixture.lookup().unwrap();
             assert_eq!(object.versions.len(), usize::from(drives >= quorum), "{drives}: {put:?}");
-            assert_eq!(object.doubt.is_some(), drives < quorum);
+            let is_obsolete = width - drives > width / 2 && put.tier.is_none();
+            assert_eq!(object.doubt.is_some(), drives < quorum && !is_obsolete);
+            assert_eq!(object.has_stale_files, is_obsolete);
             assert_eq!(object.is_degraded, (quorum..width).contains(&drives));
             assert_eq!(object.files.len(), usize::from(drives));
         }
@@ -36,13 +38,13 @@ fn each_kind_of_version_has_its_quorum() {
 
 #[test]
 fn the_later_null_version_wins_if_it_counts() {
-    for (drives, served, has_doubt) in [(1, "old", true), (2, "new", false), (3, "new", false)] {
+    for (drives, served) in [(1, "old"), (2, "new"), (3, "new")] {
         let mut fixture = Fixture::one_set(4);
         fixture.put(Put::new("old"));
         fixture.put_on(0..drives, Put::new("new"));
         assert_eq!(fixture.get(), Ok(Some(served.into())));
         let object = fixture.lookup().unwrap();
-        assert_eq!((object.versions.len(), object.doubt.is_some()), (1, has_doubt));
+        assert_eq!((object.versions.len(), object.doubt, object.has_stale_files), (1, None, true));
     }
 }
 
@@ -57,6 +59,24 @@ fn a_drive_that_missed_a_deletion_does_not_undo_it() {
     assert_eq!(fixture.get(), Ok(Some("kept".into())));
     fixture.set_health([1], Health::Offline);
     assert!(matches!(fixture.get(), Err(Error::Unavailable(_))));
+}
+
+#[test]
+fn only_sound_drives_prove_that_a_version_is_gone() {
+    let spoilers: [fn(&Fixture); 3] = [
+        |fixture| fixture.set_health([1], Health::Blank),
+        |fixture| fixture.files(1).write(HEALING_PATH, ""),
+        |fixture| assert!(fixture.files(1).corrupt(META, 40)),
+    ];
+    for spoil in spoilers {
+        let mut fixture = Fixture::one_set(4);
+        fixture.put(Put::new("kept").versioned());
+        fixture.put_on(0..1, Put::new("remains").versioned());
+        assert_eq!(fixture.lookup().unwrap().doubt, None);
+        spoil(&fixture);
+        let object = run(fixture.deployment.inspect(BUCKET, KEY.as_bytes())).unwrap();
+        assert!(object.doubt.is_some() && object.doubted_drives[0].position == 0);
+    }
 }
 
 #[test]

@@ -31,9 +31,6 @@ use crate::node::{NodeConfig, systemd};
 /// MinIO takes no lock on erasure-coded drives, but gives up a fenced one within seconds.
 const FENCE_DELAY: Duration = Duration::from_secs(5);
 
-/// A drive with this much free space is formatted with segments of the largest size.
-const FULL_SEGMENTS_BYTES: u64 = 4400 << 20;
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error("{}", .0.one_line())]
@@ -153,23 +150,13 @@ pub(crate) async fn survey(
         match answer {
             Ok(Answer::Survey(node)) => nodes.push(node),
             // Such a release does not start on MinIO's drives.
-            Ok(Answer::Done) | Err(Failure::Unsupported) => {}
+            Ok(_) | Err(Failure::Unsupported) => {}
             Err(failure) => return Err(Obstacle::Unavailable(format!("{name}: {failure}"))),
         }
     }
     let parity = config.adjustable.parity.iter().map(|parity| parity.standard).collect();
     let given = CommandLine { names: &config.names, pool_sets: &config.pool_sets, parity };
-    let survey = survey::decide(&given, &nodes).map_err(Obstacle::Refused)?;
-    let free_bytes = survey.iter().flat_map(|it| &it.free_bytes).map(|(_, bytes)| *bytes).min();
-    if let Some(bytes) = free_bytes.filter(|bytes| *bytes < FULL_SEGMENTS_BYTES) {
-        tracing::warn!(
-            "a drive has only {} MiB free and gets small segments, in which large objects take up \
-             to twice their size; free 5 GiB on each drive before the takeover, or conversion may \
-             run out of space",
-            bytes >> 20
-        );
-    }
-    Ok(survey)
+    survey::decide(&given, &nodes).map_err(Obstacle::Refused)
 }
 
 /// Reads drives that are not taken over yet.

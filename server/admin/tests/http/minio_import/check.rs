@@ -1,6 +1,7 @@
 //! The report of a check.
 
 use basalt_admin::minio_import::{self, Error, Report};
+use basalt_cluster::takeover::space::FileSystemShare;
 use basalt_engine::sim::Simulation;
 use basalt_minio::testing::{Encryption, Generator, Health, Put, keys, layout};
 use basalt_minio::{Deployment, DriveId, Keys, TierObject};
@@ -9,7 +10,8 @@ use super::{Minio, items, setup};
 
 fn check(minio: Deployment, free_bytes: u64) -> Result<Report, Error> {
     let simulation = Simulation::new(1);
-    let (runtime, free) = (simulation.group(), [(DriveId { set: 0, position: 0 }, free_bytes)]);
+    let share = FileSystemShare { total_bytes: free_bytes + (100 << 20), free_bytes };
+    let (runtime, free) = (simulation.group(), [(DriveId { set: 0, position: 0 }, share)]);
     simulation.block_on(&runtime.clone(), async move {
         minio_import::check(&runtime.into(), &minio, &setup(), &free, &|_| ()).await
     })
@@ -22,19 +24,36 @@ fn counts_objects_and_the_space_for_more_parity() {
         generator.put("data", key, &Put { parity: Some(1), ..Put::new(vec![0; 6000]).versioned() });
     }
     generator.put("data", "b", &Put::marker());
-    let report = check(generator.deployment().0, 9000).unwrap();
+    let report = check(generator.deployment().0, 100 << 20).unwrap();
     let (objects, space) = (report.objects, report.space[0]);
     assert_eq!(
         (objects.keys, objects.versions, objects.delete_markers, objects.bytes),
         (2, 3, 1, 18_000)
     );
-    assert_eq!(
-        (space.bytes_before, space.bytes_after, space.free_bytes_needed),
-        (6000, 9000, 9000)
-    );
+    assert_eq!((space.bytes_before, space.bytes_after), (6000, 9000));
     assert_eq!(report.time.small_sample.bytes, 18_000);
     assert!(!report.has_problems(), "{report}");
-    assert!(check(generator.deployment().0, 8999).unwrap().has_problems());
+}
+
+#[test]
+fn the_space_must_cover_the_reserves_and_all_versions_of_the_largest_key() {
+    let Minio(mut generator) = Minio::new();
+    let is_short = |generator: &Generator, mib: u64| {
+        check(generator.deployment().0, mib << 20).unwrap().has_problems()
+    };
+    assert!(is_short(&generator, 12) && !is_short(&generator, 22));
+    for _ in 0..6 {
+        generator.put("data", "key", &Put::new(vec![0; 2 << 20]).versioned());
+    }
+    assert!(is_short(&generator, 22) && !is_short(&generator, 30));
+}
+
+#[test]
+fn a_stale_drive_is_no_problem_but_a_reason_to_heal() {
+    let Minio(mut generator) = Minio::new();
+    generator.put("data", "deleted", &Put { positions: Some(vec![0]), ..Put::new("content") });
+    let report = check(generator.deployment().0, 1 << 30).unwrap();
+    assert!(!report.has_problems() && report.to_string().contains("mc admin heal"), "{report}");
 }
 
 #[test]
@@ -44,7 +63,11 @@ fn names_what_cannot_be_carried_over() {
     generator.bucket("data");
     generator.put("data", "sound", &put());
     generator.put("data", "encrypted", &Put { encryption: Some(Encryption::S3), pool: 1, ..put() });
-    generator.put("data", "remnant\n", &Put { positions: Some(vec![0]), ..put() });
+    generator.put(
+        "data",
+        "remnant\n",
+        &Put { positions: Some(vec![0, 1]), parity: Some(1), ..put() },
+    );
     let tier = TierObject { tier: "GONE".into(), name: "name".into(), version: String::new() };
     generator.put("data", "tiered", &Put { tier: Some(tier), ..put() });
     generator.put("data", "damaged", &put());

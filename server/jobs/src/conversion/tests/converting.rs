@@ -114,7 +114,8 @@ fn doubtful_keys_are_kept_and_stop_no_others() {
         for key in ["garbled", "rotten", "sound", "swapped"] {
             test.minio.put(PLAIN, key, &Put::new(content(9_000)));
         }
-        test.minio.put(PLAIN, "minority", &Put { positions: Some(vec![2]), ..Put::new("a") });
+        let half = Put { positions: Some(vec![2, 3]), parity: Some(1), ..Put::new("a") };
+        test.minio.put(PLAIN, "minority", &half);
         let part = |key: &str| {
             let mut paths = object_files(&test.drive(0)).into_iter();
             paths
@@ -143,7 +144,7 @@ fn doubtful_keys_are_kept_and_stop_no_others() {
         assert_eq!(test.try_to_convert().await.phase, Phase::Converted);
         assert_eq!(test.kept().await, ["minority", "rotten", "swapped"]);
 
-        test.drive(2).remove_tree("plain/minority");
+        (2..4).for_each(|drive| assert!(test.drive(drive).remove_tree("plain/minority")));
         test.delete(PLAIN, "rotten", None).await;
         (0..4)
             .zip(shards)

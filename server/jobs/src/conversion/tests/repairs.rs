@@ -5,10 +5,10 @@ use basalt_minio::TierObject;
 use basalt_minio::testing::{Put, layout, plain_layout};
 use basalt_store::Error;
 use basalt_store::minio::Phase;
-use basalt_store::testing::minio::{list_all, object_files, put};
+use basalt_store::testing::minio::{list_all, list_all_versions, object_files, put, read};
 use basalt_store::testing::settle_all;
 
-use super::{PLAIN, VERSIONED, content, run, run_on};
+use super::{PLAIN, VERSIONED, content, name, run, run_on};
 use crate::{Jobs, Purge};
 
 #[test]
@@ -111,5 +111,52 @@ fn a_corrupt_object_that_is_deleted_and_purged_is_no_longer_kept() {
         }
         assert!(test.store.minio().read_log(PLAIN, b"key").await.unwrap().head().is_none());
         test.convert().await;
+    });
+}
+
+#[test]
+fn a_drive_that_missed_writes_and_deletes_keeps_no_file() {
+    run(async |mut test| {
+        let on = |positions: &[u8], length| Put {
+            positions: Some(positions.to_vec()),
+            ..Put::new(content(length))
+        };
+        let (stale, others) = (&[3][..], &[0, 1, 2][..]);
+        test.minio.put(PLAIN, "deleted", &on(stale, 9_000));
+        test.minio.put(PLAIN, "folder/", &on(stale, 0));
+        test.minio.put(PLAIN, "new", &on(others, 9_001));
+        test.minio.put(PLAIN, "overwritten", &Put::new(content(9_000)));
+        test.minio.put(PLAIN, "overwritten", &on(others, 9_001));
+        for key in ["changed", "pruned"] {
+            test.minio.put(VERSIONED, key, &on(stale, 9_000).versioned());
+            test.minio.put(VERSIONED, key, &Put::new(content(9_001)).versioned());
+            test.minio.put(VERSIONED, key, &Put { positions: Some(vec![3]), ..Put::marker() });
+        }
+        let newest = test.minio.put(VERSIONED, "changed", &Put::new("a").versioned());
+        test.delete(VERSIONED, "changed", name(&newest)).await;
+        test.convert().await;
+        assert_eq!(list_all(&test.store, PLAIN, None, 9).await.unwrap().len(), 2);
+        assert_eq!(list_all_versions(&test.store, VERSIONED, 9).await.unwrap().len(), 2);
+        for (bucket, key) in
+            [(PLAIN, "new"), (PLAIN, "overwritten"), (VERSIONED, "changed"), (VERSIONED, "pruned")]
+        {
+            assert!(read(&test.store, bucket, key, None).await.unwrap().1 == content(9_001));
+        }
+    });
+}
+
+#[test]
+fn doubtful_remains_keep_only_the_files_on_their_drives() {
+    run(async |mut test| {
+        let half = Put { positions: Some(vec![0, 1]), parity: Some(1), ..Put::new(content(9_000)) };
+        test.minio.put(VERSIONED, "key", &half.versioned());
+        test.minio.put(VERSIONED, "key", &Put::new(content(9_001)).versioned());
+        for _ in ["conversion", "retry"] {
+            assert_eq!(test.try_to_convert().await.kept_keys, 1);
+            assert_eq!([0, 1, 2, 3].map(|at| object_files(&test.drive(at)).len()), [3, 3, 0, 0]);
+        }
+        (0..2).for_each(|drive| assert!(test.drive(drive).remove_tree("versioned/key")));
+        test.convert().await;
+        assert!(read(&test.store, VERSIONED, "key", None).await.unwrap().1 == content(9_001));
     });
 }
