@@ -180,7 +180,7 @@ impl Reply {
 
 impl After {
     /// The least byte string that the listing may still return, if there is one.
-    pub(crate) fn lower_bound(&self) -> Option<Vec<u8>> {
+    pub fn lower_bound(&self) -> Option<Vec<u8>> {
         match self {
             Self::Key(key) => Some([key, &[0][..]].concat()),
             Self::Prefix(prefix) => {

@@ -401,7 +401,7 @@ impl Buckets {
                 let unreadable = SkippedItems::new("bucket deletion");
                 let listing = self
                     .lister()
-                    .list_versions_with_minio(incarnation, list, Some(&unreadable))
+                    .list_versions_with_minio(incarnation, (list, false), Some(&unreadable))
                     .await?;
                 return Ok(listing.entries.is_empty() && unreadable.count() == 0);
             }

@@ -38,6 +38,7 @@ pub struct ListerState {
     pub(crate) sets: ErasureSets,
     pub(crate) registers: Rc<RegisterState>,
     pub(crate) minio: Rc<MinioState>,
+    pub(crate) recent_changes: minio::RecentChanges,
 }
 
 impl Lister {
@@ -53,6 +54,7 @@ impl Lister {
         self.layer(&self.state.minio)
     }
 
+    /// Until a conversion has ended, a page can be short or empty although the listing continues.
     pub fn list(&self, list: List) -> LocalBoxFuture<'_, Result<Listing>> {
         Box::pin(async move {
             let bucket = self.registers().read_bucket(&list.bucket).await?.incarnation;

@@ -7,6 +7,7 @@ pub mod kept;
 mod phase;
 pub mod records;
 pub mod space;
+pub(crate) mod spent;
 pub mod usage;
 
 use std::cell::{Cell, OnceCell};

@@ -68,6 +68,7 @@ impl Layers {
             sets: sets.clone(),
             minio: minio.clone(),
             registers: registers.clone(),
+            recent_changes: Default::default(),
         });
         let buckets = BucketsState::new(&sets, &registers, &values, &keyring, &lister);
         let membership =

@@ -282,6 +282,9 @@ impl SetConversion {
             for drive in minio.deployment()?.drives_of(self.set.0) {
                 self.remove_from(drive, Removal::Uploads).await?;
             }
+            if self.set.0 == 0 {
+                minio.forget_spent_ranges().await?;
+            }
             self.has_removed_uploads = true;
         }
         self.review_kept().await

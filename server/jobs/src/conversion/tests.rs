@@ -3,6 +3,7 @@
 mod attributes;
 mod converting;
 mod order;
+mod listing;
 mod repairs;
 mod serving;
 

@@ -1,13 +1,13 @@
 //! Finds an unfinished multipart upload and its parts. MinIO records neither its bucket nor its
 //! key, so an upload is found only when a client names it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::{Call, only_drive_failed};
 use crate::error::damaged;
@@ -45,6 +45,26 @@ impl Deployment {
             Kind::Erasure => this.coded_upload(name, stored, self.sets_of(key)).boxed_local(),
             Kind::Plain => this.plain_upload(name, stored).boxed_local(),
         }
+    }
+
+    /// The uploads to a key of which a drive has a directory. Each comes with the two ids that
+    /// [`Self::upload`] accepts, first the one that current releases of MinIO give out.
+    pub fn upload_ids(&self, bucket: &str, key: &[u8]) -> LocalBoxFuture<'_, Vec<[String; 2]>> {
+        let stored = path::join(SYSTEM_BUCKET, path::upload_key(bucket, key, ""));
+        let directory = stored.slice(..stored.len() - 1);
+        let drives = self.sets_of(key).into_iter().flat_map(|set| self.drives_of(set));
+        let asked = join_all(drives.map(|drive| self.ask_directory(drive, directory.clone())));
+        Box::pin(async move {
+            let entries = asked.await.into_iter().flatten().flat_map(|(entries, _)| entries);
+            let names =
+                entries.filter_map(|entry| directory_name(str::from_utf8(&entry.name).ok()?));
+            let ids = |name: String| {
+                let deployment = uuid_text(&self.layout().deployment);
+                let encoded = BASE64_URL_SAFE_NO_PAD.encode(format!("{deployment}.{name}"));
+                if self.layout().kind == Kind::Plain { [name, encoded] } else { [encoded, name] }
+            };
+            BTreeSet::from_iter(names).into_iter().map(ids).collect()
+        })
     }
 
     /// The encryption of every upload, or why it is unreadable, by its directory in `.minio.sys`.

@@ -3,6 +3,8 @@
 //! Invariant: each round lists the files, then reads the logs of their keys, and then lists Basalt's
 //! keys. A key only moves from the files to its log, so this order cannot miss it.
 
+mod skipping;
+
 use std::collections::BTreeSet;
 
 use basalt_engine::record::Record;
@@ -10,8 +12,10 @@ use basalt_engine::units::{Incarnation, Key, Keyspace, OBJECT_KEY_BYTES_MAX};
 use basalt_minio::{After, Entry, ListQuery, Object};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 
+pub(crate) use self::skipping::RecentChanges;
+use self::skipping::{Skipping, behind};
 use super::Lister;
 use crate::api::{
     List, ListFrom, ListVersions, Listed, ListedVersion, Listing, VersionListing, VersionsFrom,
@@ -30,9 +34,7 @@ impl Lister {
         let List { bucket: name, prefix, delimiter, after, limit } = list;
         let after = after.map(versions_from);
         let list = ListVersions { bucket: name, prefix, delimiter, after, limit };
-        let merged = Merge { lister: self, bucket, list, has_all_versions: false, skip_log: None }
-            .run()
-            .await?;
+        let merged = Merge::new(self, bucket, list, true).await.run().await?;
         let entries = merged.entries.into_iter().map(|entry| match entry {
             ListedVersion::Version { object, .. } => Listed::Object(object),
             ListedVersion::CommonPrefix(prefix) => Listed::CommonPrefix(prefix),
@@ -40,14 +42,18 @@ impl Lister {
         Ok(Listing { entries: entries.collect(), next: merged.next.map(list_from) })
     }
 
+    /// A page that `may_end_early` can be short or empty although the listing continues.
     pub(crate) fn list_versions_with_minio(
         &self,
         bucket: Incarnation,
-        list: ListVersions,
+        (list, may_end_early): (ListVersions, bool),
         skip_log: Option<&SkippedItems>,
     ) -> LocalBoxFuture<'_, Result<VersionListing>> {
-        Merge { lister: self, bucket, list, has_all_versions: true, skip_log: skip_log.cloned() }
-            .run()
+        let skip_log = skip_log.cloned();
+        Box::pin(async move {
+            let merge = Merge::new(self, bucket, list, may_end_early).await;
+            Merge { has_all_versions: true, skip_log, ..merge }.run().await
+        })
     }
 }
 
@@ -58,32 +64,78 @@ struct Merge<'a> {
     list: ListVersions,
     has_all_versions: bool,
     skip_log: Option<SkippedItems>,
+    skipping: Skipping,
 }
 
-/// What one of MinIO's keys contributes.
-enum KeyState {
-    InFiles(Vec<ListedVersion>),
-    Imported { is_live: bool },
+/// What one of MinIO's keys or folders contributes.
+#[derive(Default)]
+struct Contribution {
+    entries: Vec<ListedVersion>,
+    /// The key, if it awaits its import and is listed under its own name.
+    in_files: Option<Bytes>,
+    /// Basalt's listing has it.
+    is_live_in_log: bool,
+    /// No listing will ever get anything from its files.
+    is_spent: bool,
+    /// The search of a folder has found nothing up to here, and has ended early.
+    unfinished: Option<After>,
+}
+
+impl Contribution {
+    fn is_listed(&self) -> bool {
+        self.is_live_in_log || !self.entries.is_empty()
+    }
 }
 
 impl<'a> Merge<'a> {
+    /// Lists the current versions.
+    async fn new(
+        lister: &'a Lister,
+        bucket: Incarnation,
+        list: ListVersions,
+        may_end_early: bool,
+    ) -> Self {
+        let skipping = Skipping::load(lister, &list.bucket, may_end_early).await;
+        Self { lister, bucket, list, has_all_versions: false, skip_log: None, skipping }
+    }
+
     fn run(mut self) -> LocalBoxFuture<'a, Result<VersionListing>> {
         Box::pin(async move {
-            let (mut entries, limit) = (Vec::new(), self.list.limit as usize);
-            let mut page_keys = limit + 1;
-            loop {
-                let round = self.round(page_keys.min(PAGE_KEYS_MAX)).await?;
-                entries.extend(round.entries);
-                if entries.len() > limit {
-                    entries.truncate(limit);
-                    return Ok(VersionListing { next: entries.last().map(position), entries });
-                }
-                if round.next.is_none() {
-                    return Ok(VersionListing { entries, next: None });
-                }
-                (self.list.after, page_keys) = (round.next, page_keys.saturating_mul(2));
-            }
+            let listing = self.rounds().await;
+            self.skipping.save();
+            listing
         })
+    }
+
+    async fn rounds(&mut self) -> Result<VersionListing> {
+        let (mut entries, limit) = (Vec::new(), self.list.limit as usize);
+        let mut page_keys = limit + 1;
+        loop {
+            let round = self.round(page_keys.min(PAGE_KEYS_MAX)).await?;
+            entries.extend(round.entries);
+            if entries.len() > limit {
+                entries.truncate(limit);
+                return Ok(VersionListing { next: entries.last().map(position), entries });
+            }
+            if !entries.is_empty() {
+                self.skipping.note_entry();
+            }
+            if round.next.as_ref().is_none_or(|next| self.ends_early_at(next)) {
+                return Ok(VersionListing { entries, next: round.next });
+            }
+            (self.list.after, page_keys) = (round.next, page_keys.saturating_mul(2));
+        }
+    }
+
+    /// A client must be able to send the position back. S3 takes a marker that is a common prefix
+    /// to stand for all keys below it.
+    fn ends_early_at(&self, next: &VersionsFrom) -> bool {
+        let key = key_of(next);
+        self.skipping.is_exhausted()
+            && !is_too_long(key)
+            && str::from_utf8(key).is_ok()
+            && key.starts_with(&self.list.prefix)
+            && matches!(next, VersionsFrom::Prefix(_)) == (self.group_of(key).as_ref() == Some(key))
     }
 
     /// The entries up to the end of the shorter of both pages.
@@ -133,41 +185,68 @@ impl<'a> Merge<'a> {
         Ok(VersionListing { entries: entries.collect(), next: page.next.map(versions_from) })
     }
 
-    /// Also returns the keys of the page that await their import.
+    /// Passes the pages that list nothing. Also returns the keys that await their import.
     async fn files_page(&self, limit: usize) -> Result<(VersionListing, BTreeSet<Bytes>)> {
         let (minio, list) = (self.lister.minio(), &self.list);
         let folders = list.delimiter.as_deref() == Some(b"/");
-        let query = ListQuery { folders, ..self.query(list.prefix.clone(), limit) };
-        let mut page = minio.deployment()?.list(&query).await?;
+        let mut query = ListQuery { folders, ..self.query(list.prefix.clone(), limit) };
+        let mut found = Vec::new();
         if let Some(VersionsFrom::Version(key, _)) = &list.after
             && key.starts_with(&list.prefix)
         {
-            let found = minio.deployment()?.lookup(&list.bucket, key).await;
-            page.entries.insert(0, Entry::Key(key.clone(), found));
+            let rest = minio.deployment()?.lookup(&list.bucket, key).await;
+            found.push(self.resolve(Entry::Key(key.clone(), rest)).await?);
         }
-        let resolve = async |entry| match entry {
-            Entry::Folder(prefix) => {
-                let is_listed = self.has_entries(&prefix).await?;
-                Ok((None, Vec::from_iter(is_listed.then_some(ListedVersion::CommonPrefix(prefix)))))
+        let (mut entries, mut in_files) = (Vec::new(), BTreeSet::new());
+        loop {
+            let next = self.resolve_page(query.clone(), &mut found).await?;
+            let is_enough = found.iter().any(Contribution::is_listed);
+            for one in found.drain(..) {
+                entries.extend(one.entries);
+                in_files.extend(one.in_files);
             }
-            Entry::Key(key, found) => Ok::<_, Error>(match self.state_of(&key, found).await? {
-                KeyState::Imported { .. } => (None, Vec::new()),
-                KeyState::InFiles(versions) => match self.group_of(&key) {
-                    Some(prefix) if !versions.is_empty() => {
-                        (None, vec![ListedVersion::CommonPrefix(prefix)])
-                    }
-                    _ => (Some(key), versions),
-                },
-            }),
+            let position = next.clone().map(from_position);
+            if is_enough
+                || in_files.len() >= PAGE_KEYS_MAX
+                || position.as_ref().is_none_or(|next| self.ends_early_at(next))
+            {
+                return Ok((VersionListing { entries, next: position }, in_files));
+            }
+            (query.after, query.limit) = (next, PAGE_KEYS_MAX.min(query.limit * 2));
+        }
+    }
+
+    /// Adds the entries of one page of the files to `found`. Returns where the next page begins.
+    async fn resolve_page(
+        &self,
+        query: ListQuery,
+        found: &mut Vec<Contribution>,
+    ) -> Result<Option<After>> {
+        let (page, mut stretch) = self.skipping.list(query).await?;
+        let resolve = async |entry: Entry| (behind(&entry), self.resolve(entry).await);
+        let mut resolved = stream::iter(page.entries).map(resolve).buffered(READS_IN_FLIGHT);
+        while let Some((position, one)) = resolved.next().await {
+            let one = one?;
+            self.skipping.pass(&mut stretch, &position, one.is_spent);
+            if one.unfinished.is_some() {
+                return Ok(one.unfinished);
+            }
+            found.push(one);
+        }
+        self.skipping.finish(stretch);
+        Ok(page.next)
+    }
+
+    async fn resolve(&self, entry: Entry) -> Result<Contribution> {
+        let (key, found) = match entry {
+            Entry::Folder(prefix) => return self.search_folder(prefix).await,
+            Entry::Key(key, found) => (key, found),
         };
-        let resolved = stream::iter(page.entries).map(resolve).buffered(READS_IN_FLIGHT);
-        let (keys, entries): (Vec<_>, Vec<_>) = resolved.try_collect().await?;
-        let next = page.next.map(|after| match after {
-            After::Key(key) => VersionsFrom::Key(key),
-            After::Prefix(prefix) => VersionsFrom::Prefix(prefix),
-        });
-        let entries = entries.into_iter().flatten().collect();
-        Ok((VersionListing { entries, next }, keys.into_iter().flatten().collect()))
+        let mut one = self.state_of(&key, found).await?;
+        if let Some(prefix) = self.group_of(&key).filter(|_| !one.entries.is_empty()) {
+            (one.entries, one.in_files) = (vec![ListedVersion::CommonPrefix(prefix)], None);
+        }
+        Ok(one)
     }
 
     fn query(&self, prefix: Bytes, limit: usize) -> ListQuery {
@@ -179,34 +258,70 @@ impl<'a> Merge<'a> {
         ListQuery { bucket, prefix, after, folders: false, only_set: None, limit }
     }
 
-    /// Whether a directory has a key that the listing would show.
-    async fn has_entries(&self, prefix: &Bytes) -> Result<bool> {
-        let mut query = self.query(prefix.clone(), 1);
+    /// Looks in a directory for a key that the listing would show.
+    async fn search_folder(&self, prefix: Bytes) -> Result<Contribution> {
+        let (mut query, mut is_spent) = (self.query(prefix.clone(), 1), true);
         loop {
-            let page = self.lister.minio().deployment()?.list(&query).await?;
-            for entry in page.entries {
-                let Entry::Key(key, found) = entry else { continue };
-                match self.state_of(&key, found).await? {
-                    KeyState::InFiles(versions) if versions.is_empty() => {}
-                    KeyState::Imported { is_live: false } => {}
-                    _ => return Ok(true),
+            let (page, mut stretch) = self.skipping.list(query.clone()).await?;
+            let keys = page.entries.into_iter().filter_map(|entry| match entry {
+                Entry::Key(key, found) => Some((key, found)),
+                Entry::Folder(_) => None,
+            });
+            let states = stream::iter(keys).map(async |(key, found): (Bytes, _)| {
+                let state = self.state_of(&key, found).await;
+                (After::Key(key), state)
+            });
+            let mut states = states.buffered(READS_IN_FLIGHT);
+            while let Some((position, one)) = states.next().await {
+                let one = one?;
+                self.skipping.pass(&mut stretch, &position, one.is_spent && !one.is_listed());
+                if one.is_listed() {
+                    let entries = vec![ListedVersion::CommonPrefix(prefix)];
+                    return Ok(Contribution { entries, ..Contribution::default() });
                 }
+                is_spent &= one.is_spent;
             }
-            if page.next.is_none() {
-                return Ok(false);
+            is_spent &= self.skipping.finish(stretch);
+            let Some(next) = page.next else {
+                return Ok(Contribution { is_spent, ..Contribution::default() });
+            };
+            if self.ends_early_at(&from_position(next.clone())) {
+                return Ok(Contribution { unfinished: Some(next), ..Contribution::default() });
             }
-            (query.after, query.limit) = (page.next, PAGE_KEYS_MAX.min(query.limit * 8));
+            (query.after, query.limit) = (Some(next), PAGE_KEYS_MAX.min(query.limit * 8));
         }
     }
 
-    async fn state_of(&self, key: &Bytes, found: basalt_minio::Result<Object>) -> Result<KeyState> {
+    async fn state_of(
+        &self,
+        key: &Bytes,
+        found: basalt_minio::Result<Object>,
+    ) -> Result<Contribution> {
+        let mut one = Contribution { in_files: Some(key.clone()), ..Contribution::default() };
         if is_too_long(key) {
-            return Ok(KeyState::InFiles(Vec::new()));
+            return Ok(one);
         }
         let read = self.lister.minio().read_log(&self.list.bucket, key).await?;
-        if !awaits_import(&read) {
-            return Ok(KeyState::Imported { is_live: read.live().is_some() });
+        if awaits_import(&read) {
+            one.is_spent = read.head().is_none()
+                && found.as_ref().is_ok_and(|it| it.versions.is_empty() && it.doubt.is_none());
+            one.entries = self.listed_versions(key, found).await?;
+        } else {
+            (one.in_files, one.is_live_in_log) = (None, read.live().is_some());
+            // An error may stand for a whole directory that cannot be read.
+            one.is_spent = found.is_ok();
         }
+        if !one.is_listed() {
+            self.skipping.count_hidden_key();
+        }
+        Ok(one)
+    }
+
+    async fn listed_versions(
+        &self,
+        key: &Bytes,
+        found: basalt_minio::Result<Object>,
+    ) -> Result<Vec<ListedVersion>> {
         match found.map_err(Error::from).and_then(|found| self.entries_of(key, &found)) {
             Err(error) if error.is_of_minio_data() => {
                 let skip_log =
@@ -218,14 +333,14 @@ impl<'a> Merge<'a> {
                         &error,
                     )
                     .await;
-                Ok(KeyState::InFiles(Vec::new()))
+                Ok(Vec::new())
             }
             // Leaving the key out would turn a passing fault into a wrong listing.
             Err(error) => Err(Error::TakeoverDelayed(format!(
                 "{} cannot be listed: {error}; check the drives, and that the server's user owns the key's files",
                 String::from_utf8_lossy(key)
             ))),
-            Ok(entries) => Ok(KeyState::InFiles(entries)),
+            Ok(entries) => Ok(entries),
         }
     }
 
@@ -290,6 +405,13 @@ fn position(entry: &ListedVersion) -> VersionsFrom {
 fn key_of(from: &VersionsFrom) -> &Bytes {
     let (VersionsFrom::Key(key) | VersionsFrom::Version(key, _) | VersionsFrom::Prefix(key)) = from;
     key
+}
+
+fn from_position(after: After) -> VersionsFrom {
+    match after {
+        After::Key(key) => VersionsFrom::Key(key),
+        After::Prefix(prefix) => VersionsFrom::Prefix(prefix),
+    }
 }
 
 fn versions_from(from: ListFrom) -> VersionsFrom {

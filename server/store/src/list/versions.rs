@@ -37,6 +37,20 @@ impl Lister {
         Box::pin(async move { self.list_versions_for(list, None).await })
     }
 
+    /// For a client that must not wait long. As with [`Self::list`], the page can be short or empty.
+    pub fn list_versions_promptly(
+        &self,
+        list: ListVersions,
+    ) -> LocalBoxFuture<'_, Result<VersionListing>> {
+        Box::pin(async move {
+            let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+            match self.minio().backs(&list.bucket, incarnation) {
+                true => self.list_versions_with_minio(incarnation, (list, true), None).await,
+                false => self.list_versions_in(incarnation, list, None).await,
+            }
+        })
+    }
+
     /// With `skip_log`, for a background job: keys and versions that cannot be read are left out, and noted there.
     pub async fn list_versions_for(
         &self,
@@ -45,7 +59,7 @@ impl Lister {
     ) -> Result<VersionListing> {
         let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
         if self.minio().backs(&list.bucket, incarnation) {
-            return self.list_versions_with_minio(incarnation, list, skip_log).await;
+            return self.list_versions_with_minio(incarnation, (list, false), skip_log).await;
         }
         self.list_versions_in(incarnation, list, skip_log).await
     }

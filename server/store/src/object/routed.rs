@@ -123,6 +123,7 @@ impl Objects {
             let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
             let read = home.registers().read_key(home.place.set, &key).await?;
             home.import(bucket, &key, read).await?;
+            self.lister().note_import((&bucket.name, bucket.incarnation), key.name());
             Ok(WritableKey(home))
         }))
     }

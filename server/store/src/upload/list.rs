@@ -26,6 +26,9 @@ impl Uploads {
     pub fn list(&self, list: ListUploads) -> LocalBoxFuture<'_, Result<UploadListing>> {
         Box::pin(async move {
             let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
+            if self.minio().is_attached() && self.minio().incarnation(&list.bucket) == incarnation {
+                return self.list_with_minio(incarnation, list).await;
+            }
             let scan = async || self.list_on(None, incarnation, list.clone(), None).await;
             self.registers().with_stable_assignment(scan).await
         })

@@ -3,13 +3,17 @@
 //! until a completion needs them.
 
 use basalt_engine::record::Etag;
+use basalt_engine::units::Incarnation;
 use basalt_minio::{Decoder, Sse, StoredReader, Version};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{UploadLocation, Uploads, new_id, parse_id};
-use crate::api::{BodyDigests, Checksum, ListedPart, PartName, Source, UploadChecksum};
+use super::{UploadLocation, Uploads, id_text, new_id, parse_id};
+use crate::api::{
+    BodyDigests, Checksum, ListUploads, ListedPart, ListedUpload, PartName, Source, UploadChecksum,
+    UploadListing, UploadsFrom,
+};
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result, SourceError};
 use crate::format::upload::{State, Upload};
@@ -19,7 +23,76 @@ use crate::rules::NS_PER_MS;
 
 const PARTS_IN_FLIGHT: usize = 8;
 
+fn own_id(started_ms: u64, (bucket, key, id): (&str, &[u8], &str)) -> u128 {
+    new_id(started_ms, derived_id(&[bucket.as_bytes(), key, id.as_bytes()]))
+}
+
+fn mark_of(own_id: u128) -> String {
+    format!("minio/upload/{own_id:032x}")
+}
+
 impl Uploads {
+    /// Lists MinIO's uploads too: those that a request has named, and, as MinIO does, those whose key
+    /// is the prefix. They appear under MinIO's id, because only that id leads to their parts.
+    pub(super) fn list_with_minio(
+        &self,
+        incarnation: Incarnation,
+        mut list: ListUploads,
+    ) -> LocalBoxFuture<'_, Result<UploadListing>> {
+        Box::pin(async move {
+            let started_ms = self.minio().takeover("list uploads").await?.started_ms;
+            if !list.prefix.is_empty() {
+                self.import_uploads_to(&list.bucket, &list.prefix, started_ms).await?;
+            }
+            if let Some(UploadsFrom::Upload(key, id)) = &mut list.after
+                && parse_id(id).is_err()
+                && self
+                    .minio()
+                    .deployment()?
+                    .upload_ids(&list.bucket, key)
+                    .await
+                    .concat()
+                    .contains(id)
+            {
+                *id = id_text(own_id(started_ms, (&list.bucket, key, id)));
+            }
+            let scan = async || self.list_on(None, incarnation, list.clone(), None).await;
+            let mut listing = self.registers().with_stable_assignment(scan).await?;
+            for entry in &mut listing.entries {
+                if let ListedUpload::Upload(upload) = entry
+                    && upload.begun_ms == started_ms
+                {
+                    let ids =
+                        self.minio().deployment()?.upload_ids(&list.bucket, &upload.key).await;
+                    let is_same = |id: &String| {
+                        id_text(own_id(started_ms, (&list.bucket, &upload.key, id))) == upload.id
+                    };
+                    if let Some(id) = ids.into_iter().flatten().find(is_same) {
+                        upload.id = id;
+                    }
+                }
+            }
+            Ok(listing)
+        })
+    }
+
+    async fn import_uploads_to(&self, bucket: &str, key: &Bytes, started_ms: u64) -> Result<()> {
+        let minio = self.minio();
+        for [id, other_id] in minio.deployment()?.upload_ids(bucket, key).await {
+            let other_mark = mark_of(own_id(started_ms, (bucket, key, &other_id)));
+            if minio.values().get(&other_mark).await?.is_some() {
+                continue;
+            }
+            match self.import_minio_upload(bucket, key, &id).await {
+                Ok(_) | Err(Error::NoSuchUpload) => {}
+                // It cannot be continued, and must not hide the others.
+                Err(error) if error.is_of_minio_data() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Creates the register of an upload that began on MinIO, once. Returns Basalt's id for it.
     pub(super) fn import_minio_upload<'a>(
         &'a self,
@@ -33,10 +106,10 @@ impl Uploads {
                 return Err(Error::NoSuchUpload);
             }
             let started_ms = minio.takeover("continue an upload").await?.started_ms;
-            let own_id = new_id(started_ms, derived_id(&[bucket.as_bytes(), key, id.as_bytes()]));
+            let own_id = own_id(started_ms, (bucket, key, id));
             let (routed, names) = self.upload_place(bucket, key, own_id).await?;
             // The mark outlasts the register's tombstone, so an ended upload is not imported again.
-            let mark = format!("minio/upload/{own_id:032x}");
+            let mark = mark_of(own_id);
             let before = routed.registers().read_key(names.place.set, &names.upload).await?;
             if minio.values().get(&mark).await?.is_some() {
                 return Ok(own_id);
