@@ -16,6 +16,7 @@ mod missing_hash;
 pub(crate) mod permissions;
 mod possible;
 pub(crate) mod post_policy;
+mod replica;
 mod signature_fields;
 mod token;
 pub mod users;

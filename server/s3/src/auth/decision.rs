@@ -247,9 +247,9 @@ impl Requester {
     }
 
     /// The single place that decides whether a permission is granted.
-    fn judge(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Result<(), S3Error> {
+    pub(super) fn verdict_on(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Verdict {
         match self.identity {
-            Identity::Root => return Ok(()),
+            Identity::Root => return Verdict::Allowed,
             Identity::User(_) | Identity::Anonymous => {}
         }
         let mut facts = Cow::Borrowed(&self.facts);
@@ -265,13 +265,22 @@ impl Requester {
             resource: need.resource(),
             facts: &facts,
         };
-        match self.verdict(&question, need.bucket(), need.whole) == Verdict::Allowed {
-            true => Ok(()),
-            false => {
-                let why = format!("Access denied: {} is not allowed here.", need.action);
-                Err(self.refusal(why))
-            }
+        self.verdict(&question, need.bucket(), need.whole)
+    }
+
+    pub(super) fn judge(
+        &self,
+        need: &RequiredPermission,
+        tags: Option<&Tags>,
+    ) -> Result<(), S3Error> {
+        match self.verdict_on(need, tags) {
+            Verdict::Allowed => Ok(()),
+            Verdict::Denied | Verdict::Silent => Err(self.refusal_of(need.action)),
         }
+    }
+
+    pub(super) fn refusal_of(&self, action: Action) -> S3Error {
+        self.refusal(format!("Access denied: {action} is not allowed here."))
     }
 
     /// Whether the caller could see this key in a listing.

@@ -93,7 +93,8 @@ pub(crate) const PUT_TAGS: [Action; 2] =
     [Action::PutObjectTagging, Action::PutObjectVersionTagging];
 pub(crate) const GET_TAGS: [Action; 2] =
     [Action::GetObjectTagging, Action::GetObjectVersionTagging];
-const DELETE_TAGS: [Action; 2] = [Action::DeleteObjectTagging, Action::DeleteObjectVersionTagging];
+pub(super) const DELETE_TAGS: [Action; 2] =
+    [Action::DeleteObjectTagging, Action::DeleteObjectVersionTagging];
 const GET_ACL: [Action; 2] = [Action::GetObjectAcl, Action::GetObjectVersionAcl];
 const PUT_ACL: [Action; 2] = [Action::PutObjectAcl, Action::PutObjectVersionAcl];
 const GET_ATTRIBUTES: [Action; 2] =

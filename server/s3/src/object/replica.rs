@@ -2,7 +2,10 @@
 //! to tags, retention or legal hold.
 //!
 //! Invariant: a replication request requires the ordinary permissions of its operation and the
-//! replication permission. To weaken protection, it needs the permission that a client would need.
+//! replication permission. Its changes to a stored version are authorized by their result, whatever
+//! headers it has.
+
+use std::cell::Cell;
 
 use basalt_engine::record::{ExternalVersionId, RecordExtension, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
@@ -10,6 +13,7 @@ use basalt_iam::policy::Action;
 use basalt_jobs::Jobs;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::rules::NS_PER_MS;
+use basalt_store::rules::merge::Attributes;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{
     Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,
@@ -163,7 +167,7 @@ impl ObjectApi {
     }
 
     async fn authority(&self, request: &Request, requester: &Requester) -> Authority {
-        let may = async |action| {
+        let may = async |requester: &Requester, action| {
             let need = RequiredPermission::of_version(
                 [action; 2],
                 request.bucket(),
@@ -173,8 +177,8 @@ impl ObjectApi {
             Box::pin(self.auth.check(requester, &need)).await.is_ok()
         };
         Authority {
-            may_bypass_governance: may(Action::BypassGovernanceRetention).await,
-            may_set_hold: may(Action::PutObjectLegalHold).await,
+            may_bypass_governance: may(requester, Action::BypassGovernanceRetention).await,
+            may_set_hold: may(&requester.releasing_hold(), Action::PutObjectLegalHold).await,
         }
     }
 
@@ -269,7 +273,16 @@ impl ObjectApi {
         let (bucket, key) = (request.bucket(), request.key());
         let authority = self.authority(request, requester).await;
         let update = self.requested_update(request, authority).await?;
-        self.store.objects().update_replica(bucket, key, id, (&update, authority)).await?;
+        let refusal = Cell::new(None);
+        let may_change = |before: &Attributes, after: &Attributes| {
+            let (version, now_ms) =
+                ((bucket, &key[..], id.as_str()), self.store.runtime().wall().0);
+            let outcome = requester.check_replicated_change(version, before, after, now_ms);
+            outcome.map_err(|error| refusal.set(Some(error))).is_ok()
+        };
+        let update = (&update, authority, &may_change as &dyn Fn(&Attributes, &Attributes) -> bool);
+        let updated = self.store.objects().update_replica(bucket, key, id, update).await;
+        updated.map_err(|error| refusal.take().unwrap_or_else(|| error.into()))?;
         Ok(self.store.objects().head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 

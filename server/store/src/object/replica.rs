@@ -31,6 +31,9 @@ use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 /// Races against other writers of the key that are lost before it is given up for now.
 const RACES_MAX: u32 = 64;
 type ReplicaChange<'a> = &'a dyn Fn(&mut Fields, Option<&Rules>) -> Result<()>;
+/// Whether the sender may change a version's attributes from the first to the second. It is asked
+/// about each record that is proposed, so the answer holds for the state that the commit replaces.
+type MayChange<'a> = &'a dyn Fn(&Attributes, &Attributes) -> bool;
 const ID_IS_TAKEN: Error = Error::InvalidAnnex("another version of the key has that id");
 
 /// What the sender of a replication request is permitted to do at this deployment.
@@ -67,7 +70,7 @@ impl Authority {
 /// Merges another site's attributes into a record. Fails as a precondition does if nothing changes.
 fn merge_into(
     fields: &mut Fields,
-    (update, authority): (&ReplicaUpdate, Authority),
+    (update, authority, may_change): (&ReplicaUpdate, Authority, MayChange<'_>),
     (rules, key): (Option<&Rules>, &[u8]),
     now_ms: u64,
 ) -> Result<()> {
@@ -80,6 +83,9 @@ fn merge_into(
         return Err(Error::Busy);
     }
     authority.check(before.protection, after.protection, now_ms)?;
+    if !may_change(&before, &after) {
+        return Err(Error::Protected { by: "a policy" });
+    }
     if state.is_replica {
         // Release 0.1.0 stored no position.
         after.stamps.order_ns = before.stamps.order_ns.or(update.stamps.order_ns);
@@ -193,8 +199,9 @@ impl Objects {
             let position = ReplicaUpdate { stamps: original.stamps, ..ReplicaUpdate::default() };
             match was_there {
                 true => {
-                    self.update_replica(bucket, key, original.id, (&position, Authority::default()))
-                        .await?
+                    let may_change: MayChange<'_> = &|_, _| true;
+                    let update = (&position, Authority::default(), may_change);
+                    self.update_replica(bucket, key, original.id, update).await?
                 }
                 false => self.make_latest_current(bucket, key).await?,
             }
@@ -256,7 +263,7 @@ impl Objects {
         bucket: &'a str,
         key: &'a Bytes,
         id: ExternalVersionId,
-        update: (&'a ReplicaUpdate, Authority),
+        update: (&'a ReplicaUpdate, Authority, MayChange<'a>),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let merge = |fields: &mut Fields, rules: Option<&Rules>| {

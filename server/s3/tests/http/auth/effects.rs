@@ -1,10 +1,12 @@
 //! A compound operation succeeds for a key exactly where the plain one with the same result does.
 
 use basalt_engine::sim::Prng;
-use basalt_fixture::requests::keyed;
+use basalt_fixture::requests::{content_md5, keyed, locked};
 use basalt_fixture::world::{Response, World, world};
-use basalt_s3::testing::ALICE;
+use basalt_s3::protocol::replication::{REQUEST, STATE, STATUS, SourceState};
 use basalt_s3::testing::tarballs::tar;
+use basalt_s3::testing::{ALICE, NOW_MS};
+use basalt_store::Stamps;
 
 use super::{ALL, allow, denied, deny, put, set, statement};
 
@@ -90,6 +92,125 @@ fn a_compound_operation_is_allowed_where_the_plain_one_is() {
         assert_eq!(exists(&world, &target("forced")), plain == 403, "{case}");
     }
     assert!(allowed.iter().all(|count| *count >= 3), "{allowed:?}");
+}
+
+const SECRET: (&str, &str) = ("x-amz-tagging", "class=secret");
+const HELD: (&str, &str) = ("x-amz-object-lock-legal-hold", "ON");
+const GOVERNED: [(&str, &str); 2] = [
+    ("x-amz-object-lock-mode", "GOVERNANCE"),
+    ("x-amz-object-lock-retain-until-date", "2030-01-01T00:00:00Z"),
+];
+
+/// A change to a version, as a replica states it and as a client asks for it.
+struct Change {
+    stored: &'static Headers<'static>,
+    replicated: &'static Headers<'static>,
+    /// Method, subresource and body.
+    plain: [&'static str; 3],
+}
+
+const CHANGES: [Change; 5] = [
+    Change { stored: &[SECRET], replicated: &[], plain: ["DELETE", "tagging", ""] },
+    Change {
+        stored: &[SECRET],
+        replicated: &[("x-amz-tagging", "public=yes")],
+        plain: [
+            "PUT",
+            "tagging",
+            "<Tagging><TagSet><Tag><Key>public</Key><Value>yes</Value></Tag></TagSet></Tagging>",
+        ],
+    },
+    Change { stored: &GOVERNED, replicated: &[], plain: ["PUT", "retention", "<Retention/>"] },
+    Change {
+        stored: &[HELD],
+        replicated: &[],
+        plain: ["PUT", "legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>"],
+    },
+    Change {
+        stored: &[],
+        replicated: &[HELD],
+        plain: ["PUT", "legal-hold", "<LegalHold><Status>ON</Status></LegalHold>"],
+    },
+];
+
+/// Allows everything but a random choice of changes to versions.
+fn random_version_policy(prng: &mut Prng) -> Vec<String> {
+    let deny_if = |action: &str, key: &str, value: &str| {
+        let condition = format!(r#"{{"StringEquals": {{"s3:{key}": "{value}"}}}}"#);
+        statement("Deny", &format!(r#""s3:{action}""#), ALL, &condition)
+    };
+    let denials = [
+        deny("s3:DeleteObjectVersionTagging", "bucket/*"),
+        deny("s3:PutObjectRetention", "bucket/*"),
+        deny("s3:BypassGovernanceRetention", "bucket/*"),
+        deny_if("*VersionTagging", "ExistingObjectTag/class", "secret"),
+        deny_if("PutObjectVersionTagging", "RequestObjectTag/public", "yes"),
+        deny_if("PutObjectLegalHold", "object-lock-legal-hold", "OFF"),
+        deny_if("PutObjectLegalHold", "object-lock-legal-hold", "ON"),
+    ];
+    let chosen = denials.into_iter().filter(|_| prng.below(4) == 0);
+    chosen.chain([allow("s3:*")]).collect()
+}
+
+/// Sends a replica whose attributes all changed after the stored ones.
+fn send_replica(
+    world: &World,
+    method: &'static str,
+    target: &str,
+    more: &Headers<'_>,
+    body: &[u8],
+) -> u16 {
+    let ms = NOW_MS + 800_000;
+    let stamps =
+        Stamps { tags_ms: ms, retention_ms: ms, bypass_ms: ms, hold_ms: ms, ..Stamps::default() };
+    let state = SourceState { modified_ms: NOW_MS, stamps, ..SourceState::default() }.encode();
+    let headers = [&[(REQUEST, "true"), (STATUS, "REPLICA"), (STATE, &state)], more].concat();
+    world.ask_as(ALICE, method, target, &headers, body).status
+}
+
+#[test]
+fn a_replica_changes_a_version_only_where_the_plain_request_does() {
+    let (world, mut prng, mut allowed) = (locked(), Prng::new(1), [[0; 2]; CHANGES.len()]);
+    let attributes = |version: &str| {
+        ["tagging", "retention", "legal-hold"].map(|which| {
+            let answer = world.ask("GET", &format!("{version}&{which}"), &[], b"");
+            ["Key", "Mode", "Status"].map(|name| answer.elements(name).join(" ").replace("OFF", ""))
+        })
+    };
+    for round in 0..16 {
+        let policy = random_version_policy(&mut prng);
+        set(&world, "bucket", &policy);
+        for (index, Change { stored, replicated, plain }) in CHANGES.iter().enumerate() {
+            let case = format!("{stored:?} to {replicated:?} under {policy:?}");
+            let [by_client, by_put, by_copy, deleted] = [0, 1, 2, 3].map(|number| {
+                let key = format!("/bucket/{round}/{index}/{number}");
+                let written = world.ask("PUT", &key, stored, b"content");
+                format!("{key}?versionId={}", written.header("x-amz-version-id"))
+            });
+            let [method, subresource, body] = *plain;
+            let md5 = content_md5(body.as_bytes());
+            let headers = [("x-amz-bypass-governance-retention", "true"), ("content-md5", &md5)];
+            let target = format!("{by_client}&{subresource}");
+            let is_allowed =
+                world.ask_as(ALICE, method, &target, &headers, body.as_bytes()).status < 300;
+            allowed[index][usize::from(is_allowed)] += 1;
+
+            let copying = [&[("x-amz-copy-source", by_copy.as_str())], *replicated].concat();
+            let statuses = [
+                send_replica(&world, "PUT", &by_put, replicated, b"content"),
+                send_replica(&world, "PUT", &by_copy, &copying, b""),
+            ];
+            assert_eq!(statuses, [if is_allowed { 200 } else { 403 }; 2], "{case}");
+            for version in [&by_put, &by_copy] {
+                assert_eq!(attributes(version), attributes(&by_client), "{case}");
+            }
+            if *stored == [HELD] {
+                let status = send_replica(&world, "DELETE", &deleted, &[], b"");
+                assert_eq!(status, if is_allowed { 204 } else { 403 }, "{case}");
+            }
+        }
+    }
+    assert!(allowed.as_flattened().iter().all(|count| *count > 0), "{allowed:?}");
 }
 
 #[test]
