@@ -16,6 +16,7 @@ mod findings;
 mod identities;
 mod lifecycle;
 mod plan;
+mod policies;
 mod report;
 mod scan;
 mod settings;

@@ -183,6 +183,12 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             here("drop_leading_slash", "off", "on ignores slashes at the start of an object key")
                 .of(Switch),
             here(
+                "minio_policies",
+                "off",
+                "on evaluates bucket and identity policies by MinIO's rules",
+            )
+            .of(Switch),
+            here(
                 "s3_lifecycle",
                 "off",
                 "on applies S3's lifecycle semantics to buckets from MinIO",

@@ -57,7 +57,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("ACCEPT", "See --accept"),
     ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),
     ("SERVER_URL", "Public URL of the server, used for object URLs in responses"),
-    ("TRUSTED_PROXIES", "Networks whose X-Forwarded-For and -Proto are trusted [default: none]"),
+    ("TRUSTED_PROXIES", "Networks whose forwarding headers are trusted [default: none]"),
     ("API_CORS_ALLOW_ORIGIN", "Allowed CORS origins, such as https://*.example.com [default: *]"),
     ("API_STALE_UPLOADS_EXPIRY", "Idle time until a multipart upload is aborted [default: 24h]"),
     ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "Interval between scans for idle uploads [default: 6h]"),

@@ -8,12 +8,14 @@ pub mod action;
 mod builtin;
 mod condition;
 mod cost;
+mod dialect;
 #[cfg(test)]
 mod dialect_tests;
 mod document;
 mod error;
 mod json;
 mod key;
+mod minio_differences;
 mod normalize;
 mod pattern;
 mod possible;
@@ -22,10 +24,12 @@ mod principal;
 pub use action::{Action, Scope};
 pub use builtin::{BUILTIN, DENIAL};
 pub use cost::check_cost;
+pub use dialect::Dialect;
 pub use document::{Effect, POLICY_BYTES_MAX, PolicyOwner};
 pub use error::PolicyError;
 pub use json::{Json, compact};
 pub use key::{ConditionValue, ConditionValues, Key, Kind, Name};
+pub use minio_differences::{MinioDifference, minio_differences};
 pub use normalize::{combined, normalize_policy};
 pub use possible::{Candidates, PlannedRequest};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
@@ -112,7 +116,7 @@ impl Policy {
         let of_statement = |statement: &Statement| {
             let patterns = statement.resources.iter().chain(&statement.master_keys);
             2 * size_of::<Statement>()
-                + 8 * statement.actions.len()
+                + 8 * (statement.actions.len() + statement.minio_actions.len())
                 + statement.principals.as_ref().map_or(0, principal::Principals::memory_bytes)
                 + patterns.map(pattern::Pattern::memory_bytes).sum::<usize>()
                 + statement.conditions.iter().map(condition::Condition::memory_bytes).sum::<usize>()
@@ -120,10 +124,11 @@ impl Policy {
         self.statements.iter().map(of_statement).sum::<usize>() as u64
     }
 
-    fn verdict(&self, question: &AccessRequest<'_>) -> Verdict {
+    fn verdict(&self, question: &AccessRequest<'_>, dialect: Dialect) -> Verdict {
         let path = question.resource.path();
         let applies = |effect: Effect| {
-            self.statements.iter().any(|one| one.effect == effect && one.applies(question, &path))
+            let mut statements = self.statements.iter();
+            statements.any(|one| one.effect == effect && dialect.applies(one, question, &path))
         };
         if applies(Effect::Deny) {
             Verdict::Denied
@@ -137,16 +142,22 @@ impl Policy {
     /// Whether it allows something with all that MinIO takes to go with that.
     fn allows_as_minio(&self, question: &AccessRequest<'_>) -> bool {
         self.statements.iter().all(|one| one.is_read_as_by_minio)
-            && self.verdict(question) == Verdict::Allowed
+            && self.verdict(question, Dialect::S3) == Verdict::Allowed
     }
 
     /// Whether an answer may depend on the tags that an object has.
     pub fn uses_existing_tags(&self) -> bool {
-        self.statements.iter().any(|statement| {
-            let patterns = &statement.resources;
-            patterns.iter().any(pattern::Pattern::uses_existing_tags)
-                || statement.conditions.iter().any(condition::Condition::uses_existing_tags)
-        })
+        self.uses(Key::is_existing_tag)
+    }
+
+    /// Whether an answer may depend on the client's address.
+    pub fn uses_source_address(&self) -> bool {
+        self.uses(|key| *key == Key::Named(Name::SourceIp))
+    }
+
+    /// Whether a condition or a variable names such a key.
+    pub fn uses(&self, is_wanted: fn(&Key) -> bool) -> bool {
+        self.statements.iter().any(|statement| statement.uses(is_wanted))
     }
 
     /// Whether any statement allows `caller` anything, under whichever conditions.
@@ -174,15 +185,21 @@ impl Policy {
 }
 
 impl Statement {
-    fn covers(&self, caller: &Caller, action: Action) -> bool {
-        self.principals.as_ref().is_none_or(|principals| principals.include(caller))
-            && self.actions.contains(&action)
+    fn uses(&self, is_wanted: fn(&Key) -> bool) -> bool {
+        self.resources.iter().any(|pattern| pattern.uses(is_wanted))
+            || self.conditions.iter().any(|condition| condition.uses(is_wanted))
     }
 
-    fn applies(&self, question: &AccessRequest<'_>, path: &str) -> bool {
-        if !self.covers(question.caller, question.action) {
-            return false;
-        }
+    fn includes(&self, caller: &Caller) -> bool {
+        self.principals.as_ref().is_none_or(|principals| principals.include(caller))
+    }
+
+    fn covers(&self, caller: &Caller, action: Action) -> bool {
+        self.includes(caller) && self.actions.contains(&action)
+    }
+
+    /// Whether its resources and conditions match the request.
+    fn matches(&self, question: &AccessRequest<'_>, path: &str) -> bool {
         let is_among = |patterns: &[pattern::Pattern]| {
             let has = |path: &str| patterns.iter().any(|one| one.matches(path, question.facts));
             question.resource.is_named_by(path, self.is_read_as_by_minio, has) != self.not_resources
@@ -203,7 +220,7 @@ pub fn decide<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &AccessRequest<'_>,
 ) -> Verdict {
-    decide_part(policies, question, None)
+    decide_part(policies, question, None, Dialect::S3)
 }
 
 /// As [`decide`], for an action that MinIO checks only as part of a `whole`, such as tagging during
@@ -213,11 +230,12 @@ pub fn decide_part<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &AccessRequest<'_>,
     whole: Option<Action>,
+    dialect: Dialect,
 ) -> Verdict {
     let whole = whole.map(|action| AccessRequest { action, ..*question });
     let mut verdict = Verdict::Silent;
     for policy in policies {
-        match policy.verdict(question) {
+        match policy.verdict(question, dialect) {
             Verdict::Denied => return Verdict::Denied,
             Verdict::Allowed => verdict = Verdict::Allowed,
             Verdict::Silent if whole.is_some_and(|whole| policy.allows_as_minio(&whole)) => {

@@ -11,14 +11,17 @@ mod conditions;
 pub(crate) mod decision;
 mod effect;
 mod lookup;
+mod minio;
 mod mismatch;
 mod missing_hash;
 pub(crate) mod permissions;
+mod policy_cache;
 mod possible;
 pub(crate) mod post_policy;
 mod replica;
 mod signature_fields;
 mod token;
+mod untrusted_proxy;
 pub mod users;
 mod version_2;
 
@@ -51,12 +54,13 @@ use users::Users;
 pub use administrator::Administrator;
 pub use authorizer::Authorizer;
 pub use conditions::Arrival;
-pub use decision::{Authorized, PendingAuthorization, PolicyCache, Requester, hide_absence};
+pub use decision::{Authorized, PendingAuthorization, Requester, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;
 pub(super) use lookup::access_key_of_form;
 pub(super) use permissions::{
     DELETE, GET, GET_TAGS, RequiredPermission, RequiredPermissions, of_copied_tags,
 };
+pub use policy_cache::PolicyCache;
 pub use possible::Location;
 pub use token::check_federated_user;
 pub(super) use users::ClaimedIdentity;

@@ -100,8 +100,8 @@ impl BucketApi {
         if let Err(refusal) = self.auth.check(&requester, &all).await {
             buckets = self.visible(&mut requester, buckets, limit).await?;
             // Users of a file have always been shown an empty list.
-            let is_declared =
-                requester.user().is_some_and(|user| self.auth.authenticator.is_reserved(user));
+            let is_declared = !requester.follows_minio()
+                && requester.user().is_some_and(|user| self.auth.authenticator.is_reserved(user));
             let is_of_all = prefix.is_empty() && after.is_empty() && region.is_none();
             if buckets.is_empty() && is_of_all && !is_declared {
                 return Err(refusal);

@@ -49,12 +49,16 @@ pub struct DynamicConfig {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Compat {
     pub drops_leading_slash: bool,
+    pub has_minio_policies: bool,
 }
 
 impl Compat {
     fn decide(environment: &Environment) -> Self {
         let switch = |name| parse_or_warn(environment, name, |text| is_on(text).ok()) == Some(true);
-        Self { drops_leading_slash: switch("COMPAT_DROP_LEADING_SLASH") }
+        Self {
+            drops_leading_slash: switch("COMPAT_DROP_LEADING_SLASH"),
+            has_minio_policies: switch("COMPAT_MINIO_POLICIES"),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The reverse proxies that the operator trusts, and what they report about their clients.
 //!
-//! Invariant: `X-Forwarded-For` and `X-Forwarded-Proto` count only on a connection from a trusted proxy.
+//! Invariant: forwarding headers count only on a connection from a trusted proxy.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -9,6 +9,10 @@ use ipnet::IpNet;
 
 /// Stands for a client whose address a proxy did not give. The proxy's own address might be granted more.
 const UNKNOWN: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+/// The headers that name a client. Only the first that is present counts, as in MinIO.
+const CLIENT_HEADERS: [&str; 3] = ["x-forwarded-for", "x-real-ip", FORWARDED];
+const FORWARDED: &str = "forwarded";
 
 /// The networks in `BASALT_TRUSTED_PROXIES`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -35,9 +39,14 @@ impl TrustedProxies {
         if !self.contains(peer) {
             return peer;
         }
+        let Some(header) = CLIENT_HEADERS.into_iter().find(|name| headers.contains_key(*name))
+        else {
+            return peer;
+        };
         let mut client = peer;
-        for entry in entries(headers, "x-forwarded-for").rev() {
-            let Some(address) = address(entry) else { return UNKNOWN };
+        for entry in entries(headers, header).rev() {
+            let node = if header == FORWARDED { forwarded_for(entry) } else { Some(entry) };
+            let Some(address) = node.and_then(address) else { return UNKNOWN };
             client = address;
             if !self.contains(client) {
                 break;
@@ -57,6 +66,20 @@ impl TrustedProxies {
     }
 }
 
+/// Whether a request has a header in which proxies name their client.
+pub fn names_client(headers: &HeaderMap) -> bool {
+    CLIENT_HEADERS.into_iter().any(|name| headers.contains_key(name))
+}
+
+/// The `for` parameter of an element of `Forwarded` (RFC 7239), without its quotes.
+fn forwarded_for(element: &[u8]) -> Option<&[u8]> {
+    let value = element.split(|byte| *byte == b';').find_map(|pair| {
+        let (name, value) = pair.trim_ascii().split_at_checked(4)?;
+        name.eq_ignore_ascii_case(b"for=").then_some(value)
+    })?;
+    Some(value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value))
+}
+
 fn entries<'a>(headers: &'a HeaderMap, name: &str) -> impl DoubleEndedIterator<Item = &'a [u8]> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
@@ -65,7 +88,8 @@ fn entries<'a>(headers: &'a HeaderMap, name: &str) -> impl DoubleEndedIterator<I
 /// Some load balancers append the port.
 fn address(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry).ok()?;
-    text.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip())).ok()
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    bare.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip())).ok()
 }
 
 #[cfg(test)]
@@ -109,6 +133,31 @@ mod tests {
         ] {
             let headers = headers("x-forwarded-for", forwarded);
             assert_eq!(proxies().client(peer.parse().unwrap(), &headers).to_string(), client);
+        }
+    }
+
+    #[test]
+    fn other_headers_name_the_client_if_x_forwarded_for_is_absent() {
+        let client = |peer: &str, headers: &HeaderMap| {
+            proxies().client(peer.parse().unwrap(), headers).to_string()
+        };
+        for (name, value, expected) in [
+            ("x-real-ip", "198.51.100.7", "198.51.100.7"),
+            ("forwarded", "for=198.51.100.7;proto=https", "198.51.100.7"),
+            (
+                "forwarded",
+                "for=10.9.9.9, by=10.0.0.2; For=\"198.51.100.7:80\", for=10.0.0.2",
+                "198.51.100.7",
+            ),
+            ("forwarded", "for=\"[2001:db8::1]\"", "2001:db8::1"),
+            ("forwarded", "for=_hidden", "0.0.0.0"),
+            ("forwarded", "proto=https", "0.0.0.0"),
+        ] {
+            let mut headers = headers(name, &[value]);
+            assert_eq!(client("10.0.0.1", &headers), expected, "{value}");
+            assert_eq!(client("203.0.113.9", &headers), "203.0.113.9");
+            headers.insert("x-forwarded-for", "203.0.113.1".parse().unwrap());
+            assert_eq!(client("10.0.0.1", &headers), "203.0.113.1");
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_iam::identity::{RemoteTarget, Tier};
+use basalt_iam::policy::PolicyOwner;
 use basalt_minio::system::bucket::{BucketMetadata, Document};
 use basalt_s3::bucket::imported::ImportedBucket;
 use basalt_s3::error::S3Error;
@@ -12,6 +13,7 @@ use basalt_store::rules::replication::TargetId;
 
 use super::Setup;
 use super::findings::Findings;
+use super::policies::report_differences;
 use super::settings::PlannedSettings;
 use crate::calls::{quota, targets};
 
@@ -76,7 +78,16 @@ impl Context<'_> {
         match kind {
             Document::Versioning => settings.add_versioning(document)?,
             Document::ObjectLock => settings.add_lock(document)?,
-            Document::Policy => settings.add_policy(document)?,
+            Document::Policy => {
+                settings.add_policy(document)?;
+                let name = settings.name();
+                report_differences(
+                    (name, document),
+                    PolicyOwner::Bucket(name),
+                    self.setup,
+                    findings,
+                );
+            }
             Document::Tagging => settings.add_tags(document)?,
             Document::Encryption => {
                 settings.add_encryption(document, self.setup.master_key.as_deref())?

@@ -20,7 +20,13 @@ pub(super) const KINDS: &[(&str, &str)] = &[
     ("access-key", "give Basalt the provider's variables, or remove the key in MinIO"),
     ("temporary-credentials", "wait until they expire, or let their clients sign in again"),
     // Identities and policies
-
+    ("source-address", "set BASALT_TRUSTED_PROXIES, or accept it if there is no proxy"),
+    ("policy-admin", "name the admin actions that its users need in a statement of their own"),
+    ("policy-tags", "check that your clients do not depend on such requests"),
+    (
+        "policy-element",
+        "rewrite the policy without it, or check that Basalt's reading is the intended one",
+    ),
     // Objects
 
     // Replication

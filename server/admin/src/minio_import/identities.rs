@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, NamedPolicy, User};
-use basalt_iam::policy::{BUILTIN, Json};
+use basalt_iam::policy::{BUILTIN, Json, PolicyOwner};
 use basalt_iam::providers::ldap::Dn;
 use basalt_iam::providers::{FederatedUser, Providers};
 use basalt_minio::system::iam::{Credentials, Documents, ServiceAccount};
@@ -11,6 +11,7 @@ use basalt_wire::secret::Secret;
 
 use super::Setup;
 use super::findings::Findings;
+use super::policies::report_differences;
 use crate::calls::iam::policies::validate_identity_policy;
 use crate::calls::iam::users::{check_access_key, check_secret};
 use crate::calls::iam::{check_name, service_accounts};
@@ -47,6 +48,7 @@ impl PlannedIdentities {
         planner.add_ldap_mappings();
         planner.add_access_keys();
         planner.add_sessions();
+        planner.compare_policies();
         planner.planned
     }
 }
@@ -82,6 +84,21 @@ impl Planner<'_> {
                 Err(reason) if self.may_be_in_use(name) => self.findings.unsupported(item, reason),
                 Err(reason) => self.findings.leave(format!("unused {item}"), reason),
             }
+        }
+    }
+
+    fn compare_policies(&mut self) {
+        let named = self.planned.policies.iter().filter(|(name, _)| self.may_be_in_use(name));
+        let named = named.map(|(name, policy)| (name, &policy.document));
+        let of_keys = self.planned.access_keys.iter();
+        let of_keys = of_keys.filter_map(|(name, key)| Some((name, key.policy.as_ref()?)));
+        for (name, document) in named.chain(of_keys).collect::<Vec<_>>() {
+            report_differences(
+                (name, document.as_bytes()),
+                PolicyOwner::User,
+                self.setup,
+                self.findings,
+            );
         }
     }
 

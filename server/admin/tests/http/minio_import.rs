@@ -2,6 +2,7 @@
 
 mod check;
 mod differences;
+mod policies;
 mod refusals;
 mod sessions;
 

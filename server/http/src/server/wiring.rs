@@ -174,7 +174,15 @@ fn authorizer(store: &Store, configured: &ServerSettings, node: &NodeServices) -
         Arc::new(base_config.environment.clone()),
     )
     .with_ldap(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines)));
-    Authorizer::new(store.clone(), identities, authenticator, configured.scheme, trusted_proxies)
+    let mut authorizer = Authorizer::new(
+        store.clone(),
+        identities,
+        authenticator,
+        configured.scheme,
+        trusted_proxies,
+    );
+    authorizer.is_takeover = basalt_cluster::takeover::is_takeover(store.sets().deployment());
+    authorizer
 }
 
 fn s3_api(

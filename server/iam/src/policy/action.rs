@@ -281,6 +281,18 @@ impl Action {
             _ => return None,
         })
     }
+
+    /// The action for the same request on an object without a version ID.
+    pub fn without_version(self) -> Option<Self> {
+        Some(match self {
+            Self::DeleteObjectVersion => Self::DeleteObject,
+            Self::DeleteObjectVersionTagging => Self::DeleteObjectTagging,
+            Self::GetObjectVersion => Self::GetObject,
+            Self::GetObjectVersionTagging => Self::GetObjectTagging,
+            Self::PutObjectVersionTagging => Self::PutObjectTagging,
+            _ => return None,
+        })
+    }
 }
 
 /// The actions of AWS KMS. Policies written for AWS name them beside S3's; no request here needs one.
@@ -329,6 +341,21 @@ pub(super) fn named(pattern: &str, home: PolicyOwner<'_>) -> Result<BTreeSet<Act
         return Err(format!("the action {pattern:?} is not a known {of} action"));
     }
     Ok(actions)
+}
+
+/// What MinIO makes of a pattern that is [`named`] here. It compares with case, and
+/// `s3:GetObjectVersion` also stands for `s3:GetObject`.
+pub(super) fn named_in_minio(pattern: &str, named: &BTreeSet<Action>) -> Vec<Action> {
+    let exact = Pattern::parse(pattern, Syntax { wildcards: true, variables: false });
+    let exact = exact.unwrap_or_default();
+    let matches = |action: &Action| {
+        let name = action.to_string();
+        [name.replace("CORS", "Cors"), name]
+            .iter()
+            .any(|name| exact.matches(name, &ConditionValues::default()))
+    };
+    let implied = (pattern == "s3:GetObjectVersion").then_some(Action::GetObject);
+    named.iter().copied().filter(matches).chain(implied).collect()
 }
 
 #[cfg(test)]

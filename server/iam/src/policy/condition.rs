@@ -4,6 +4,7 @@
 //! multi-valued keys follow S3's rules: an absent key fails an operator and satisfies a negated
 //! one, unless `IfExists`, `ForAllValues` or `ForAnyValue` specifies otherwise.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use base64::Engine;
@@ -31,6 +32,8 @@ enum Set {
     Single,
     ForAll,
     ForAny,
+    /// An identity policy may leave it out: one value must match or, if negated, none may.
+    Unstated,
 }
 
 /// What a value of the request is compared with. One of the values must fit.
@@ -203,9 +206,10 @@ impl Condition {
     }
 
     /// Applies MinIO's semantics, which identity policies use.
-    pub(super) fn with_minio_semantics(self) -> Self {
+    pub(super) fn with_minio_semantics(self, is_set_unstated: bool) -> Self {
+        let set = if is_set_unstated { Set::Unstated } else { self.set };
         let is_type = self.key == Key::Named(Name::PrincipalType);
-        if is_type { Self { key: Key::TypeOfCredentials, ..self } } else { self }
+        Self { key: if is_type { Key::TypeOfCredentials } else { self.key }, set, ..self }
     }
 
     pub(super) fn holds(&self, facts: &ConditionValues) -> bool {
@@ -217,15 +221,57 @@ impl Condition {
             return match self.set {
                 Set::ForAll => true,
                 Set::ForAny => self.if_exists,
-                Set::Single => self.negated || self.if_exists,
+                Set::Single | Set::Unstated => self.negated || self.if_exists,
             };
         };
         let fits = |value: &Value<'_>| self.test.fits(value, facts) != self.negated;
         let mut values = values_of(fact).into_iter();
         match self.set {
             Set::ForAny => values.any(|value| fits(&value)),
-            Set::Single | Set::ForAll => values.all(|value| fits(&value)),
+            Set::Unstated if !self.negated => values.any(|value| fits(&value)),
+            Set::Single | Set::ForAll | Set::Unstated => values.all(|value| fits(&value)),
         }
+    }
+
+    /// As [`Self::holds`], by MinIO's rules. Some keys are empty instead of absent, an absent number
+    /// or date fails a negated operator too, and a negation applies after the quantifier.
+    pub(super) fn holds_in_minio(&self, facts: &ConditionValues) -> bool {
+        use Name::{AuthType, Referer, SignatureVersion, UserAgent, UserId, UserName, VersionId};
+        const EMPTY: &ConditionValue = &ConditionValue::Text(Cow::Borrowed(""));
+        let is_never_absent = matches!(
+            self.key,
+            Key::Named(
+                AuthType
+                    | Referer
+                    | SignatureVersion
+                    | UserAgent
+                    | UserId
+                    | UserName
+                    | VersionId
+                    | Name::LdapUserName
+            )
+        );
+        let fact = facts.get(&self.key).or(is_never_absent.then_some(EMPTY));
+        match (&self.test, fact) {
+            (Test::Absent(wanted), _) => wanted.contains(&fact.is_none()),
+            (_, None) if self.if_exists => true,
+            (Test::Number(..) | Test::Date(..) | Test::Flag(_), None) => false,
+            _ => {
+                let values = fact.map(values_of).unwrap_or_default();
+                let fits = |value: &Value<'_>| self.test.fits(value, facts);
+                let is_match = match self.set {
+                    Set::ForAll => values.iter().all(fits),
+                    Set::Single | Set::ForAny | Set::Unstated => values.iter().any(fits),
+                };
+                is_match != self.negated
+            }
+        }
+    }
+
+    /// Whether it can only hold if the object has a certain tag.
+    pub(super) fn requires_existing_tag(&self) -> bool {
+        let is_positive = !self.negated && !self.if_exists && self.set != Set::ForAll;
+        is_positive && self.key.is_existing_tag() && !matches!(self.test, Test::Absent(_))
     }
 
     /// Whether the result depends on a part of the request that `facts` lacks.
@@ -234,14 +280,19 @@ impl Condition {
     }
 
     pub(super) fn uses_existing_tags(&self) -> bool {
+        self.uses(Key::is_existing_tag)
+    }
+
+    /// Whether it or one of its variables names such a key.
+    pub(super) fn uses(&self, is_wanted: fn(&Key) -> bool) -> bool {
         let variable = match &self.test {
             Test::Text(patterns) | Test::FoldedText(patterns) => {
-                patterns.iter().any(Pattern::uses_existing_tags)
+                patterns.iter().any(|pattern| pattern.uses(is_wanted))
             }
-            Test::Arn(arns) => arns.iter().flatten().any(Pattern::uses_existing_tags),
+            Test::Arn(arns) => arns.iter().flatten().any(|pattern| pattern.uses(is_wanted)),
             _ => false,
         };
-        variable || matches!(self.key, Key::ExistingObjectTag(_))
+        variable || is_wanted(&self.key)
     }
 
     /// Whether the condition restricts a statement to fixed callers or addresses.

@@ -50,6 +50,9 @@ pub(super) struct Statement {
     /// `None`: of whom the policy is.
     pub(super) principals: Option<Principals>,
     pub(super) actions: BTreeSet<Action>,
+    /// The actions that it covers in MinIO, which checks other ones for some requests.
+    pub(super) minio_actions: BTreeSet<Action>,
+    pub(super) not_actions: bool,
     /// Of S3.
     pub(super) resources: Vec<Pattern>,
     /// See [`PolicyOwner::User`]. A bucket is among them also where its name with a slash behind it is.
@@ -149,10 +152,11 @@ impl Statement {
         variables: bool,
     ) -> Result<(Option<&'a str>, Self), PolicyError> {
         let members = members(value, "it", &ELEMENTS)?;
-        // MinIO takes an empty list for none.
+        // MinIO takes an empty list for none, and stores a null Action beside a NotAction.
         let either = |plain, negated| {
-            let is_said =
-                |value: &&Json| home != PolicyOwner::User || **value != Json::List(Vec::new());
+            let is_said = |value: &&Json| {
+                home != PolicyOwner::User || ![Json::Null, Json::List(Vec::new())].contains(value)
+            };
             one_of([plain, negated].map(|name| (name, get(members, name).filter(is_said))))
         };
         let name = match get(members, "Sid") {
@@ -190,6 +194,9 @@ impl Statement {
             action::named(pattern, home).map_err(|why| of_action(why).at(item))
         });
         let mut named = named.collect::<Result<Vec<_>, _>>()?;
+        let named_in_minio: BTreeSet<Action> = (patterns.iter().zip(&named))
+            .flat_map(|(pattern, named)| action::named_in_minio(pattern, named))
+            .collect();
         if home == PolicyOwner::User {
             for actions in &mut named {
                 actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
@@ -267,6 +274,10 @@ impl Statement {
             // Otherwise `kms:*` on a key of AWS would cover the calls here that name no key.
             actions.retain(|action| action.scope() != Scope::Keys);
         }
+        let minio_actions = action::all(home)
+            .filter(|action| named_in_minio.contains(action) != not_actions)
+            .filter(|action| action.scope().is_of_s3() || covers_all != not_resources)
+            .collect();
         let conditions = match get(members, "Condition") {
             None => Vec::new(),
             // The statement never applies, and its condition keys may be those of AWS KMS.
@@ -282,6 +293,8 @@ impl Statement {
             effect,
             principals,
             actions,
+            minio_actions,
+            not_actions,
             resources,
             is_read_as_by_minio: home == PolicyOwner::User,
             master_keys,
@@ -388,11 +401,11 @@ fn conditions(
             return Err(format!("the operator {operator} has no keys").into());
         }
         for (key, values) in keys {
-            let operator = format!("{}{operator}", unsaid_set(operator, key, home));
-            let condition = Condition::parse(&operator, key, values, variables);
+            let set = unsaid_set(operator, key, home);
+            let condition = Condition::parse(&format!("{set}{operator}"), key, values, variables);
             let condition = condition.map_err(|flaw| flaw.at(values))?;
             conditions.push(if home == PolicyOwner::User {
-                condition.with_minio_semantics()
+                condition.with_minio_semantics(!set.is_empty())
             } else {
                 condition
             });

@@ -148,6 +148,14 @@ impl Key {
         }
     }
 
+    pub(super) fn is_existing_tag(&self) -> bool {
+        matches!(self, Self::ExistingObjectTag(_))
+    }
+
+    pub fn is_request_tag(&self) -> bool {
+        matches!(self, Self::RequestObjectTag(_) | Self::Named(Name::RequestObjectTagKeys))
+    }
+
     /// Whether `text` is the key's exact spelling.
     pub(crate) fn is_written(&self, text: &str) -> bool {
         matches!(self, Self::Named(name) if name.text() == text)
@@ -226,6 +234,16 @@ impl ConditionValues {
     /// Adds all values of `others`.
     pub fn extend(&mut self, others: &Self) {
         self.facts.extend_from_slice(&others.facts);
+    }
+
+    /// Makes the tags of the request count as the object's own too.
+    pub fn repeat_request_tags_as_existing(&mut self) {
+        let repeated = self.facts.iter().filter_map(|(key, fact)| match key {
+            Key::RequestObjectTag(tag) => Some((Key::ExistingObjectTag(tag.clone()), fact.clone())),
+            _ => None,
+        });
+        let repeated: Vec<_> = repeated.collect();
+        self.facts.extend(repeated);
     }
 
     pub fn remove(&mut self, name: Name) {

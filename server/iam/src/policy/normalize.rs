@@ -36,6 +36,7 @@ pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
 fn statement(mut statement: Json) -> Json {
     if let Json::Object(members) = &mut statement {
         members.retain(|(name, value)| name != "Principal" || !is_wildcard_principal(value));
+        members.retain(|(_, value)| *value != Json::Null);
     }
     with_members(statement, |name, value| match name {
         "Condition" => with_members(value, |_, keys| with_members(keys, |_, value| in_list(value))),

@@ -84,8 +84,16 @@ impl Pattern {
     }
 
     pub(super) fn uses_existing_tags(&self) -> bool {
-        let is_tag = |piece: &Piece| matches!(piece, Piece::Variable(variable) if matches!(variable.key, Key::ExistingObjectTag(_)));
-        self.pieces.iter().any(is_tag)
+        self.uses(Key::is_existing_tag)
+    }
+
+    /// Whether one of its variables names such a key.
+    pub(super) fn uses(&self, is_wanted: fn(&Key) -> bool) -> bool {
+        self.pieces.iter().any(|piece| matches!(piece, Piece::Variable(one) if is_wanted(&one.key)))
+    }
+
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.pieces.iter().any(|piece| matches!(piece, Piece::Any | Piece::One))
     }
 
     /// Whether a slash is written in it, or could be matched by one of its wildcards.
@@ -163,7 +171,7 @@ impl Pattern {
     /// As [`Self::matches`], without regard to case. Only action names have wildcards here, and these have no variables.
     pub(super) fn matches_folded(&self, text: &str, facts: &ConditionValues) -> bool {
         let mut folded_text = text.chars().flat_map(char::to_lowercase);
-        if self.pieces.iter().any(|piece| matches!(piece, Piece::Any | Piece::One)) {
+        if self.has_wildcard() {
             let mut pieces = Vec::with_capacity(self.pieces.len());
             for piece in &self.pieces {
                 match piece {

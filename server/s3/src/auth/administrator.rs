@@ -95,6 +95,10 @@ impl Authenticator {
         })
     }
 
+    pub(super) fn is_file_user(&self, name: &str) -> bool {
+        self.users.declared.contains_key(name)
+    }
+
     /// Whether this access key is unavailable to stored identities.
     pub fn is_reserved(&self, access_key: &str) -> bool {
         self.users.have(access_key)

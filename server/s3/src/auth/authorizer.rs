@@ -10,7 +10,8 @@ use basalt_store::Store;
 use basalt_wire::trusted_proxies::TrustedProxies;
 use http::HeaderMap;
 
-use super::decision::PolicyCache;
+use super::policy_cache::PolicyCache;
+use super::untrusted_proxy::ProxyWarnings;
 use super::{Authenticated, Authenticator};
 use crate::protocol::replication::is_replication;
 
@@ -20,6 +21,9 @@ pub struct Authorizer {
     pub trusted_proxies: TrustedProxies,
     pub store: Store,
     pub policies: PolicyCache,
+    /// Whether the deployment began on MinIO's drives, and so may have policies written for MinIO.
+    pub is_takeover: bool,
+    pub(super) proxy_warnings: ProxyWarnings,
     pub scheme: &'static str,
     pub compat: Cell<Compat>,
 }
@@ -37,6 +41,8 @@ impl Authorizer {
             identities,
             trusted_proxies,
             policies: PolicyCache::new(&store.shared_memory()),
+            is_takeover: false,
+            proxy_warnings: ProxyWarnings::default(),
             store,
             scheme,
             compat: Cell::default(),

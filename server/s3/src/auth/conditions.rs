@@ -26,6 +26,7 @@ pub struct Arrival {
     /// The other end of the connection, or the client that a trusted proxy reports.
     pub peer: IpAddr,
     pub is_secure: bool,
+    pub is_from_trusted_proxy: bool,
     pub now_ms: u64,
 }
 
@@ -37,8 +38,14 @@ impl Authorizer {
             return Arrival { now_ms, ..*relayed };
         }
         let is_secure = proxies.is_secure(peer, &head.headers);
-        let is_secure = is_secure.unwrap_or(self.scheme == "https");
-        Arrival { peer: proxies.client(peer, &head.headers), is_secure, now_ms }
+        // MinIO's policies see the protocol of the server's own connection.
+        let is_secure = is_secure.filter(|_| !self.compat.get().has_minio_policies);
+        Arrival {
+            peer: proxies.client(peer, &head.headers),
+            is_secure: is_secure.unwrap_or(self.scheme == "https"),
+            is_from_trusted_proxy: proxies.contains(peer),
+            now_ms,
+        }
     }
 }
 

@@ -5,17 +5,15 @@
 //! request. A policy that cannot be parsed denies it.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_iam::identity::Rights;
 use basalt_iam::policy::{
-    AccessRequest, Action, Caller, ConditionValue, ConditionValues, Key, Name, Policy, PolicyOwner,
+    AccessRequest, Action, Caller, ConditionValue, ConditionValues, Dialect, Key, Name, Policy,
     Resource, Verdict, decide_part,
 };
 use basalt_iam::providers::FederatedUser;
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
 use basalt_store::{Error, Tags};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -37,9 +35,12 @@ use crate::protocol::version_id::parse_name;
 pub struct Requester {
     identity: Identity,
     pub(super) caller: Caller,
-    facts: ConditionValues,
+    pub(super) facts: ConditionValues,
     /// Of each bucket that the request names; `None` where it has none.
     policies: BTreeMap<String, Option<Rc<Policy>>>,
+    pub(super) dialect: Dialect,
+    /// `None` for a POST upload, and outside the S3 API.
+    pub(super) operation: Option<Operation>,
 }
 
 /// The caller's access to a bucket, as consoles show it.
@@ -127,7 +128,7 @@ impl Requester {
     /// The same caller with different condition values.
     pub(super) fn with_facts(&self, facts: ConditionValues) -> Self {
         let (identity, caller) = (self.identity.clone(), self.caller.clone());
-        Self { identity, caller, facts, policies: self.policies.clone() }
+        Self { identity, caller, facts, policies: self.policies.clone(), ..*self }
     }
 
     /// Adds condition values for tags from the request body.
@@ -210,10 +211,12 @@ impl Requester {
     ) -> Verdict {
         let own = match self.has_all_rights() {
             true => Verdict::Allowed,
-            false => decide_part(self.policies(bucket), question, whole),
+            false => decide_part(self.policies(bucket), question, whole, self.dialect),
         };
         match self.bounds() {
-            Some(bounds) if decide_part([bounds], question, whole) != Verdict::Allowed => {
+            Some(bounds)
+                if decide_part([bounds], question, whole, self.dialect) != Verdict::Allowed =>
+            {
                 Verdict::Denied
             }
             _ => own,
@@ -243,15 +246,40 @@ impl Requester {
 
     fn uses_existing_tags(&self, need: &RequiredPermission) -> bool {
         let mut policies = self.policies(need.bucket()).chain(self.bounds());
-        !self.is_root() && policies.any(Policy::uses_existing_tags)
+        let repeats_tags = self.follows_minio() && self.minio_reads_tags();
+        !self.is_root()
+            && policies.any(|one| {
+                one.uses_existing_tags() || (repeats_tags && one.uses(Key::is_request_tag))
+            })
     }
 
     /// The single place that decides whether a permission is granted.
-    pub(super) fn verdict_on(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Verdict {
+    fn verdict_on(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Verdict {
         match self.identity {
-            Identity::Root => return Verdict::Allowed,
-            Identity::User(_) | Identity::Anonymous => {}
+            Identity::Root => Verdict::Allowed,
+            _ if self.follows_minio() => self.verdict_of_minio(need, tags),
+            Identity::User(_) | Identity::Anonymous => self.evaluate(need, tags),
         }
+    }
+
+    /// What the policies say about exactly this action, on an object with these tags.
+    pub(super) fn evaluate(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Verdict {
+        self.ask(need, tags, |question| self.verdict(question, need.bucket(), need.whole))
+    }
+
+    /// Whether a Deny statement applies. A session policy that allows nothing does not count.
+    pub(super) fn is_denied(&self, need: &RequiredPermission, tags: Option<&Tags>) -> bool {
+        let policies = self.policies(need.bucket()).chain(self.bounds());
+        self.ask(need, tags, |question| decide_part(policies, question, None, self.dialect))
+            == Verdict::Denied
+    }
+
+    fn ask(
+        &self,
+        need: &RequiredPermission,
+        tags: Option<&Tags>,
+        decide: impl FnOnce(&AccessRequest<'_>) -> Verdict,
+    ) -> Verdict {
         let mut facts = Cow::Borrowed(&self.facts);
         if let Some(version) = &need.version {
             facts.to_mut().set_text(Name::VersionId, version.as_str());
@@ -265,7 +293,7 @@ impl Requester {
             resource: need.resource(),
             facts: &facts,
         };
-        self.verdict(&question, need.bucket(), need.whole)
+        decide(&question)
     }
 
     pub(super) fn judge(
@@ -288,6 +316,15 @@ impl Requester {
         let mut facts = self.facts.clone();
         facts.set_text(Name::Prefix, key);
         self.may_list_with(bucket, &facts)
+    }
+
+    /// Whether a caller who may read a key is told that it is absent.
+    fn may_see_absence(&self, bucket: &str, key: &str) -> bool {
+        if !self.follows_minio() {
+            return self.may_list(bucket, key);
+        }
+        let listing = RequiredPermission::of_object(Action::ListBucket, bucket, key.as_bytes());
+        self.operation != Some(Operation::GetObjectAttributes) || self.judge(&listing, None).is_ok()
     }
 
     /// Whether it may list the topmost folders, as policies for home folders allow it.
@@ -323,12 +360,14 @@ impl Authorizer {
         }
         if !requester.is_root() {
             conditions::add_request(&mut requester.facts, request, arrival.now_ms)?;
+            self.choose_dialect(&mut requester, Some(request));
             // A bucket that is to be created has no say in it.
             let named = request.target.bucket.as_deref();
             let named = named.filter(|_| request.operation != Operation::CreateBucket);
             let origin = request.origin.as_ref().map(|origin| origin.bucket());
             for bucket in named.into_iter().chain(origin) {
                 self.add_policy_if_any(&mut requester, bucket).await?;
+                self.warn_of_untrusted_proxy(&requester, bucket, &request.headers, arrival);
             }
         }
         Ok(PendingAuthorization { requester, payload: authenticated.payload })
@@ -350,6 +389,7 @@ impl Authorizer {
             conditions::add_creation(&mut requester.facts, true);
             conditions::add_tags(&mut requester.facts, tags);
             requester.add_protection(RequestedLock::of(headers)?, arrival.now_ms);
+            self.choose_dialect(&mut requester, None);
             self.add_policy_if_any(&mut requester, bucket).await?;
         }
         let needs = super::permissions::write_permissions(bucket, key, !tags.is_empty(), headers);
@@ -411,7 +451,7 @@ impl Authorizer {
     /// A caller who may list learns that a key is absent, even without permission to read it.
     async fn absence(&self, requester: &Requester, need: &RequiredPermission) -> Option<S3Error> {
         let (bucket, key) = need.object().filter(|_| GET.contains(&need.action))?;
-        if !requester.may_list(bucket, key) {
+        if requester.follows_minio() || !requester.may_list(bucket, key) {
             return None;
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
@@ -440,7 +480,8 @@ impl Authorizer {
             Err(failure) => return Err(failure),
         }
         let may = |need: &RequiredPermission| requester.judge(need, None).is_ok();
-        let reads = may(&RequiredPermission::of_bucket(Action::ListBucket, bucket))
+        let reads = (!requester.follows_minio()
+            && may(&RequiredPermission::of_bucket(Action::ListBucket, bucket)))
             || requester.may_list_top(bucket)
             || may(&RequiredPermission::of_bucket(Action::GetBucketLocation, bucket));
         let writes = may(&RequiredPermission::of_object(Action::PutObject, bucket, b""));
@@ -464,7 +505,9 @@ impl Authorizer {
         if requester.policies.contains_key(bucket) {
             return Ok(());
         }
-        let policy = match self.store.buckets().cached_setting(bucket, POLICY).await? {
+        let text = self.store.buckets().cached_setting(bucket, POLICY).await?;
+        // In MinIO, a bucket policy is for anonymous clients only.
+        let policy = match text.filter(|_| !requester.follows_minio() || requester.is_anonymous()) {
             None => None,
             Some(text) => Some(self.policies.read(bucket, text)?),
         };
@@ -519,7 +562,7 @@ pub fn hide_absence<T>(
         return outcome;
     }
     let mut objects = needs.iter().filter_map(RequiredPermission::object);
-    if objects.all(|(bucket, key)| requester.may_list(bucket, key)) {
+    if objects.all(|(bucket, key)| requester.may_see_absence(bucket, key)) {
         return outcome;
     }
     Err(denied("Access denied: reading the key is not allowed, or the key does not exist."))
@@ -541,49 +584,5 @@ pub(super) fn new_requester(authenticated: &Authenticated, arrival: Arrival) -> 
         Identity::Root => ConditionValues::default(),
         Identity::User(_) | Identity::Anonymous => authenticated.facts(arrival),
     };
-    Requester { identity, caller, facts, policies }
-}
-
-/// Caches parsed policies with their source text. An entry is used only if it matches the text just
-/// read.
-pub struct PolicyCache {
-    parsed: RefCell<BTreeMap<String, (Bytes, Rc<Policy>)>>,
-    /// Includes replaced entries, until the cache is cleared.
-    memory: RefCell<Charge>,
-}
-
-impl PolicyCache {
-    const POLICIES_MAX: usize = 64;
-
-    pub(super) fn new(pool: &SharedMemory) -> Self {
-        let memory = RefCell::new(pool.for_purpose(Purpose::IdentityCaches).charge(0));
-        Self { parsed: RefCell::default(), memory }
-    }
-
-    fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, S3Error> {
-        let mut parsed = self.parsed.borrow_mut();
-        if let Some((of, policy)) = parsed.get(bucket)
-            && *of == text
-        {
-            return Ok(Rc::clone(policy));
-        }
-        let policy = Policy::parse(&text, PolicyOwner::Bucket(bucket)).map_err(|reason| {
-            tracing::error!(
-                bucket,
-                reason,
-                "stored bucket policy cannot be parsed: requests \
-                that it governs are denied; set the policy again"
-            );
-            denied("Access denied: the stored bucket policy cannot be parsed.")
-        })?;
-        let policy = Rc::new(policy);
-        let (mut memory, bytes) =
-            (self.memory.borrow_mut(), text.len() as u64 + policy.memory_bytes());
-        if parsed.len() >= Self::POLICIES_MAX || !memory.try_grow(bytes) {
-            parsed.clear();
-            memory.resize(bytes);
-        }
-        parsed.insert(bucket.to_owned(), (text, Rc::clone(&policy)));
-        Ok(policy)
-    }
+    Requester { identity, caller, facts, policies, dialect: Dialect::S3, operation: None }
 }

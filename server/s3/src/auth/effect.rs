@@ -1,7 +1,8 @@
 //! Decides what a compound operation does to each object: a copy, a tarball, a multipart upload, a forced deletion.
 //!
 //! Invariant: it succeeds for a key only if the plain PUT or DELETE with the same result would. So policies see the
-//! attributes that will be stored, wherever these come from.
+//! attributes that will be stored, wherever these come from. Under MinIO's rules, copies and parts are
+//! decided by their own headers instead.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -85,7 +86,10 @@ impl Authorizer {
         request: &Request,
         now_ms: u64,
     ) -> Result<(), S3Error> {
-        if requester.is_root() || requester.require_any_policy().is_err() {
+        if requester.is_root()
+            || requester.follows_minio()
+            || requester.require_any_policy().is_err()
+        {
             return Ok(());
         }
         let Some(attributes) = self.attributes_of_upload(request).await? else { return Ok(()) };

@@ -69,6 +69,10 @@ impl RequiredPermission {
         }
     }
 
+    pub(super) fn with_action(&self, action: Action) -> Self {
+        Self { action, ..self.clone() }
+    }
+
     pub(super) fn bucket(&self) -> Option<&str> {
         self.bucket.as_deref()
     }

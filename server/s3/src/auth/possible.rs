@@ -41,6 +41,7 @@ impl Authorizer {
         mut requester: Requester,
         location: Location<'_>,
     ) -> Result<Vec<Action>, S3Error> {
+        self.choose_dialect(&mut requester, None);
         if let Some(bucket) = location.bucket.filter(|_| !requester.has_all_rights()) {
             self.add_policy_if_any(&mut requester, bucket).await?;
         }

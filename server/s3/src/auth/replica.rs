@@ -4,6 +4,7 @@
 //! an attribute by leaving out its header, so the headers do not tell what it needs.
 
 use basalt_iam::policy::{Action, Verdict};
+use basalt_store::Tags;
 use basalt_store::rules::merge::{Attributes, shortens};
 
 use super::decision::Requester;
@@ -23,6 +24,16 @@ impl Requester {
         requester
     }
 
+    /// Unlike [`Self::judge`], it leaves out no check under MinIO's rules.
+    fn require(&self, need: &RequiredPermission, stored: Option<&Tags>) -> Result<(), S3Error> {
+        let is_implied = self.follows_minio() && need.whole.is_some();
+        match self.evaluate(need, stored) {
+            Verdict::Allowed => Ok(()),
+            Verdict::Silent if is_implied => Ok(()),
+            Verdict::Denied | Verdict::Silent => Err(self.refusal_of(need.action)),
+        }
+    }
+
     /// Fails unless the caller may make each change from `before` to `after`.
     pub(crate) fn check_replicated_change(
         &self,
@@ -32,34 +43,33 @@ impl Requester {
         now_ms: u64,
     ) -> Result<(), S3Error> {
         let need = |action| RequiredPermission::of_version([action; 2], bucket, key, Some(version));
+        if self.is_root() {
+            return Ok(());
+        }
         let (from, to, stored) = (before.protection, after.protection, Some(&before.tags));
         if to.retention != from.retention {
             let asking =
                 self.asking_for(RequestedLock { retention: to.retention, is_held: None }, now_ms);
-            asking.judge(&need(Action::PutObjectRetention), stored)?;
+            asking.require(&need(Action::PutObjectRetention), stored)?;
             if shortens(from.retention, to.retention, now_ms) {
-                asking.judge(&need(Action::BypassGovernanceRetention), stored)?;
+                asking.require(&need(Action::BypassGovernanceRetention), stored)?;
             }
         }
         if to.is_held != from.is_held {
             let lock = RequestedLock { retention: None, is_held: Some(to.is_held) };
-            self.asking_for(lock, now_ms).judge(&need(Action::PutObjectLegalHold), stored)?;
+            self.asking_for(lock, now_ms).require(&need(Action::PutObjectLegalHold), stored)?;
         }
         if after.tags == before.tags {
             return Ok(());
         }
         let mut asking = self.with_facts(self.facts().clone());
         asking.add_tags(&after.tags);
-        let part = |action| {
-            let mut part = need(action);
-            part.whole = Some(Action::ReplicateObject);
-            part
-        };
-        asking.judge(&part(Action::ReplicateTags), stored)?;
+        let mut replicating = need(Action::ReplicateTags);
+        replicating.whole = Some(Action::ReplicateObject);
+        asking.require(&replicating, stored)?;
         // The permission to replicate tags replaces the Allow of these actions, but not their Deny.
         let ordinary = if after.tags.is_empty() { DELETE_TAGS } else { PUT_TAGS };
-        let is_denied =
-            |action: &Action| asking.verdict_on(&part(*action), stored) == Verdict::Denied;
-        ordinary.into_iter().find(is_denied).map_or(Ok(()), |action| Err(self.refusal_of(action)))
+        let denied = ordinary.into_iter().find(|action| asking.is_denied(&need(*action), stored));
+        denied.map_or(Ok(()), |action| Err(self.refusal_of(action)))
     }
 }

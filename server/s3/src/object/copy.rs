@@ -48,7 +48,7 @@ impl ObjectApi {
         let store = self.store_to_write(headers)?;
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
-        if !replaces_tags && !info.tags.is_empty() {
+        if !replaces_tags && !info.tags.is_empty() && !authorized.requester().follows_minio() {
             let (requester, target) =
                 (authorized.requester(), (request.bucket(), &request.key()[..]));
             self.auth.check(&requester, &of_copied_tags(request)).await?;

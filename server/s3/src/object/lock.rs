@@ -56,7 +56,7 @@ impl ObjectApi {
             _ => (Action::PutObjectRetention, lock::parse_retention(document)),
         };
         if let Ok(asked) = asked {
-            requester.add_protection(asked, now_ms);
+            requester.add_lock_document(asked, now_ms);
         }
         let version = request.parameter("versionId");
         let need = RequiredPermission::of_version([action; 2], bucket, key, version);
