@@ -1,22 +1,31 @@
-"""Records a server's answer to every question about a workload, in a form that can be compared."""
+"""Records a server's answer to every question about a history, in a form that can be compared."""
 
+import http.client
 import itertools
 import random
 import re
 import xml.etree.ElementTree as ET
+from collections.abc import Callable
+from typing import Any
 from urllib.parse import unquote_plus
 
-from client import Client, Fields, Response, sha256
-from workload import BUCKETS, CUSTOMER_KEY, Workload
+from botocore.exceptions import BotoCoreError, ClientError  # type: ignore[import-not-found]
+from choices import PLAIN, SSE_C, Encryption
+from client import Fields, Response, sha256
+from history import History, named, split
+from minio.error import MinioException  # type: ignore[import-not-found]
+from server import Server
 
 # The fields of each answer, by question.
 Answers = dict[str, Fields]
 
-HEADERS = re.compile(
-    "content-.*|cache-control|expires|etag|last-modified|x-amz-(meta-.*|checksum-.*|object-lock-.*|server-side-.*"
-    "|version-id|delete-marker|storage-class|tagging-count|mp-parts-count)"
+# These describe the server or the connection. All other headers are compared.
+IGNORED_HEADERS = re.compile(
+    "date|server|connection|vary|strict-transport-security|x-content-type-options|x-xss-protection|x-ratelimit-.*"
+    "|x-amz-request-id|x-amz-id-2"
 )
-LISTED = ["VersionId", "IsLatest", "LastModified"]
+# The status of a response that ended early, or that an SDK found to be corrupt.
+BROKEN = "broken"
 PAGES_MAX = 10_000
 
 
@@ -38,62 +47,122 @@ def leaves(element: ET.Element, path: str = "") -> Fields:
 
 
 def failure(response: Response) -> Fields:
-    return {"status": str(response.status), "code": response.xml().findtext("Code", "")}
+    if not response.status:
+        return {"status": BROKEN}
+    marker = {name: value for name, value in response.headers.items() if name == "x-amz-delete-marker"}
+    return {"status": str(response.status), "code": response.xml().findtext("Code", "")} | marker
 
 
 class Recorder:
-    def __init__(self, clients: list[Client]) -> None:
-        self.clients = itertools.cycle(clients)
+    """Asks the nodes in turn."""
+
+    def __init__(self, servers: list[Server]) -> None:
+        self.servers = itertools.cycle(servers)
         self.answers: Answers = {}
 
-    def read(self, method: str, path: str, query: Fields, headers: Fields) -> Response:
-        response = next(self.clients).send(method, path, query, headers)
-        fields = {name: text_of(value) for name, value in response.headers.items() if HEADERS.fullmatch(name)}
+    def send(self, method: str, path: str, query: Fields, headers: Fields | None = None) -> Response:
+        try:
+            return next(self.servers).client().send(method, path, query, headers)
+        except (http.client.HTTPException, ConnectionError):
+            return Response(0, {}, b"")
+
+    def read(self, method: str, path: str, query: Fields, headers: Fields, remark: str = "") -> Response:
+        response = self.send(method, path, query, headers)
+        fields = {name: text_of(value) for name, value in response.headers.items() if not IGNORED_HEADERS.fullmatch(name)}
         fields |= {"status": str(response.status), "body": sha256(response.body)}
-        question = f"{method} {path} {query} {headers.get('range', '')}"
-        self.answers[question] = fields if response.status < 300 else failure(response)
+        self.answers[f"{method} {path} {query} {remark}"] = fields if 0 < response.status < 300 else failure(response)
         return response
 
     def document(self, path: str, query: Fields, headers: Fields | None = None) -> None:
-        response = next(self.clients).send("GET", path, query, headers)
-        self.answers[f"GET {path} {query}"] = leaves(response.xml()) if response.status < 300 else failure(response)
+        response = self.send("GET", path, query, headers)
+        is_found = 0 < response.status < 300
+        self.answers[f"GET {path} {query}"] = leaves(response.xml()) | {"status": "200"} if is_found else failure(response)
 
-    def version(self, path: str, query: Fields) -> None:
-        key = CUSTOMER_KEY if next(self.clients).send("HEAD", path, query).status == 400 else {}
-        head = self.read("HEAD", path, query, key | {"x-amz-checksum-mode": "ENABLED"})
-        self.read("GET", path, query, key)
-        if head.status != 200 or not query:
-            return
-        if size := int(head.headers["content-length"]):
-            first = random.Random(f"{path} {size}").randrange(size)
-            for span in [f"{first}-{first + 70_000}", "-3", f"{size}-"]:
-                self.read("GET", path, query, key | {"range": f"bytes={span}"})
-            for number in range(int(head.headers["etag"].strip('"').partition("-")[2] or 1)):
-                self.read("GET", path, query | {"partNumber": str(number + 1)}, key)
-        attributes = {"x-amz-object-attributes": "ETag,Checksum,ObjectParts,StorageClass,ObjectSize"}
-        self.document(path, query | {"attributes": ""}, key | attributes)
-        for name in ["tagging", "retention", "legal-hold"] if path.startswith("/locked/") else ["tagging"]:
-            self.document(path, query | {name: ""})
+    def through_sdk(self, question: str, call: Callable[[Server], Fields]) -> None:
+        try:
+            self.answers[question] = call(next(self.servers)) | {"status": "200"}
+        except ClientError as error:
+            self.answers[question] = {"status": str(error.response["ResponseMetadata"]["HTTPStatusCode"])}
+        except MinioException as error:
+            self.answers[question] = {"status": str(getattr(error, "status_code", None) or error.response.status)}
+        except BotoCoreError:
+            self.answers[question] = {"status": BROKEN}
+
+    def version(self, path: str, query: Fields, is_locked: bool) -> None:
+        """Reads the current version without an id once. A version that is named gets all questions."""
+        encryption = SSE_C if self.read("HEAD", path, query, {}).status == 400 else PLAIN
+        key = encryption.headers
+        head = self.read("HEAD", path, query, key | {"x-amz-checksum-mode": "ENABLED"}, "with checksum")
+        if head.status != 200:
+            self.read("GET", path, query, key)
+        elif not query:
+            self.through_sdk(f"boto3 {path} {query}", lambda server: download(server, path, {}, encryption))
+            self.through_sdk(f"minio-py {path} {query}", lambda server: stat(server, path, encryption))
+        else:
+            self.content(path, query, encryption, head)
+            attributes = {"x-amz-object-attributes": "ETag,Checksum,ObjectParts,StorageClass,ObjectSize"}
+            self.document(path, query | {"attributes": ""}, key | attributes)
+            for name in ["tagging", "retention", "legal-hold"] if is_locked else ["tagging"]:
+                self.document(path, query | {name: ""})
+
+    def content(self, path: str, query: Fields, encryption: Encryption, head: Response) -> None:
+        key = encryption.headers | {"x-amz-checksum-mode": "ENABLED"}
+        version = {"VersionId": query["versionId"]}
+        self.through_sdk(f"boto3 {path} {query}", lambda server: download(server, path, version, encryption))
+        size = int(head.headers["content-length"])
+        chance = random.Random(f"{path} {size}")
+        first = chance.randrange(size + 1)
+        for span in [f"{first}-{first + 70_000}", chance.choice(["-3", f"{size}-", "0-0"])]:
+            self.read("GET", path, query, key | {"range": f"bytes={span}"}, span)
+        # One more than the parts that the ETag counts.
+        count = head.headers["etag"].strip('"').partition("-")[2]
+        for number in range(1, int(count) + 2) if count else [chance.choice([1, 1, 2])]:
+            self.read("GET", path, query | {"partNumber": str(number)}, key)
 
     def listing(self, bucket: str, query: Fields) -> None:
         """Joins all pages, because a server may end a page early."""
-        found: Fields = {}
+        found: Fields = {"status": "200"}
         position: Fields = {}
-        self.answers[f"LIST {bucket} {query}"] = found
+        question = f"LIST {bucket} {query}"
+        self.answers[question] = found
         for _ in range(PAGES_MAX):
-            page = next(self.clients).send("GET", f"/{bucket}", query | position | {"encoding-type": "url"}).ok().xml()
+            response = self.send("GET", f"/{bucket}", query | position | {"encoding-type": "url"})
+            if response.status != 200:
+                self.answers[question] = failure(response)
+                return
+            page = response.xml()
             for entry in page:
-                if entry.tag not in ("Contents", "Version", "DeleteMarker", "CommonPrefixes"):
-                    continue
-                name = unquote_plus(entry.findtext("Key") or entry.findtext("Prefix", ""))
-                members = LISTED if entry.tag == "DeleteMarker" else [*LISTED, "ETag", "Size", "StorageClass"]
-                identity = f"{name} {entry.findtext('VersionId', '')}"
-                found[f"{entry.tag} {identity}"] = " ".join(text_of(entry.findtext(member)) for member in members)
-                found[f"order of {entry.tag}"] = f"{found.get(f'order of {entry.tag}', '')}|{identity}"
+                if entry.tag in ("Contents", "Version", "DeleteMarker", "CommonPrefixes"):
+                    add_entry(found, entry)
             if page.findtext("IsTruncated") != "true":
                 return
             position = next_page(page, query)
         raise RuntimeError(f"the listing of {bucket} with {query} does not end")
+
+
+def add_entry(listing: Fields, entry: ET.Element) -> None:
+    name = unquote_plus(entry.findtext("Key") or entry.findtext("Prefix", ""))
+    identity = f"{name} {entry.findtext('VersionId', '')}"
+    members = {member: text for member, text in leaves(entry).items() if member not in ("/Key", "/Prefix")}
+    if entry.tag == "DeleteMarker":
+        # S3 defines no other members of a delete marker.
+        members = {member: members.get(member, "") for member in ["/IsLatest", "/LastModified"]}
+    listing |= {f"{entry.tag} {identity} {member}": text for member, text in members.items()}
+    order = "order of prefixes" if entry.tag == "CommonPrefixes" else "order of keys"
+    listing[order] = f"{listing.get(order, '')}|{identity}"
+
+
+def download(server: Server, path: str, version: Fields, encryption: Encryption) -> Fields:
+    """boto3 validates the checksum that the server sends."""
+    result: dict[str, Any] = server.boto().get_object(**named(path), **version, **encryption.boto)
+    headers = result["ResponseMetadata"]["HTTPHeaders"]
+    fields = {name: text_of(value) for name, value in headers.items() if not IGNORED_HEADERS.fullmatch(name)}
+    return fields | {"body": sha256(result["Body"].read())}
+
+
+def stat(server: Server, path: str, encryption: Encryption) -> Fields:
+    found = server.minio().stat_object(*split(path), ssec=encryption.minio)
+    return {name: str(getattr(found, name)) for name in ["etag", "size", "last_modified", "content_type", "version_id"]}
 
 
 def next_page(page: ET.Element, query: Fields) -> Fields:
@@ -105,20 +174,25 @@ def next_page(page: ET.Element, query: Fields) -> Fields:
     return {"key-marker": unquote_plus(page.findtext("NextKeyMarker", ""))} | ({"version-id-marker": version} if version else {})
 
 
-def record(clients: list[Client], workload: Workload) -> Answers:
-    recorder = Recorder(clients)
-    recorder.document("/", {})
+def record(servers: list[Server], history: History) -> Answers:
+    recorder, chance = Recorder(servers), random.Random(history.seed)
     kinds: list[Fields] = [{}, {"list-type": "2"}, {"versions": ""}]
-    scopes = [("", ""), ("", "/"), ("a", "/"), ("a/", "/"), ("a/c", ""), ("", ".")]
-    for bucket in BUCKETS:
+    for bucket in history.buckets.values():
         for setting in ["versioning", "object-lock", "encryption"]:
             recorder.document(f"/{bucket}", {setting: ""})
-        for kind, (prefix, delimiter), size in itertools.product(kinds, scopes, ["1000", "3"]):
-            recorder.listing(bucket, kind | {"prefix": prefix, "delimiter": delimiter, "max-keys": size})
-    for path in sorted({path for path, _ in workload.written}):
-        recorder.version(path, {})
-    for path, version in sorted(set(workload.written)):
-        recorder.version(path, {"versionId": version})
-    for upload in workload.unfinished:
+        # MinIO's extension, which `mc` and minio-py use.
+        recorder.listing(bucket, {"list-type": "2", "metadata": "true"})
+        for kind in kinds:
+            recorder.listing(bucket, kind | {"prefix": "", "delimiter": "", "max-keys": "1000"})
+            for _ in range(3):
+                key = chance.choice(history.keys)
+                prefix = chance.choice(["", key[:1], key[: key.rfind("/") + 1], key])
+                scope = {"prefix": prefix, "delimiter": chance.choice(["", "/", "/", "."]), "max-keys": chance.choice(["1000", "2"])}
+                recorder.listing(bucket, kind | scope)
+    for path in sorted({path for path, _ in history.written}):
+        recorder.version(path, {}, is_locked=False)
+    for path, version in sorted(set(history.written)):
+        recorder.version(path, {"versionId": version}, split(path)[0] == history.buckets.get("locked"))
+    for upload in history.unfinished:
         recorder.document(upload.path, {"uploadId": upload.upload_id})
     return recorder.answers

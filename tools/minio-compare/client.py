@@ -41,7 +41,7 @@ class Response:
 
 
 class Client:
-    """One connection to one node."""
+    """One connection to one node. Without a user, requests are not signed."""
 
     def __init__(self, address: str, tls: ssl.SSLContext, user: str, secret: str) -> None:
         self.host, self.user, self.secret = address, user, secret
@@ -54,25 +54,29 @@ class Client:
         """Never retries, so that a failed request is noticed."""
         path = quote(path)
         encoded = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
-        signed = self.sign(f"{method}\n{path}\n{encoded}", headers or {}, body)
+        # http.client sends each character of a header as one byte.
+        signed = {name: value.encode().decode("latin-1") for name, value in (headers or {}).items()}
+        if body:
+            signed["content-md5"] = b64(hashlib.md5(body).digest())
+        if self.user:
+            signed = self.sign(f"{method}\n{path}\n{encoded}", signed, body)
         # Servers close idle connections.
         if time.monotonic() - self.last_used > 2:
             self.connection.close()
         self.last_used = 0.0
         self.connection.request(method, f"{path}?{encoded}".rstrip("?"), body, signed)
         reply = self.connection.getresponse()
-        response = Response(reply.status, {name.lower(): value for name, value in reply.getheaders()}, reply.read())
+        received = {name.lower(): ",".join(reply.headers.get_all(name, [])) for name in reply.headers}
+        response = Response(reply.status, received, reply.read())
         self.last_used = time.monotonic()
         return response
 
     def sign(self, request: str, headers: Fields, body: bytes) -> Fields:
         now, digest = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), sha256(body)
         headers = headers | {"host": self.host, "x-amz-date": now, "x-amz-content-sha256": digest}
-        if body:
-            headers["content-md5"] = b64(hashlib.md5(body).digest())
         names, scope = ";".join(sorted(headers)), f"{now[:8]}/us-east-1/s3/aws4_request"
         lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
-        canonical = sha256(f"{request}\n{lines}\n{names}\n{digest}".encode())
+        canonical = sha256(f"{request}\n{lines}\n{names}\n{digest}".encode("latin-1"))
         key = f"AWS4{self.secret}".encode()
         for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{canonical}"]:
             key = hmac.digest(key, text.encode(), "sha256")

@@ -3,18 +3,20 @@
 import http.client
 import os
 import random
+import shutil
 import socket
-import ssl
 import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from client import Client, b64
-from workload import MASTER_KEY
+from client import b64
+from server import MASTER_KEY, SECRET, USER, Server
 
 NODES = 4
-USER, SECRET = "compare-root", "compare-secret"
+# The number of nodes and the drives of each. A pool is one argument, and nodes on one host cannot share a path.
+# So each of two pools has one node.
+LAYOUTS = {"single": (1, ["drive{1...4}"]), "nodes": (NODES, ["drive1", "drive2"]), "pools": (2, ["drive{1...4}"])}
 # `basalt minio check` listens this far above each node's port.
 CHECK_PORT_OFFSET = 100
 TIMEOUT_SECONDS = 600
@@ -57,14 +59,17 @@ def create_certificates(directory: Path, host: str) -> Path:
 
 
 class Cluster:
-    def __init__(self, directory: Path, host: str, pools: int) -> None:
-        self.directory, self.addresses = directory, [f"{host}:{port}" for port in free_ports(host)]
-        self.tls = ssl.create_default_context(cafile=create_certificates(directory / ".minio/certs", host))
+    def __init__(self, directory: Path, host: str = "127.0.0.1", layout: str = "single", certificates: Path | None = None) -> None:
+        """Clusters with the same `certificates` trust each other."""
+        self.directory, self.layout, self.certificates = directory, layout, directory / ".minio/certs"
+        if certificates:
+            shutil.copytree(certificates, self.certificates)
+        else:
+            create_certificates(self.certificates, host)
+        count, names = LAYOUTS[layout]
+        self.nodes = list(range(count))
+        self.endpoints = [Server(f"{host}:{port}", self.certificates / "CAs/ca.crt") for port in free_ports(host)]
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        # A pool is one argument, and nodes on one host cannot share a path. So each of two pools has one node.
-        self.nodes = list(range(NODES if pools == 1 else pools))
-        self.urls = [f"https://{address}" for address in self.addresses]
-        names = ["drive1", "drive2"] if pools == 1 else ["drive{1...4}"]
         self.paths = [(node, f"{directory}/node{node}/{name}") for name in names for node in self.nodes]
         self.environment = {
             "PATH": os.environ["PATH"],
@@ -84,17 +89,17 @@ class Cluster:
             "BASALT_CORES": "1",
         }
 
-    def client(self, node: int) -> Client:
-        return Client(self.addresses[node], self.tls, USER, SECRET)
-
-    def clients(self) -> list[Client]:
-        return [self.client(node) for node in sorted(self.processes)]
+    def servers(self) -> list[Server]:
+        """The nodes that run."""
+        return [self.endpoints[node] for node in sorted(self.processes)]
 
     def spawn(self, command: list[str], node: int, log: str, alone: bool = False) -> subprocess.Popen[bytes]:
-        drives = [path if alone else self.urls[owner] + path for owner, path in self.paths]
-        arguments = [*command, "--address", self.addresses[node], *drives]
-        with (self.directory / f"{log}{node}.log").open("ab") as output:
-            return subprocess.Popen(arguments, env=self.environment, stdout=output, stderr=output)
+        is_local = alone or self.layout == "single"
+        drives = [path if is_local else self.endpoints[owner].url + path for owner, path in self.paths]
+        arguments = [*command, "--address", self.endpoints[node].address, *drives]
+        name = self.directory / f"{log}{node}"
+        with name.with_suffix(".out").open("wb") as output, name.with_suffix(".log").open("ab") as errors:
+            return subprocess.Popen(arguments, env=self.environment, stdout=output, stderr=errors)
 
     def start(self, command: list[str], alone: bool = False) -> None:
         """Starts the nodes that are not running, or one process `alone` on all drives, and waits until they serve."""
@@ -107,30 +112,37 @@ class Cluster:
         if self.processes[node].poll() is not None:
             raise RuntimeError(f"node {node} exited; see {self.directory}/node{node}.log")
         try:
-            return all(self.client(node).send("GET", path).status == 200 for path in ["/minio/health/cluster", "/"])
+            client = self.endpoints[node].client()
+            return all(client.send("GET", path).status == 200 for path in ["/minio/health/cluster", "/"])
         except (OSError, http.client.HTTPException):
             return False
 
     def kill(self, nodes: list[int]) -> None:
         end([self.processes.pop(node) for node in nodes if node in self.processes])
+        for node in nodes:
+            self.endpoints[node].disconnect()
+
+    def stop(self) -> None:
+        self.kill(self.nodes)
 
     def await_exit(self) -> None:
         wait_for("the nodes to exit", lambda: all(process.poll() is not None for process in self.processes.values()))
-        self.processes.clear()
+        self.stop()
 
-    def run_on_all(self, command: list[str], log: str) -> str:
-        """Runs a command with each node's arguments at once, and returns the first node's output."""
+    def run_on_all(self, command: list[str], log: str) -> tuple[int, str]:
+        """Runs a command with each node's arguments at once, and returns the first node's exit code and output."""
         processes = [self.spawn(command, node, log) for node in self.nodes]
         try:
             for process in processes:
                 process.wait(TIMEOUT_SECONDS)
         finally:
             end(processes)
-        return (self.directory / f"{log}0.log").read_text()
+        return processes[0].returncode, (self.directory / f"{log}0.out").read_text()
 
     def administer(self, command: list[str]) -> str:
         """Runs a command with the first node's URL."""
-        return subprocess.check_output([*command, self.urls[0]], env=self.environment, text=True, timeout=TIMEOUT_SECONDS)
+        arguments = [*command, self.endpoints[0].url]
+        return subprocess.check_output(arguments, env=self.environment, text=True, timeout=TIMEOUT_SECONDS)
 
 
 def end(processes: list[subprocess.Popen[bytes]]) -> None:

@@ -1,30 +1,69 @@
 #!/usr/bin/env python3
-"""Fills a real MinIO with random operations, and compares its answers with Basalt's at each step of a takeover."""
+"""Fills a real MinIO with random histories, and compares its answers with Basalt's at each step of a takeover."""
 
 import argparse
+import contextlib
 import json
+import os
 import random
+import re
 import shutil
 import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 import answers
-from cluster import Cluster
-from differences import differences
-from workload import Workload, create_buckets
+import lifecycle
+from answers import Answers
+from cluster import LAYOUTS, Cluster
+from differences import Difference, differences
+from history import History
+from server import Server
 
-DIFFERENCES_SHOWN = 10
+EXAMPLES_SHOWN = 2
+
+
+class Case:
+    """All that one seed puts into the deployment."""
+
+    def __init__(self, seed: int) -> None:
+        self.history = History(seed)
+        self.lifecycle = lifecycle.Lifecycle(seed, self.history.prefix)
+        self.expected: Answers = {}
+        self.has_failed = False
+
+    def record(self, servers: list[Server]) -> Answers:
+        return answers.record(servers, self.history) | self.lifecycle.record(servers[0])
+
+
+def kind_of(difference: Difference) -> str:
+    """Groups differences in the report: the request without its names, and the field."""
+    request = " ".join([difference.question.split()[0], *re.findall(r"'([\w-]+)': ", difference.question)[-1:]])
+    return f"{request}: {difference.text.rpartition(': ')[2] if difference.name == 'status' else difference.name.split()[-1]}"
 
 
 class Comparison:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.basalt = options, str(options.basalt.resolve())
-        self.cluster, self.workload = Cluster(directory, options.host, options.pools), Workload(options.seed)
-        self.expected: answers.Answers = {}
-        self.failures = 0
+        self.cluster = Cluster(directory, options.host, options.layout)
+        if options.auto_encryption:
+            self.cluster.environment["MINIO_KMS_AUTO_ENCRYPTION"] = "on"
+        self.cases = [Case(options.seed + index) for index in range(options.histories)]
+        # The buckets, policies and users for which the check failed.
+        self.named: set[str] = set()
+        self.failed_checks = 0
+        self.started = time.monotonic()
+
+    def say(self, text: str) -> None:
+        print(f"{time.monotonic() - self.started:4.0f} s  {text}", flush=True)
+
+    def require(self, holds: bool, what: str) -> None:
+        if not holds:
+            self.say(f"FAILED: {what}")
+            self.failed_checks += 1
 
     def start_minio(self) -> None:
         self.cluster.start([str(self.options.minio.resolve()), "server"], self.options.single_process)
@@ -32,124 +71,193 @@ class Comparison:
     def start_basalt(self) -> None:
         self.cluster.start([self.basalt, "server", "--allow-buffered", "--confirm", "minio"])
 
-    def stop(self) -> None:
-        self.cluster.kill(self.cluster.nodes)
+    @contextlib.contextmanager
+    def fast_scanner(self) -> Iterator[None]:
+        """At other times the scanner is slow, so that it heals nothing and costs nothing."""
+        self.cluster.stop()
+        self.cluster.environment["MINIO_SCANNER_SPEED"] = "fastest"
+        yield
+        self.cluster.stop()
+        self.cluster.environment["MINIO_SCANNER_SPEED"] = "slowest"
 
-    def fill(self) -> None:
-        self.start_minio()
-        create_buckets(self.cluster.client(0))
-        self.workload.run(self.cluster.clients(), self.options.operations * 3 // 4)
-        self.run_degraded(self.options.operations // 4)
-        self.workload.remove_unlisted(self.cluster.client(0))
-        self.workload.leave_uploads(self.cluster.client(0))
-        print("operations that MinIO accepted:", dict(self.workload.succeeded))
-        self.expected = self.record("minio")
-
-    def run_degraded(self, count: int) -> None:
-        """Leaves stale drives behind: those of the last node or, if that is a whole pool, one of them."""
+    @contextlib.contextmanager
+    def degraded_minio(self) -> Iterator[None]:
+        """Runs MinIO without its last node or, if that is a whole pool, one drive. MinIO cannot heal what is away."""
         cluster, last = self.cluster, self.cluster.nodes[-1]
-        if self.options.pools == 1 and not self.options.single_process:
+        cluster.stop()
+        if self.options.all_drives:
+            self.start_minio()
+            yield
+        elif cluster.layout == "nodes" and not self.options.single_process:
+            self.start_minio()
             cluster.kill([last])
-            self.workload.run(cluster.clients(), count)
-            # A node that rejoins alone may answer before it has loaded the bucket settings.
-            self.stop()
+            yield
+            cluster.stop()
         else:
-            offline = cluster.directory / f"node{last}" / ("" if self.options.pools == 1 else "drive4")
-            self.stop()
+            offline = cluster.directory / f"node{last}" / ("" if cluster.layout == "nodes" else "drive4")
             moved = offline.rename(cluster.directory / "offline")
             # MinIO would create and format a missing directory.
             offline.touch()
             self.start_minio()
-            self.workload.run(cluster.clients(), count)
-            self.stop()
+            yield
+            cluster.stop()
             offline.unlink()
             moved.rename(offline)
+
+    def fill(self) -> None:
+        cluster, late = self.cluster, self.options.operations // 4
+        with self.fast_scanner():
+            self.start_minio()
+            for case in self.cases:
+                case.lifecycle.install(cluster.servers()[0])
+            lifecycle.await_minio(cluster, [case.lifecycle for case in self.cases])
+        self.say(f"MinIO has applied {sum(case.lifecycle.accepted_rules for case in self.cases)} lifecycle rules")
         self.start_minio()
+        for case in self.each("writing"):
+            case.history.create_buckets(cluster.servers()[0])
+            case.history.run(cluster.servers(), self.options.operations - late)
+        with self.degraded_minio():
+            for case in self.each("writing and recording"):
+                case.history.run(cluster.servers(), late)
+                case.history.attempt(case.history.leave_upload, cluster.servers()[0])
+                case.expected = case.record(cluster.servers())
+                self.save(case, "minio", case.expected)
+                self.save(case, "operations", case.history.log)
+        accepted = sum((case.history.accepted for case in self.cases), Counter[str]())
+        tried = sum((case.history.refused for case in self.cases), accepted)
+        self.say("MinIO accepted " + ", ".join(f"{name} {accepted[name]}/{count}" for name, count in sorted(tried.items())))
 
-    def record(self, step: str) -> answers.Answers:
-        found = answers.record(self.cluster.clients(), self.workload)
-        (self.cluster.directory / f"{step}.json").write_text(json.dumps(found, indent=1, sort_keys=True))
-        return found
+    def each(self, activity: str) -> Iterator[Case]:
+        for number, case in enumerate(self.cases, 1):
+            yield case
+            if number % 25 == 0:
+                self.say(f"{activity}: {number} of {len(self.cases)} histories")
 
-    def compare(self, step: str, is_minio: bool = False) -> None:
-        found = list(differences(self.expected, self.record(step)))
-        wrong = [text for text, reason in found if is_minio or not reason]
-        print(f"{step}: {len(self.expected)} answers, {len(wrong)} unexpected differences", flush=True)
-        for reason, count in Counter(reason for _, reason in found if reason and not is_minio).items():
-            print(f"  {count} known: {reason}")
-        for text in wrong[:DIFFERENCES_SHOWN]:
-            print(f"  {text[:600]}")
-        self.failures += len(wrong)
+    def save(self, case: Case, name: str, content: object) -> None:
+        text = json.dumps(content, indent=1, sort_keys=True, ensure_ascii=False)
+        (self.cluster.directory / f"{case.history.prefix}-{name}.json").write_text(text)
 
-    def require(self, holds: bool, what: str) -> None:
-        if not holds:
-            print("FAILED:", what)
-            self.failures += 1
+    def check(self) -> None:
+        """Accepts the differences that the check names, as an operator would, one by one."""
+        command = [self.basalt, "minio", "check", "--allow-buffered", "--json"]
+        code, report = self.cluster.run_on_all(command, "check")
+        named = json.loads(report).get("differences", [])
+        self.say(f"the check exits with {code} and names {dict(Counter(difference['kind'] for difference in named))}")
+        if named:
+            self.require(code == 1, "the check fails when it names a difference")
+            self.named = {difference["subject"] for difference in named}
+            self.cluster.environment["BASALT_ACCEPT"] = ",".join(f"{it['kind']}/{it['subject']}" for it in named)
+            code, report = self.cluster.run_on_all(command, "check")
+        self.require(code == 0, f"the check passes; see {self.cluster.directory}/check0.out")
+
+    def is_named(self, difference: Difference) -> bool:
+        return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
+
+    def compare(self, step: str, only_lifecycle: bool = False) -> None:
+        servers, count = self.cluster.servers(), 0
+        excused: Counter[str] = Counter()
+        wrong: dict[str, list[str]] = {}
+        for case in self.each(step):
+            found = case.lifecycle.record(servers[0]) if only_lifecycle else case.record(servers)
+            self.save(case, step, found)
+            count += len(found)
+            for difference in differences(case.expected, found):
+                if reason := "named by the check" if self.is_named(difference) else difference.known:
+                    excused[reason] += 1
+                else:
+                    wrong.setdefault(kind_of(difference), []).append(difference.text)
+                    case.has_failed = True
+        self.say(f"{step}: {count} answers, {sum(map(len, wrong.values()))} unexpected differences")
+        for reason, times in sorted(excused.items()):
+            print(f"  {times} expected: {reason}")
+        for kind, texts in sorted(wrong.items()):
+            print(f"  {len(texts)} UNEXPECTED: {kind}", *(text[:500] for text in texts[:EXAMPLES_SHOWN]), sep="\n      ")
+
+    def revert(self) -> None:
+        cluster, bucket = self.cluster, next(iter(self.cases[0].history.buckets.values()))
+        cluster.servers()[0].client().send("PUT", f"/{bucket}/written-meanwhile", body=b"new").ok()
+        self.require("written-meanwhile" in cluster.administer([self.basalt, "minio", "revert"]), "revert lists the write")
+        cluster.await_exit()
+        with self.degraded_minio():
+            self.compare("reverted")
+        cluster.stop()
+        self.start_basalt()
 
     def convert(self) -> None:
-        """The bandwidth limit keeps the conversion running while nodes are killed."""
+        """The bandwidth limit keeps the conversion running while nodes are killed and the answers are compared."""
         cluster, command = self.cluster, [self.basalt, "minio", "convert"]
         chance = random.Random(self.options.seed)
-        cluster.administer([*command, "start", "--limit", "1MiB"])
-        for nodes in [*([node] for node in cluster.nodes), cluster.nodes]:
+        cluster.administer([*command, "start", "--limit", "1MiB" if self.options.kill else "4MiB"])
+        for nodes in [*([node] for node in cluster.nodes), cluster.nodes] if self.options.kill else []:
             time.sleep(chance.uniform(0, 4))
             cluster.kill(nodes)
             self.start_basalt()
-        print(cluster.administer([*command, "status"]))
         self.compare("converting")
+        self.say(cluster.administer([*command, "status"]).strip())
         cluster.administer([*command, "start", "--limit", "1GiB", "--follow"])
-        print(cluster.administer([*command, "status"]))
+        self.say(cluster.administer([*command, "status"]).strip())
         self.compare("converted")
 
-    def run(self) -> None:
-        cluster = self.cluster
-        self.fill()
-        report = cluster.run_on_all([self.basalt, "minio", "check", "--allow-buffered"], "check")
-        print(report)
-        self.require("Basalt can take over" in report, "the check accepts the drives")
-        self.stop()
-        self.start_basalt()
-        self.compare("serving")
-        cluster.client(0).send("PUT", "/unversioned/written-meanwhile", body=b"new").ok()
-        self.require("written-meanwhile" in cluster.administer([self.basalt, "minio", "revert"]), "revert lists the write")
-        cluster.await_exit()
-        self.start_minio()
-        self.compare("reverted", is_minio=True)
-        self.stop()
-        self.start_basalt()
-        self.convert()
-        client = cluster.client(0)
-        for upload in self.workload.unfinished:
+    def complete_uploads(self) -> None:
+        client = self.cluster.servers()[0].client()
+        for upload in (upload for case in self.cases for upload in case.history.unfinished):
             completed = upload.complete(client, {})
             self.require(client.send("GET", upload.path).body == upload.data, f"{upload.path} completes: {completed.body!r}")
 
+    def run(self) -> None:
+        self.fill()
+        self.check()
+        self.cluster.stop()
+        self.start_basalt()
+        self.compare("serving")
+        if self.options.revert:
+            self.revert()
+        self.convert()
+        self.complete_uploads()
+        with self.fast_scanner():
+            self.start_basalt()
+            lifecycle.await_basalt(self.cluster)
+            self.compare("expired", only_lifecycle=True)
 
-def main() -> int:
+
+def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("minio", type=Path, help="MinIO's program")
     parser.add_argument("basalt", type=Path, help="Basalt's program")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="of the first history; the others count up")
+    parser.add_argument("--histories", type=int, default=10)
+    parser.add_argument("--operations", type=int, default=28, help="in each history")
+    parser.add_argument("--layout", choices=LAYOUTS, default="single", help="one node, four nodes, or two pools of one node each")
+    parser.add_argument("--all-drives", action="store_true", help="take no drive away, and run the check beside MinIO")
+    parser.add_argument("--auto-encryption", action="store_true", help="set MINIO_KMS_AUTO_ENCRYPTION")
+    parser.add_argument("--kill", action="store_true", help="kill each node, and then all, during the conversion")
+    parser.add_argument("--revert", action="store_true", help="go back to MinIO once, and compare there")
     parser.add_argument("--host", default="127.0.0.1", help="the IPv4 address of this machine that the nodes listen on")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--operations", type=int, default=400)
-    parser.add_argument("--pools", type=int, choices=[1, 2], default=1)
     parser.add_argument(
         "--single-process",
         action="store_true",
         help="run one MinIO on the drives of all nodes; in a container, MinIO refuses peers on the loopback interface",
     )
-    options = parser.parse_args()
+    return parser.parse_args()
+
+
+def main() -> int:
+    options = parse_options()
     directory = Path(tempfile.mkdtemp(prefix="minio-compare-"))
-    print(f"seed {options.seed}; after a failure, the drives, logs and answers stay in {directory}", flush=True)
+    print(f"seeds from {options.seed}; after a failure, the drives, logs and answers stay in {directory}", flush=True)
     comparison = Comparison(options, directory)
     try:
         comparison.run()
     finally:
-        comparison.stop()
-    if comparison.failures:
-        print(f"FAILED: {comparison.failures} differences and checks")
+        comparison.cluster.stop()
+    failed = [case.history.seed for case in comparison.cases if case.has_failed]
+    comparison.say(f"{sum(os.times()[:4]) / options.histories:.1f} CPU seconds per history")
+    if failed:
+        print("FAILED: to repeat one history, pass --histories 1 and as --seed one of", *failed)
+    print(f"{options.histories - len(failed)} passed, {len(failed) + comparison.failed_checks} failed")
+    if failed or comparison.failed_checks:
         return 1
     shutil.rmtree(directory)
-    print("passed")
     return 0
 
 
