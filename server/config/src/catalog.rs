@@ -194,6 +194,18 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
                 "on applies S3's lifecycle semantics to buckets from MinIO",
             )
             .of(Switch),
+            here(
+                "minio_metadata",
+                "off",
+                "on keeps x-minio-meta- headers, and does not apply RFC 2047 to metadata",
+            )
+            .of(Switch),
+            here(
+                "minio_responses",
+                "off",
+                "on answers reads with MinIO's status codes, headers and part numbers",
+            )
+            .of(Switch),
         ],
     },
     Subsystem {

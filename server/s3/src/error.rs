@@ -190,6 +190,7 @@ codes! {
     NoSuchKey = 404 "NoSuchKey",
     NoSuchLifecycleConfiguration = 404 "NoSuchLifecycleConfiguration",
     NoSuchObjectLockConfiguration = 404 "NoSuchObjectLockConfiguration",
+    NoSuchObjectLockConfigurationInMinio = 400 "NoSuchObjectLockConfiguration",
     NoSuchPublicAccessBlock = 404 "NoSuchPublicAccessBlockConfiguration",
     NoSuchTagSet = 404 "NoSuchTagSet",
     NoSuchUpload = 404 "NoSuchUpload",

@@ -50,6 +50,8 @@ pub struct DynamicConfig {
 pub struct Compat {
     pub drops_leading_slash: bool,
     pub has_minio_policies: bool,
+    pub minio_metadata: bool,
+    pub minio_responses: bool,
 }
 
 impl Compat {
@@ -58,6 +60,8 @@ impl Compat {
         Self {
             drops_leading_slash: switch("COMPAT_DROP_LEADING_SLASH"),
             has_minio_policies: switch("COMPAT_MINIO_POLICIES"),
+            minio_metadata: switch("COMPAT_MINIO_METADATA"),
+            minio_responses: switch("COMPAT_MINIO_RESPONSES"),
         }
     }
 }

@@ -442,6 +442,7 @@ pub struct ListedObject {
     pub kept: Bytes,
     pub operation: OperationId,
     pub protection: ObjectLockState,
+    pub encryption: Option<Box<crate::Encryption>>,
     pub is_lost: bool,
     /// Something is still to be done about it.
     pub is_pending: bool,

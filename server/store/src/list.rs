@@ -23,7 +23,7 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
 use crate::error::Result;
-use crate::format::metadata::decode_metadata;
+use crate::format::metadata::{decode_metadata, decode_with_hold};
 use crate::handle::Handle;
 use crate::minio::{Minio, MinioState};
 use crate::register::range::{ConfirmedEntry, Range};
@@ -166,7 +166,14 @@ impl ListedObject {
             is_pending: false,
             operation: basalt_engine::units::OperationId(0),
             protection: Default::default(),
+            encryption: None,
         }
+    }
+
+    /// `None` if no legal hold was ever set.
+    pub fn legal_hold(&self) -> Option<bool> {
+        let is_off = decode_with_hold(self.kept.clone()).is_some_and(|(.., is_off)| is_off);
+        (self.protection.is_held || is_off).then_some(self.protection.is_held)
     }
 
     pub fn attributes(&self) -> (Metadata, Tags) {

@@ -12,7 +12,10 @@ use super::findings::Findings;
 use super::{Setup, unsupported};
 
 /// The settings that a takeover turns on, so that clients keep getting MinIO's answers.
-const TURNED_ON: &[&str] = &["compat drop_leading_slash=on", "compat minio_policies=on"];
+const TURNED_ON: &[&str] = &[
+    "compat drop_leading_slash=on minio_policies=on",
+    "compat minio_metadata=on minio_responses=on",
+];
 
 pub(super) struct PlannedSettings {
     pub stored: Stored,

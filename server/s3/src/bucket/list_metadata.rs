@@ -4,13 +4,17 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use basalt_store::{ListedObject, Metadata, Tags};
+use basalt_store::{Encryption, ListedObject, Metadata, StorageClass, Tags};
+use basalt_wire::date;
 use basalt_wire::percent::encode_into;
 use basalt_wire::xml::Writer;
 
 use super::BucketApi;
 use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};
 use crate::error::S3Error;
+use crate::protocol::attributes::{MINIO_USER_PREFIX, storage_class_name};
+use crate::protocol::encryption::{AES, ALGORITHM, CONTEXT, CUSTOMER, KEY_ARN, KEY_ID, KMS};
+use crate::protocol::lock;
 use crate::protocol::request::Request;
 
 /// So many decisions are made before others get their turn.
@@ -40,6 +44,9 @@ impl BucketApi {
                 self.store.runtime().sleep(Duration::ZERO).await;
             }
             let (mut metadata, mut tags) = object.attributes();
+            if self.auth.compat.get().minio_responses {
+                metadata.extend(system_metadata(object));
+            }
             let need = |actions| {
                 RequiredPermission::of_version(
                     actions,
@@ -85,9 +92,39 @@ impl ListedMetadata {
     }
 }
 
+/// The encryption, object lock and storage class, which MinIO lists among the metadata.
+fn system_metadata(object: &ListedObject) -> Metadata {
+    let mut pairs = Metadata::new();
+    let mut add = |name: &str, value: &str| pairs.push((name.to_owned(), value.to_owned()));
+    match object.encryption.as_deref() {
+        None => {}
+        Some(Encryption::Server) => add(ALGORITHM, AES),
+        Some(Encryption::Customer) => add(CUSTOMER[0], AES),
+        Some(Encryption::Master { name, context }) => {
+            add(ALGORITHM, KMS);
+            add(KEY_ID, &format!("{KEY_ARN}{name}"));
+            if !context.is_empty() {
+                add(CONTEXT, context);
+            }
+        }
+    }
+    if let Some(retention) = object.protection.retention {
+        add(lock::MODE.as_str(), lock::mode_name(retention.mode));
+        add(lock::UNTIL.as_str(), &date::precise(retention.until_ms));
+    }
+    if let Some(is_held) = object.legal_hold() {
+        add(lock::HOLD.as_str(), lock::hold_name(is_held));
+    }
+    if object.class != StorageClass::Standard {
+        add("x-amz-storage-class", storage_class_name(object.class));
+    }
+    pairs
+}
+
 /// Clients look for what users named in the form in which Go writes names of headers.
 fn shown(name: &str) -> String {
-    if !name.starts_with("x-amz-meta-") {
+    if !["x-amz-meta-", MINIO_USER_PREFIX, ALGORITHM].iter().any(|prefix| name.starts_with(prefix))
+    {
         return name.to_owned();
     }
     let mut begins = true;

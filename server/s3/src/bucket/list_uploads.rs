@@ -54,7 +54,7 @@ impl BucketApi {
         let after = part_marker(request.parameter("part-number-marker"))?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let listing = self.store.uploads().list_parts(bucket, key, id, after, limit).await?;
-        Ok(response::xml(parts_document(request, after, limit, &listing)?))
+        Ok(response::xml(parts_document(request, after, limit, &listing, self.time_format())?))
     }
 }
 
@@ -163,6 +163,7 @@ fn parts_document(
     after: u32,
     limit: u32,
     listing: &PartListing,
+    time: super::TimeFormat,
 ) -> Result<String, S3Error> {
     let shown = NameEncoding::of(request)?;
     let mut xml = Writer::s3("ListPartsResult");
@@ -182,14 +183,14 @@ fn parts_document(
     xml.flag("IsTruncated", listing.is_truncated);
     upload_checksum(listing.upload.checksum, &mut xml);
     for part in &listing.parts {
-        xml.element("Part", |xml| listed_part(part, xml));
+        xml.element("Part", |xml| listed_part(part, time, xml));
     }
     Ok(xml.finish())
 }
 
-fn listed_part(part: &ListedPart, xml: &mut Writer) {
+fn listed_part(part: &ListedPart, time: super::TimeFormat, xml: &mut Writer) {
     xml.number("PartNumber", part.number.into());
-    xml.text("LastModified", &date::iso(part.modified_ms));
+    xml.text("LastModified", &time(part.modified_ms));
     xml.text("ETag", &format!("\"{}\"", part.etag));
     xml.number("Size", part.size);
     for one in &part.checksums {

@@ -74,7 +74,7 @@ impl Code {
             Self::NoSuchCorsConfiguration => "The CORS configuration does not exist",
             Self::NoSuchKey => "The specified key does not exist.",
             Self::NoSuchLifecycleConfiguration => "The lifecycle configuration does not exist",
-            Self::NoSuchObjectLockConfiguration => {
+            Self::NoSuchObjectLockConfiguration | Self::NoSuchObjectLockConfigurationInMinio => {
                 "The specified object does not have a ObjectLock configuration"
             }
             Self::NoSuchPublicAccessBlock => "The public access block configuration was not found",

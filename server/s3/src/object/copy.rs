@@ -72,7 +72,7 @@ impl ObjectApi {
         }
         check_size(info.size)?;
         let metadata = || match replaces {
-            true => attributes::metadata(headers),
+            true => attributes::metadata(headers, self.auth.compat.get()),
             false => attributes::copied(&info.metadata, headers),
         };
         let put = Put {

@@ -3,6 +3,7 @@
 pub mod veeam;
 
 use basalt_notify::events::{Kind, Version};
+use basalt_settings::Compat;
 use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
 use basalt_wire::date;
 use basalt_wire::xml::Writer;
@@ -79,7 +80,7 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let asked = ReadParameters::of(request)?;
+        let asked = ReadParameters::of(request, self.auth.compat.get())?;
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         let mut exchanges = 0;
         loop {
@@ -169,7 +170,7 @@ impl ObjectApi {
         request: &Request,
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        let asked = ReadParameters::of(request)?;
+        let asked = ReadParameters::of(request, self.auth.compat.get())?;
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         self.receive_version_probe(request).await?;
         let store = self.store_to_read(&request.headers)?;
@@ -199,7 +200,7 @@ impl ObjectApi {
         authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
-        let wanted = RequestedAttributes::of(request);
+        let wanted = RequestedAttributes::of(request, self.auth.compat.get());
         if wanted.is_err() {
             // That there is no such bucket says more.
             self.store.buckets().get(bucket).await?;
@@ -224,10 +225,11 @@ struct RequestedAttributes {
     names: Vec<String>,
     parts_after: u32,
     parts_max: u32,
+    compat: Compat,
 }
 
 impl RequestedAttributes {
-    fn of(request: &Request) -> Result<Self, S3Error> {
+    fn of(request: &Request, compat: Compat) -> Result<Self, S3Error> {
         let known = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
         let mut names = Vec::new();
         for value in request.headers.get_all("x-amz-object-attributes") {
@@ -257,7 +259,7 @@ impl RequestedAttributes {
                 number.ok_or_else(invalid)?.min(PARTS_MAX)
             }
         };
-        Ok(Self { names, parts_after, parts_max })
+        Ok(Self { names, parts_after, parts_max, compat })
     }
 
     fn has(&self, name: &str) -> bool {
@@ -271,7 +273,8 @@ impl RequestedAttributes {
         }
         if let Some(first) = info.checksums.first().filter(|_| self.has("Checksum")) {
             // A composite checksum omits its part count if PartsCount reports it.
-            let parts = if self.has("ObjectParts") { 0 } else { info.etag.parts };
+            let omits_count = self.has("ObjectParts") || self.compat.minio_responses;
+            let parts = if omits_count { 0 } else { info.etag.parts };
             xml.element("Checksum", |xml| {
                 for one in &info.checksums {
                     let text = checksum::text(one, parts);
@@ -282,6 +285,13 @@ impl RequestedAttributes {
         }
         if self.has("ObjectParts") && info.etag.parts > 0 {
             xml.element("ObjectParts", |xml| self.parts(info, parts, xml));
+        } else if self.has("ObjectParts") && self.compat.minio_responses {
+            let whole = ObjectPart {
+                number: 1,
+                span: Span { start: 0, end: info.size },
+                checksums: Vec::new(),
+            };
+            xml.element("ObjectParts", |xml| self.parts(info, &[whole], xml));
         }
         if self.has("StorageClass") {
             xml.text("StorageClass", attributes::shown_class(info.class, info.tier.as_deref()));
@@ -295,7 +305,7 @@ impl RequestedAttributes {
     fn parts(&self, info: &ObjectInfo, parts: &[ObjectPart], xml: &mut Writer) {
         let mut later = parts.iter().filter(|part| part.number > self.parts_after);
         let page: Vec<&ObjectPart> = later.by_ref().take(self.parts_max as usize).collect();
-        xml.number("PartsCount", info.etag.parts.into());
+        xml.number("PartsCount", info.etag.parts.max(1).into());
         xml.number("PartNumberMarker", self.parts_after.into());
         let last = page.last().map_or(self.parts_after, |part| part.number);
         xml.number("NextPartNumberMarker", last.into());
@@ -318,10 +328,11 @@ struct ReadParameters<'a> {
     request: &'a Request,
     conditions: ReadConditions<'a>,
     part: Option<u32>,
+    compat: Compat,
 }
 
 impl<'a> ReadParameters<'a> {
-    fn of(request: &'a Request) -> Result<Self, S3Error> {
+    fn of(request: &'a Request, compat: Compat) -> Result<Self, S3Error> {
         let part = match request.parameter("partNumber") {
             None => None,
             Some(_) if request.headers.contains_key("range") => {
@@ -330,7 +341,18 @@ impl<'a> ReadParameters<'a> {
             }
             Some(text) => Some(crate::protocol::multipart::part_number(text)?),
         };
-        Ok(Self { request, conditions: ReadConditions::of(&request.headers)?, part })
+        Ok(Self { request, conditions: ReadConditions::of(&request.headers)?, part, compat })
+    }
+
+    /// The part that the request names. If the part numbers have gaps, MinIO counts by position,
+    /// and takes a number beyond the count for the last part.
+    fn part_of<'p>(&self, parts: &'p [ObjectPart]) -> Option<&'p ObjectPart> {
+        let number = self.part?;
+        let numbered = || parts.iter().find(|part| part.number == number);
+        match self.compat.minio_responses {
+            true => parts.get(number as usize - 1).or_else(|| numbered().and(parts.last())),
+            false => numbered(),
+        }
     }
 
     /// `parts` are the object's, where one of them is asked for.
@@ -351,7 +373,7 @@ impl<'a> ReadParameters<'a> {
         let span = match info.etag.parts {
             // What was not uploaded in parts is its own first part.
             0 => (number == 1).then_some(whole),
-            _ => parts.iter().find(|part| part.number == number).map(|part| part.span),
+            _ => self.part_of(parts).map(|part| part.span),
         };
         Ok(match span {
             None => ReadSelection::NoSuchPart,
@@ -369,11 +391,14 @@ impl<'a> ReadParameters<'a> {
         sent: ReadSelection,
     ) -> Result<S3Response, S3Error> {
         let status = match sent {
+            ReadSelection::Whole if self.part.is_some() && self.compat.minio_responses => {
+                StatusCode::PARTIAL_CONTENT
+            }
             ReadSelection::Whole => StatusCode::OK,
             ReadSelection::Part(_) => StatusCode::PARTIAL_CONTENT,
             ReadSelection::NotModified => {
                 let mut answer = response::empty(StatusCode::NOT_MODIFIED);
-                set_validators(&mut answer, info);
+                self.set_validators(&mut answer, info);
                 return Ok(answer);
             }
             ReadSelection::PreconditionFailed => return Err(S3Error::of(Code::PreconditionFailed)),
@@ -389,7 +414,12 @@ impl<'a> ReadParameters<'a> {
         let mut answer = response::empty(status);
         answer.headers_mut().reserve(USUAL_HEADERS + info.metadata.len());
         for (name, value) in &info.metadata {
-            let value = attributes::response_header_value(name, value);
+            let value = match self.compat.minio_metadata
+                && HeaderValue::from_bytes(value.as_bytes()).is_ok()
+            {
+                true => value.into(),
+                false => attributes::response_header_value(name, value),
+            };
             if let Ok(name) = HeaderName::from_bytes(name.as_bytes()) {
                 response::set(&mut answer, name, &value);
             }
@@ -400,7 +430,7 @@ impl<'a> ReadParameters<'a> {
                 .insert(CONTENT_TYPE, const { HeaderValue::from_static("binary/octet-stream") });
         }
         self.override_headers(&mut answer)?;
-        set_validators(&mut answer, info);
+        self.set_validators(&mut answer, info);
         answer.headers_mut().insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         answer.headers_mut().insert(CONTENT_LENGTH, sent.length(info).into());
         if let ReadSelection::Part(Span { start, end }) = sent {
@@ -448,8 +478,7 @@ impl<'a> ReadParameters<'a> {
             return;
         }
         let is_whole = sent == ReadSelection::Whole || sent.length(info) == info.size;
-        let part = parts.iter().find(|part| Some(part.number) == self.part);
-        if let Some(part) = part.filter(|_| info.etag.parts > 0) {
+        if let Some(part) = self.part_of(parts).filter(|_| info.etag.parts > 0) {
             set_checksums(answer, &part.checksums, 0);
             set_checksum_type(answer, &info.checksums);
         } else if is_whole && (self.part.is_none() || info.checksum_parts == info.etag.parts) {
@@ -469,12 +498,14 @@ impl<'a> ReadParameters<'a> {
         }
         Ok(())
     }
-}
 
-fn set_validators(answer: &mut S3Response, info: &ObjectInfo) {
-    response::set_etag(answer, info.etag);
-    response::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
-    set_version(answer, info.version);
+    fn set_validators(&self, answer: &mut S3Response, info: &ObjectInfo) {
+        response::set_etag(answer, info.etag);
+        response::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
+        if !(self.compat.minio_responses && info.version == Some(VersionName::Null)) {
+            set_version(answer, info.version);
+        }
+    }
 }
 
 /// Clients learn the size of an empty object from this.

@@ -37,7 +37,11 @@ impl ObjectApi {
             }
             _ => (Kind::GetRetention, info.protection.retention.map(lock::retention_document)),
         };
-        let document = document.ok_or_else(|| S3Error::of(Code::NoSuchObjectLockConfiguration))?;
+        let missing = match self.auth.compat.get().minio_responses {
+            true => Code::NoSuchObjectLockConfigurationInMinio,
+            false => Code::NoSuchObjectLockConfiguration,
+        };
+        let document = document.ok_or_else(|| S3Error::of(missing))?;
         self.events.announce(request, kind, || Version::read(&info));
         Ok(response::xml(document))
     }

@@ -44,7 +44,7 @@ impl ObjectApi {
         };
         let new = NewUpload {
             class: attributes::storage_class(headers)?,
-            metadata: attributes::metadata(headers)?,
+            metadata: attributes::metadata(headers, self.auth.compat.get())?,
             tags: tagging::of_headers(headers)?,
             checksum: sum,
             protection: extension.protection,

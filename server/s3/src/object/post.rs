@@ -130,7 +130,7 @@ impl ObjectApi {
             key: Bytes::from(key.clone()),
             size: checked_size(&expected)?,
             class: attributes::storage_class(&headers)?,
-            metadata: attributes::metadata(&headers)?,
+            metadata: attributes::metadata(&headers, self.auth.compat.get())?,
             tags,
             condition: Condition::None,
         };
@@ -145,7 +145,8 @@ impl ObjectApi {
                     || {
                         Version::written(
                             &written,
-                            attributes::metadata(&headers).unwrap_or_default(),
+                            attributes::metadata(&headers, self.auth.compat.get())
+                                .unwrap_or_default(),
                         )
                     },
                 );

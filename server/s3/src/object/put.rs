@@ -32,7 +32,7 @@ impl ObjectApi {
             key: request.key().clone(),
             size: if is_open { PUT_BYTES_MAX } else { checked_size(&expected)? },
             class: attributes::storage_class(&request.headers)?,
-            metadata: attributes::metadata(&request.headers)?,
+            metadata: attributes::metadata(&request.headers, self.auth.compat.get())?,
             tags: tagging::of_headers(&request.headers)?,
             condition: attributes::write_condition(&request.headers)?,
         };
@@ -58,7 +58,10 @@ impl ObjectApi {
             false => store.objects().put_extended(put, extension, &mut body).await?,
         };
         self.events.announce(request, Kind::Put, || {
-            Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
+            Version::written(
+                &written,
+                attributes::metadata(&request.headers, self.auth.compat.get()).unwrap_or_default(),
+            )
         });
         let mut answer = write_response(&written);
         encryption::set_encryption_headers(

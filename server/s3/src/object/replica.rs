@@ -220,7 +220,7 @@ impl ObjectApi {
         let (original, headers) = (self.original(request)?, &request.headers);
         let requester = authorized.requester();
         let expected = BodyExpectations::new(authorized, headers, ChecksumScope::BODY)?;
-        let metadata = attributes::metadata(headers)?;
+        let metadata = attributes::metadata(headers, self.auth.compat.get())?;
         let put = Put {
             bucket: request.bucket().to_owned(),
             key: request.key().clone(),

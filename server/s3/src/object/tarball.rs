@@ -200,7 +200,7 @@ impl ObjectApi {
             key: Bytes::from(key),
             size: entry.size,
             class: attributes::storage_class(&headers)?,
-            metadata: attributes::metadata(&headers)?,
+            metadata: attributes::metadata(&headers, self.auth.compat.get())?,
             tags: plan.tags.clone(),
             condition: Condition::None,
         }))

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use basalt_settings::Compat;
 use basalt_store::{Condition, HOLD_OFF, Metadata, ObjectInfo, Span, StorageClass};
 use basalt_wire::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -32,17 +33,25 @@ const STORED_BYTES_MAX: usize = METADATA_BYTES_MAX + 256;
 const USER_PREFIX: &str = "x-amz-meta-";
 /// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
 const REDIRECT: &str = "x-amz-website-redirect-location";
+/// MinIO's second prefix for user metadata.
+pub(crate) const MINIO_USER_PREFIX: &str = "x-minio-meta-";
 
-pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, S3Error> {
+/// The metadata that a write's headers give the object.
+pub(crate) fn metadata(headers: &HeaderMap, compat: Compat) -> Result<Metadata, S3Error> {
+    // A replica keeps what its source has, and the source may have encoded it.
+    let is_replica = super::replication::is_replication(headers);
+    let keeps_minio_prefix = compat.minio_metadata || is_replica;
+    let is_verbatim = compat.minio_metadata && !is_replica;
     let mut metadata = Metadata::new();
     let mut user_bytes = 0;
     for name in headers.keys() {
         let name_text = name.as_str();
-        let is_user = name_text.starts_with(USER_PREFIX);
+        let is_user = name_text.starts_with(USER_PREFIX)
+            || (keeps_minio_prefix && name_text.starts_with(MINIO_USER_PREFIX));
         if !is_user && !CONTENT_HEADERS.contains(&name_text) && name_text != REDIRECT {
             continue;
         }
-        let mut value = joined(headers, name)?;
+        let mut value = joined(headers, name, is_verbatim)?;
         let leads_somewhere = ["/", "http://", "https://"].iter().any(|way| value.starts_with(way));
         if name_text == REDIRECT && !leads_somewhere {
             return Err(S3Error::of(Code::InvalidRedirectLocation));
@@ -75,7 +84,7 @@ pub(crate) fn metadata(headers: &HeaderMap) -> Result<Metadata, S3Error> {
 /// hold.
 pub(crate) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let is_own = |(name, _): &&(String, String)| name == REDIRECT || name == HOLD_OFF.0;
-    let own = metadata(headers)?;
+    let own = metadata(headers, Compat::default())?;
     let kept = source.iter().filter(|pair| !is_own(pair));
     let copied = kept.chain(own.iter().filter(is_own)).cloned().collect();
     check_length(&copied).map(|()| copied)
@@ -98,7 +107,7 @@ fn too_large(bytes: usize, bytes_max: usize, text: String) -> S3Error {
     S3Error::too_large(Code::MetadataTooLarge, bytes as u64, bytes_max as u64, text)
 }
 
-fn joined(headers: &HeaderMap, name: &HeaderName) -> Result<String, S3Error> {
+fn joined(headers: &HeaderMap, name: &HeaderName, is_verbatim: bool) -> Result<String, S3Error> {
     let mut joined = String::new();
     for value in headers.get_all(name) {
         let value = std::str::from_utf8(value.as_bytes()).map_err(|_| {
@@ -108,7 +117,10 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> Result<String, S3Error> {
         if !joined.is_empty() {
             joined.push(',');
         }
-        joined.push_str(&encoded_word::decode(value.trim()));
+        match is_verbatim {
+            true => joined.push_str(value.trim()),
+            false => joined.push_str(&encoded_word::decode(value.trim())),
+        }
     }
     Ok(joined)
 }
@@ -355,6 +367,10 @@ mod tests {
     use basalt_engine::units::OperationId;
 
     use super::*;
+
+    fn metadata(headers: &HeaderMap) -> Result<Metadata, S3Error> {
+        super::metadata(headers, Compat::default())
+    }
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();

@@ -13,6 +13,7 @@ mod events;
 mod leading_slash;
 mod lifecycle;
 mod lock;
+mod minio_answers;
 mod multipart;
 mod operations;
 mod post;

@@ -14,6 +14,7 @@ use super::order::is_late;
 use super::skipped::{SkippedItems, or_skip};
 use crate::api::{Listed, ListedObject, StorageClass};
 use crate::error::Result;
+use crate::format::envelope::envelope_of;
 use crate::format::metadata::decode_checksums;
 use crate::format::minio_stub::MinioStub;
 use crate::format::tier_stub::tier_of;
@@ -56,9 +57,16 @@ impl ConfirmedEntry {
 
 pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
     let extension = record.extension();
+    let (minio_tier, encryption) = match MinioStub::of(&extension) {
+        Some(stub) => (stub.tier, stub.encryption),
+        None => {
+            (None, envelope_of(&extension).unwrap_or_default().map(|it| it.encryption().clone()))
+        }
+    };
     ListedObject {
         key,
-        tier: tier_of(&extension).or_else(|| MinioStub::of(&extension)?.tier),
+        tier: tier_of(&extension).or(minio_tier),
+        encryption: encryption.map(Box::new),
         size: record.size(),
         etag: record.etag(),
         modified_ms: record.modified_ms(),

@@ -144,8 +144,11 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         }
         Code::InvalidBucketState => set_default(world, "<Days>1</Days>"),
         Code::InvalidRetentionPeriod => set_default(world, "<Days>0</Days>"),
-        Code::NoSuchObjectLockConfiguration => {
+        Code::NoSuchObjectLockConfiguration | Code::NoSuchObjectLockConfigurationInMinio => {
             let world = locked();
+            if code == Code::NoSuchObjectLockConfigurationInMinio {
+                world.adjust(&[("MINIO_COMPAT_MINIO_RESPONSES", "on")]);
+            }
             assert_eq!(world.ask("PUT", "/bucket/key", &[], b"").status, 200);
             world.ask("GET", "/bucket/key?retention", &[], b"")
         }
