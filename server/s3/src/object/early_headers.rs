@@ -4,7 +4,7 @@ use basalt_engine::seam::Clock;
 use basalt_store::preview::Preview;
 
 use super::ObjectApi;
-use super::expiration::{EXPIRATION, expiry};
+use super::expiration::EXPIRATION;
 use crate::protocol::encryption::set_encryption_headers;
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
@@ -23,7 +23,8 @@ impl ObjectApi {
         set_written_version(&mut head, expected.name);
         set_encryption_headers(&mut head, expected.envelope.as_ref(), &request.headers);
         if let Some((rules, (size, tags))) = rules.zip(expected.size_and_tags)
-            && let Some(text) = expiry(&rules, request, size, &tags, self.store.runtime().wall().0)
+            && let Some(text) =
+                self.expiry(&rules, request, size, &tags, self.store.runtime().wall().0)
         {
             response::set(&mut head, EXPIRATION, &text);
         }

@@ -95,3 +95,32 @@ fn a_listing_with_metadata_has_the_encryption_and_the_lock() {
     ];
     assert_eq!(listed(locked(), &headers, [headers[0].0, headers[2].0]), ["GOVERNANCE", "OFF"]);
 }
+
+#[test]
+fn the_expiration_header_names_the_last_rule_and_is_sent_for_the_current_id() {
+    let world = locked();
+    let rule = |id| {
+        format!(
+            "<Rule><ID>{id}</ID><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+        )
+    };
+    let rules =
+        format!("<LifecycleConfiguration>{}{}</LifecycleConfiguration>", rule("a"), rule("b"));
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], rules.as_bytes()).status, 200);
+    let put = || {
+        format!(
+            "?versionId={}",
+            world.ask("PUT", "/bucket/key", &[], b"").header("x-amz-version-id")
+        )
+    };
+    let queries = [put(), put(), String::new()];
+    let named = || {
+        queries.each_ref().map(|query| {
+            let head = world.ask("HEAD", &format!("/bucket/key{query}"), &[], b"");
+            head.headers.get("x-amz-expiration")?.to_str().ok()?.chars().nth_back(1)
+        })
+    };
+    assert_eq!(named(), [None, None, Some('a')]);
+    like_minio(&world);
+    assert_eq!(named(), [None, Some('b'), Some('b')]);
+}

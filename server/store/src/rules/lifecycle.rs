@@ -158,16 +158,16 @@ impl Rules {
         limits.find(|rule| rule.filter.holds(key, Some(0), &Tags::new()))
     }
 
-    /// When a current object expires, and the id of the rule that says so.
-    pub fn expiry(
+    /// When each rule expires a current object, with the rule's id.
+    pub fn expiries(
         &self,
         key: &[u8],
         size: u64,
         tags: &Tags,
         modified_ms: u64,
-    ) -> Option<(u64, &str)> {
-        let rules = self.enabled().filter(|rule| rule.filter.holds(key, Some(size), tags));
-        rules.filter_map(|rule| Some((rule.expiry_ms(modified_ms)?, rule.id.as_str()))).min()
+    ) -> impl Iterator<Item = (u64, &str)> {
+        let rules = self.enabled().filter(move |rule| rule.filter.holds(key, Some(size), tags));
+        rules.filter_map(move |rule| Some((rule.expiry_ms(modified_ms)?, rule.id.as_str())))
     }
 
     pub fn has_upload_rules(&self) -> bool {
