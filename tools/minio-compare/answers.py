@@ -14,15 +14,16 @@ from choices import PLAIN, SSE_C, Encryption
 from client import Fields, Response, sha256
 from history import History, named, split
 from minio.error import MinioException  # type: ignore[import-not-found]
+
 from server import Server
 
 # The fields of each answer, by question.
 Answers = dict[str, Fields]
 
-# These describe the server or the connection. All other headers are compared.
+# These describe the server, its storage or the connection. All other headers are compared.
 IGNORED_HEADERS = re.compile(
     "date|server|connection|vary|strict-transport-security|x-content-type-options|x-xss-protection|x-ratelimit-.*"
-    "|x-amz-request-id|x-amz-id-2"
+    "|x-amz-request-id|x-amz-id-2|x-minio-compressed"
 )
 # The status of a response that ended early, or that an SDK found to be corrupt.
 BROKEN = "broken"
@@ -35,9 +36,9 @@ def text_of(value: str | None) -> str:
 
 
 def leaves(element: ET.Element, path: str = "") -> Fields:
-    """The non-empty texts of a document by path. Servers have their own owner ids and page sizes."""
+    """The non-empty texts of a document by path. Servers have their own owner ids, parities and page sizes."""
     found = {path: text_of(element.text)} if element.text and len(element) == 0 else {}
-    for tag in {child.tag for child in element} - {"Owner", "Initiator", "MaxParts", "NextPartNumberMarker"}:
+    for tag in {child.tag for child in element} - {"Owner", "Initiator", "Internal", "MaxParts", "NextPartNumberMarker"}:
         children = element.findall(tag)
         if tag == "Tag":
             children.sort(key=lambda child: child.findtext("Key", ""))

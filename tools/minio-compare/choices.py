@@ -9,6 +9,7 @@ from typing import Any
 from awscrt import checksums  # type: ignore[import-not-found]
 from client import Fields, b64
 from minio import sse  # type: ignore[import-not-found]
+
 from server import MASTER_KEY
 
 # No key is the directory of another, because MinIO does not list such keys. `.log` is compressed.

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from client import b64
+
 from server import MASTER_KEY, SECRET, USER, Server
 
 NODES = 4
@@ -19,7 +20,7 @@ NODES = 4
 LAYOUTS = {"single": (1, ["drive{1...4}"]), "nodes": (NODES, ["drive1", "drive2"]), "pools": (2, ["drive{1...4}"])}
 # `basalt minio check` listens this far above each node's port.
 CHECK_PORT_OFFSET = 100
-TIMEOUT_SECONDS = 600
+TIMEOUT_SECONDS = 300
 
 
 def wait_for(what: str, condition: Callable[[], bool]) -> None:
@@ -112,8 +113,9 @@ class Cluster:
         if self.processes[node].poll() is not None:
             raise RuntimeError(f"node {node} exited; see {self.directory}/node{node}.log")
         try:
-            client = self.endpoints[node].client()
-            return all(client.send("GET", path).status == 200 for path in ["/minio/health/cluster", "/"])
+            server = self.endpoints[node]
+            is_healthy = server.client("", "").send("GET", "/minio/health/cluster").status == 200
+            return is_healthy and server.client().send("GET", "/").status == 200
         except (OSError, http.client.HTTPException):
             return False
 

@@ -17,13 +17,16 @@ from pathlib import Path
 
 import answers
 import lifecycle
+import policies
 from answers import Answers
 from cluster import LAYOUTS, Cluster
 from differences import Difference, differences
 from history import History
+
 from server import Server
 
 EXAMPLES_SHOWN = 2
+STALL_SECONDS = 120
 
 
 class Case:
@@ -32,11 +35,12 @@ class Case:
     def __init__(self, seed: int) -> None:
         self.history = History(seed)
         self.lifecycle = lifecycle.Lifecycle(seed, self.history.prefix)
+        self.access = policies.Access(seed, self.history.prefix)
         self.expected: Answers = {}
         self.has_failed = False
 
     def record(self, servers: list[Server]) -> Answers:
-        return answers.record(servers, self.history) | self.lifecycle.record(servers[0])
+        return answers.record(servers, self.history) | self.lifecycle.record(servers[0]) | self.access.record(servers[-1])
 
 
 def kind_of(difference: Difference) -> str:
@@ -114,6 +118,7 @@ class Comparison:
         self.say(f"MinIO has applied {sum(case.lifecycle.accepted_rules for case in self.cases)} lifecycle rules")
         self.start_minio()
         for case in self.each("writing"):
+            case.access.install(cluster.servers()[0])
             case.history.create_buckets(cluster.servers()[0])
             case.history.run(cluster.servers(), self.options.operations - late)
         with self.degraded_minio():
@@ -194,9 +199,24 @@ class Comparison:
             self.start_basalt()
         self.compare("converting")
         self.say(cluster.administer([*command, "status"]).strip())
-        cluster.administer([*command, "start", "--limit", "1GiB", "--follow"])
-        self.say(cluster.administer([*command, "status"]).strip())
+        cluster.administer([*command, "start", "--limit", "1GiB"])
+        self.require(self.await_conversion(), "the conversion finishes")
+        status = cluster.administer([*command, "status"]).strip()
+        self.say(status)
+        self.require("kept" not in status, "the conversion keeps no files")
         self.compare("converted")
+
+    def await_conversion(self) -> bool:
+        """Returns whether it finished, or else stalled."""
+        progress, since = None, time.monotonic()
+        while time.monotonic() - since < STALL_SECONDS:
+            status = json.loads(self.cluster.servers()[0].client().send("GET", "/minio/admin/v3/takeover/status").ok().body)
+            if status["phase"] == "converted":
+                return True
+            if status["convertedBytes"] != progress:
+                progress, since = status["convertedBytes"], time.monotonic()
+            time.sleep(0.3)
+        return False
 
     def complete_uploads(self) -> None:
         client = self.cluster.servers()[0].client()
@@ -216,7 +236,7 @@ class Comparison:
         self.complete_uploads()
         with self.fast_scanner():
             self.start_basalt()
-            lifecycle.await_basalt(self.cluster)
+            lifecycle.await_basalt(self.cluster.servers()[0])
             self.compare("expired", only_lifecycle=True)
 
 
@@ -254,7 +274,7 @@ def main() -> int:
     comparison.say(f"{sum(os.times()[:4]) / options.histories:.1f} CPU seconds per history")
     if failed:
         print("FAILED: to repeat one history, pass --histories 1 and as --seed one of", *failed)
-    print(f"{options.histories - len(failed)} passed, {len(failed) + comparison.failed_checks} failed")
+    print(f"{len(failed)} of {options.histories} histories and {comparison.failed_checks} other checks failed")
     if failed or comparison.failed_checks:
         return 1
     shutil.rmtree(directory)

@@ -1,9 +1,12 @@
 """Compares answers field by field, and recognises the faults of MinIO that Basalt does not repeat."""
 
-from collections.abc import Iterator
+import ast
+import hashlib
+import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from answers import Answers
+from answers import BROKEN, Answers
 from client import Fields
 
 
@@ -24,8 +27,118 @@ def differences(expected: Answers, found: Answers) -> Iterator[Difference]:
         for name in names:
             if minio.get(name) != basalt.get(name):
                 text = f"{question}: {name} was {minio.get(name)!r}, is {basalt.get(name)!r}"
-                yield Difference(question, name, text, known_fault(question, name, expected, basalt))
+                yield Difference(question, name, text, known_fault(Change(question, name, expected, basalt)))
 
 
-def known_fault(question: str, name: str, expected: Answers, basalt: Fields) -> str | None:
-    return None
+@dataclass
+class Change:
+    """One field that differs, with what MinIO answered to related questions."""
+
+    question: str
+    name: str
+    expected: Answers
+    basalt: Fields
+
+    @property
+    def minio(self) -> Fields:
+        return self.expected[self.question]
+
+    @property
+    def values(self) -> tuple[str | None, str | None]:
+        return self.minio.get(self.name), self.basalt.get(self.name)
+
+    def subject(self) -> tuple[str, Fields]:
+        """The path and version that the field describes."""
+        kind, target, query = parse(self.question)
+        if kind != "LIST":
+            return target, {name: value for name, value in query.items() if name == "versionId"}
+        entry = re.fullmatch(r"\w+ (.*) (\S*) /\S+", self.name)
+        return (f"/{target}/{entry[1]}", {"versionId": entry[2]} if entry[2] else {}) if entry else ("", {})
+
+    def related(self, kind: str, remark: str = "", **more: str) -> Fields:
+        """A key may have been asked for only with its leading slash."""
+        path, query = self.subject()
+        paths = [path, re.sub("^(/[^/]+)", r"\1/", path)]
+        return next(filter(None, (self.expected.get(f"{kind} {one} {query | more}{remark}") for one in paths)), {})
+
+
+def parse(question: str) -> tuple[str, str, Fields]:
+    found = re.fullmatch(r"(\S+) (.*?) (\{.*?\}).*", question)
+    return (found[1], found[2], ast.literal_eval(found[3])) if found else ("", "", {})
+
+
+def of_parts(attributes: Fields, member: str) -> list[int]:
+    return sorted(int(value) for name, value in attributes.items() if re.fullmatch(rf"/ObjectParts/Part\d*/{member}", name))
+
+
+def prefixes(listing: Fields) -> list[str]:
+    return [entry.removesuffix(" ") for entry in listing.get("order of prefixes", "").split("|")[1:]]
+
+
+def is_unreadable(change: Change) -> bool:
+    """MinIO's GET fails, or has an error document as its body. Basalt may fail only where MinIO did."""
+    read = change.related("boto3")
+    has_failed = read.get("status", "").startswith(("5", BROKEN)) or (read.get("status") == "200" and "etag" not in read)
+    return has_failed and (change.name != "status" or not change.minio["status"].startswith("2") or change.basalt["status"] < "5")
+
+
+def is_omitted(change: Change) -> bool:
+    before, after = change.values
+    whole = change.related("HEAD", " with checksum")
+    return before is None and (
+        change.name.endswith(("x-amz-checksum-type", "/ChecksumType", "/ChecksumAlgorithm"))
+        or (change.name, after) == ("/ObjectSize", "0")
+        or (
+            change.name.startswith("x-amz-checksum-")
+            and (after, change.basalt.get("content-length")) == (whole.get(change.name), whole.get("content-length"))
+        )
+    )
+
+
+def is_stored_size(change: Change) -> bool:
+    is_part_size = change.name.startswith("/ObjectParts/") and change.name.endswith("/Size")
+    size = int(change.minio.get("/ObjectSize", 0))
+    return is_part_size and sum(of_parts(change.minio, "Size")) != sum(of_parts(change.basalt, "Size")) == size
+
+
+def follows_from_gaps(change: Change) -> bool:
+    numbers = of_parts(change.related("GET", attributes=""), "PartNumber")
+    is_of_part = "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-")
+    has_gaps = numbers != list(range(1, len(numbers) + 1))
+    return has_gaps and (is_of_part or (change.name, *change.values) == ("/ObjectParts/IsTruncated", "true", "false"))
+
+
+def is_extra_prefix(change: Change) -> bool:
+    """Basalt has MinIO's prefixes, once each, below which MinIO's own listing without a delimiter has a key."""
+    if change.name != "order of prefixes":
+        return False
+    flat = change.expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", change.question)]
+    keys = flat.get("order of keys", "").split("|")
+    wanted = [prefix for prefix in dict.fromkeys(prefixes(change.minio)) if any(key.startswith(prefix) for key in keys)]
+    return prefixes(change.basalt) == wanted
+
+
+def is_upload_class(change: Change) -> bool:
+    return "'uploadId'" in change.question and change.values == ("STANDARD", "REDUCED_REDUNDANCY")
+
+
+def is_folder_etag(change: Change) -> bool:
+    before, after = (str(value).strip('"') for value in change.values)
+    is_etag = change.name.lower().endswith("etag") and change.subject()[0].endswith("/")
+    return is_etag and after == hashlib.md5().hexdigest() and before.startswith("20000f00")
+
+
+# docs/reference/minio-takeover.md has the same list.
+FAULTS: dict[str, Callable[[Change], bool]] = {
+    "MinIO cannot read a version that it wrote": is_unreadable,
+    "MinIO omits a checksum's type or algorithm, the checksum of a complete range, or a size of 0": is_omitted,
+    "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
+    "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
+    "MinIO repeats a common prefix on the next page, or lists one whose keys are all deleted": is_extra_prefix,
+    "MinIO reports every unfinished upload as STANDARD": is_upload_class,
+    "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
+}
+
+
+def known_fault(change: Change) -> str | None:
+    return next((fault for fault, explains in FAULTS.items() if explains(change)), None)

@@ -15,6 +15,7 @@ from choices import CHECKSUMS, ENCRYPTIONS, PLAIN, SIZES, SSE_C, Encryption
 from client import Client, Fields, Response, b64
 from minio.commonconfig import ComposeSource, CopySource  # type: ignore[import-not-found]
 from minio.error import MinioException  # type: ignore[import-not-found]
+
 from server import MASTER_KEY, Server
 
 KINDS = ("plain", "versioned", "toggled", "locked", "encrypted")

@@ -11,6 +11,7 @@ mod inspect;
 mod install;
 mod job;
 mod mc;
+pub(crate) mod minio;
 pub(crate) mod proxies;
 mod rclone;
 mod report;

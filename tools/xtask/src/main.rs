@@ -57,6 +57,8 @@ enum Task {
     Clients(clients::Options),
     /// Run the manual's nginx and HAProxy configurations in front of a cluster
     Proxies(clients::proxies::Options),
+    /// Compare a takeover, and replication in both directions, with real releases of MinIO
+    Minio(clients::minio::Options),
     /// Check and build the pages of the console, and use them in a headless Chromium
     Console(console::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
@@ -85,6 +87,7 @@ fn main() -> ExitCode {
         Task::Lint => lint::run(),
         Task::Clients(options) => clients::run(&options),
         Task::Proxies(options) => clients::proxies::run(&options),
+        Task::Minio(options) => clients::minio::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Soak(options) => soak::run(&options),

@@ -71,6 +71,7 @@ const SHORT_FORMS: &[(&str, &str)] = &[
     ("install", SHORT_CLIENTS),
     ("clients", SHORT_CLIENTS),
     ("clients", "--drives 4 --scheme https"),
+    ("minio", "--short"),
     ("console", "--only operation --only session --only versions"),
     (
         "unit",
@@ -118,6 +119,7 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
             .unless(no_prometheus.then(|| "Install Prometheus.".to_owned())),
         on_server("clients", Waiting, "clients --short"),
         on_server("proxies", Waiting, "proxies").unless(clients::proxies::missing_program()),
+        on_server("minio", Waiting, "minio --seed 1").unless(clients::minio::missing(!is_full)),
         on_server("package", Waiting, "package --test").unless(package::hindrance()),
         // These two leave cargo's lock to `programs`.
         Step::new("fmt", Background, with(command::cargo(), "fmt --all --check")),

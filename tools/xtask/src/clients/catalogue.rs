@@ -46,7 +46,7 @@ pub(super) const fn script(
     Origin::Python(Python { requirements, package, program: "python", script: Some(script) })
 }
 
-const fn python_command(package: &'static str, program: &'static str) -> Origin {
+pub(super) const fn python_command(package: &'static str, program: &'static str) -> Origin {
     Origin::Python(Python { requirements: "aws", package, program, script: None })
 }
 
