@@ -7,11 +7,11 @@ import re
 import xml.etree.ElementTree as ET
 from collections.abc import Callable
 from typing import Any
-from urllib.parse import unquote_plus
+from urllib.parse import parse_qsl, unquote_plus
 
 from botocore.exceptions import BotoCoreError, ClientError  # type: ignore[import-not-found]
-from choices import PLAIN, SSE_C, Encryption
-from client import Fields, Response, sha256
+from choices import CHECKSUMS, PLAIN, SSE_C, Encryption
+from client import Fields, Response, b64, sha256
 from history import History, named, split
 from minio.error import MinioException  # type: ignore[import-not-found]
 
@@ -54,6 +54,12 @@ def failure(response: Response) -> Fields:
     return {"status": str(response.status), "code": response.xml().findtext("Code", "")} | marker
 
 
+def has_wrong_checksum(response: Response) -> bool:
+    """A checksum with a number of parts is not that of the body."""
+    sent = ((response.headers.get(f"x-amz-checksum-{name.lower()}", "-"), compute) for name, compute in CHECKSUMS.items())
+    return any("-" not in value and value != b64(compute(response.body)) for value, compute in sent)
+
+
 class Recorder:
     """Asks the nodes in turn."""
 
@@ -71,11 +77,16 @@ class Recorder:
         response = self.send(method, path, query, headers)
         fields = {name: text_of(value) for name, value in response.headers.items() if not IGNORED_HEADERS.fullmatch(name)}
         fields |= {"status": str(response.status), "body": sha256(response.body)}
+        if method == "GET" and has_wrong_checksum(response):
+            fields["wrong checksum"] = "true"
         self.answers[f"{method} {path} {query} {remark}"] = fields if 0 < response.status < 300 else failure(response)
         return response
 
     def document(self, path: str, query: Fields, headers: Fields | None = None) -> None:
         response = self.send("GET", path, query, headers)
+        # A release that lacks GetObjectAttributes returns the object.
+        if "attributes" in query and "etag" in response.headers:
+            return
         is_found = 0 < response.status < 300
         self.answers[f"GET {path} {query}"] = leaves(response.xml()) | {"status": "200"} if is_found else failure(response)
 
@@ -145,6 +156,8 @@ def add_entry(listing: Fields, entry: ET.Element) -> None:
     name = unquote_plus(entry.findtext("Key") or entry.findtext("Prefix", ""))
     identity = f"{name} {entry.findtext('VersionId', '')}"
     members = {member: text for member, text in leaves(entry).items() if member not in ("/Key", "/Prefix")}
+    if "/UserTags" in members:
+        members["/UserTags"] = str(sorted(parse_qsl(members["/UserTags"], keep_blank_values=True)))
     if entry.tag == "DeleteMarker":
         # S3 defines no other members of a delete marker.
         members = {member: members.get(member, "") for member in ["/IsLatest", "/LastModified"]}

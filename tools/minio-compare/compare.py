@@ -19,6 +19,7 @@ import answers
 import lifecycle
 import policies
 from answers import Answers
+from client import sha256
 from cluster import LAYOUTS, Cluster
 from differences import Difference, differences
 from history import History
@@ -58,7 +59,7 @@ class Comparison:
         self.cases = [Case(options.seed + index) for index in range(options.histories)]
         # The buckets, policies and users for which the check failed.
         self.named: set[str] = set()
-        self.failed_checks = 0
+        self.failed_checks = self.dropped_uploads = 0
         self.started = time.monotonic()
 
     def say(self, text: str) -> None:
@@ -153,7 +154,20 @@ class Comparison:
             self.named = {difference["subject"] for difference in named}
             self.cluster.environment["BASALT_ACCEPT"] = ",".join(f"{it['kind']}/{it['subject']}" for it in named)
             code, report = self.cluster.run_on_all(command, "check")
-        self.require(code == 0, f"the check passes; see {self.cluster.directory}/check0.out")
+        found = json.loads(report)
+        problems = [problem for problem in found["problems"] if not self.drop_upload(problem["item"])]
+        self.require(code == (1 if found["problems"] else 0), "the check fails only for the problems that it names")
+        self.require(not problems + found["refusals"], f"the check finds no problem: {(problems + found['refusals'])[:5]}")
+
+    def drop_upload(self, item: str) -> bool:
+        """Returns whether `item` is an unfinished upload. The check can name it only by the hash of its bucket and key."""
+        for history in (case.history for case in self.cases):
+            for upload in history.unfinished:
+                if item.startswith("unfinished upload") and sha256(upload.path[1:].encode()) in item:
+                    history.unfinished.remove(upload)
+                    self.dropped_uploads += 1
+                    return True
+        return False
 
     def is_named(self, difference: Difference) -> bool:
         return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
@@ -220,6 +234,7 @@ class Comparison:
 
     def complete_uploads(self) -> None:
         client = self.cluster.servers()[0].client()
+        self.say(f"completing the unfinished uploads, except {self.dropped_uploads} that the check named")
         for upload in (upload for case in self.cases for upload in case.history.unfinished):
             completed = upload.complete(client, {})
             self.require(client.send("GET", upload.path).body == upload.data, f"{upload.path} completes: {completed.body!r}")

@@ -20,24 +20,28 @@ class Difference:
 
 
 def differences(expected: Answers, found: Answers) -> Iterator[Difference]:
-    """A question that only one side was asked follows from a difference in an earlier answer."""
+    """A question that only one side has follows from a difference in an earlier answer, or is newer than MinIO's release."""
     for question in sorted(expected.keys() & found.keys()):
         minio, basalt = expected[question], found[question]
         names = ["status"] if minio.get("status") != basalt.get("status") else sorted(minio | basalt)
         for name in names:
             if minio.get(name) != basalt.get(name):
                 text = f"{question}: {name} was {minio.get(name)!r}, is {basalt.get(name)!r}"
-                yield Difference(question, name, text, known_fault(Change(question, name, expected, basalt)))
+                yield Difference(question, name, text, known_fault(Change(question, name, expected, found)))
 
 
 @dataclass
 class Change:
-    """One field that differs, with what MinIO answered to related questions."""
+    """One field that differs, with all answers of MinIO and of Basalt."""
 
     question: str
     name: str
     expected: Answers
-    basalt: Fields
+    found: Answers
+
+    @property
+    def basalt(self) -> Fields:
+        return self.found[self.question]
 
     @property
     def minio(self) -> Fields:
@@ -55,11 +59,11 @@ class Change:
         entry = re.fullmatch(r"\w+ (.*) (\S*) /\S+", self.name)
         return (f"/{target}/{entry[1]}", {"versionId": entry[2]} if entry[2] else {}) if entry else ("", {})
 
-    def related(self, kind: str, remark: str = "", **more: str) -> Fields:
+    def related(self, answers: Answers, kind: str, remark: str = "", **more: str) -> Fields:
         """A key may have been asked for only with its leading slash."""
         path, query = self.subject()
         paths = [path, re.sub("^(/[^/]+)", r"\1/", path)]
-        return next(filter(None, (self.expected.get(f"{kind} {one} {query | more}{remark}") for one in paths)), {})
+        return next(filter(None, (answers.get(f"{kind} {one} {query | more}{remark}") for one in paths)), {})
 
 
 def parse(question: str) -> tuple[str, str, Fields]:
@@ -77,22 +81,23 @@ def prefixes(listing: Fields) -> list[str]:
 
 def is_unreadable(change: Change) -> bool:
     """MinIO's GET fails, or has an error document as its body. Basalt may fail only where MinIO did."""
-    read = change.related("boto3")
+    if change.name == "status" and change.minio["status"].startswith("5") and change.basalt["status"].startswith("2"):
+        return True
+    read = change.related(change.expected, "boto3")
     has_failed = read.get("status", "").startswith(("5", BROKEN)) or (read.get("status") == "200" and "etag" not in read)
     return has_failed and (change.name != "status" or not change.minio["status"].startswith("2") or change.basalt["status"] < "5")
 
 
 def is_omitted(change: Change) -> bool:
+    """A checksum that does not match its body is a difference of its own."""
     before, after = change.values
-    whole = change.related("HEAD", " with checksum")
-    return before is None and (
-        change.name.endswith(("x-amz-checksum-type", "/ChecksumType", "/ChecksumAlgorithm"))
-        or (change.name, after) == ("/ObjectSize", "0")
-        or (
-            change.name.startswith("x-amz-checksum-")
-            and (after, change.basalt.get("content-length")) == (whole.get(change.name), whole.get("content-length"))
-        )
-    )
+    is_checksum = re.search(r"^x-amz-checksum-|/Checksum\w+$", change.name)
+    is_of_kms = re.search("/UserMetadata/X-Amz-Server-Side-Encryption-(Aws-Kms-Key-Id|Context)$", change.name)
+    return before is None and bool(is_checksum or is_of_kms or (change.name, after) == ("/ObjectSize", "0"))
+
+
+def is_range_of_nothing(change: Change) -> bool:
+    return change.values == ("206", "200") and change.minio.get("content-range") == "bytes 0--1/0"
 
 
 def is_stored_size(change: Change) -> bool:
@@ -102,14 +107,17 @@ def is_stored_size(change: Change) -> bool:
 
 
 def follows_from_gaps(change: Change) -> bool:
-    numbers = of_parts(change.related("GET", attributes=""), "PartNumber")
-    is_of_part = "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-")
+    numbers = of_parts(change.related(change.found, "GET", attributes=""), "PartNumber")
+    is_of_part = "'partNumber'" in change.question and "checksum" in change.name and "wrong checksum" not in change.basalt
     has_gaps = numbers != list(range(1, len(numbers) + 1))
     return has_gaps and (is_of_part or (change.name, *change.values) == ("/ObjectParts/IsTruncated", "true", "false"))
 
 
-def is_extra_prefix(change: Change) -> bool:
-    """Basalt has MinIO's prefixes, once each, below which MinIO's own listing without a delimiter has a key."""
+def is_extra_entry(change: Change) -> bool:
+    """Basalt has MinIO's entries once each, and those prefixes below which MinIO's listing without a delimiter has a key."""
+    if change.name == "order of keys":
+        before, after = (str(value).split("|") for value in change.values)
+        return list(dict.fromkeys(before)) == after
     if change.name != "order of prefixes":
         return False
     flat = change.expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", change.question)]
@@ -131,10 +139,11 @@ def is_folder_etag(change: Change) -> bool:
 # docs/reference/minio-takeover.md has the same list.
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
-    "MinIO omits a checksum's type or algorithm, the checksum of a complete range, or a size of 0": is_omitted,
+    "MinIO omits a checksum, its type, a listed object's SSE-KMS key, or a size of 0": is_omitted,
+    "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
-    "MinIO repeats a common prefix on the next page, or lists one whose keys are all deleted": is_extra_prefix,
+    "MinIO repeats entries on the next page, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
 }
