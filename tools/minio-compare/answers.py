@@ -161,8 +161,10 @@ def add_entry(listing: Fields, entry: ET.Element) -> None:
     if entry.tag == "DeleteMarker":
         # S3 defines no other members of a delete marker.
         members = {member: members.get(member, "") for member in ["/IsLatest", "/LastModified"]}
-    listing |= {f"{entry.tag} {identity} {member}": text for member, text in members.items()}
     order = "order of prefixes" if entry.tag == "CommonPrefixes" else "order of keys"
+    # An entry that is listed again shows only in the order.
+    if f"|{identity}|" not in f"{listing.get(order, '')}|":
+        listing |= {f"{entry.tag} {identity} {member}": text for member, text in members.items()}
     listing[order] = f"{listing.get(order, '')}|{identity}"
 
 

@@ -54,12 +54,13 @@ class Comparison:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.basalt = options, str(options.basalt.resolve())
         self.cluster = Cluster(directory, options.host, options.layout)
+        self.flags = ["--allow-buffered", *(["--confirm", "pools"] if options.layout == "pools" else [])]
         if options.auto_encryption:
             self.cluster.environment["MINIO_KMS_AUTO_ENCRYPTION"] = "on"
         self.cases = [Case(options.seed + index) for index in range(options.histories)]
         # The buckets, policies and users for which the check failed.
         self.named: set[str] = set()
-        self.failed_checks = self.dropped_uploads = 0
+        self.failed_checks = 0
         self.started = time.monotonic()
 
     def say(self, text: str) -> None:
@@ -74,7 +75,7 @@ class Comparison:
         self.cluster.start([str(self.options.minio.resolve()), "server"], self.options.single_process)
 
     def start_basalt(self) -> None:
-        self.cluster.start([self.basalt, "server", "--allow-buffered", "--confirm", "minio"])
+        self.cluster.start([self.basalt, "server", *self.flags, "--confirm", "minio"])
 
     @contextlib.contextmanager
     def fast_scanner(self) -> Iterator[None]:
@@ -145,8 +146,10 @@ class Comparison:
 
     def check(self) -> None:
         """Accepts the differences that the check names, as an operator would, one by one."""
-        command = [self.basalt, "minio", "check", "--allow-buffered", "--json"]
+        command = [self.basalt, "minio", "check", *self.flags, "--json"]
         code, report = self.cluster.run_on_all(command, "check")
+        if not report:
+            raise RuntimeError(f"the check did not run; see {self.cluster.directory}/check0.log")
         named = json.loads(report).get("differences", [])
         self.say(f"the check exits with {code} and names {dict(Counter(difference['kind'] for difference in named))}")
         if named:
@@ -155,19 +158,17 @@ class Comparison:
             self.cluster.environment["BASALT_ACCEPT"] = ",".join(f"{it['kind']}/{it['subject']}" for it in named)
             code, report = self.cluster.run_on_all(command, "check")
         found = json.loads(report)
-        problems = [problem for problem in found["problems"] if not self.drop_upload(problem["item"])]
+        uploads = [problem["item"] for problem in found["problems"] if problem["item"].startswith("unfinished upload")]
+        problems = [problem for problem in found["problems"] if problem["item"] not in uploads]
+        self.drop_uploads(" ".join(uploads))
         self.require(code == (1 if found["problems"] else 0), "the check fails only for the problems that it names")
         self.require(not problems + found["refusals"], f"the check finds no problem: {(problems + found['refusals'])[:5]}")
 
-    def drop_upload(self, item: str) -> bool:
-        """Returns whether `item` is an unfinished upload. The check can name it only by the hash of its bucket and key."""
+    def drop_uploads(self, named: str) -> None:
+        """The check can name an unfinished upload only by the hash of its bucket and key."""
         for history in (case.history for case in self.cases):
-            for upload in history.unfinished:
-                if item.startswith("unfinished upload") and sha256(upload.path[1:].encode()) in item:
-                    history.unfinished.remove(upload)
-                    self.dropped_uploads += 1
-                    return True
-        return False
+            history.unfinished = [upload for upload in history.unfinished if sha256(upload.path[1:].encode()) not in named]
+        self.say(f"the check does not name {sum(len(case.history.unfinished) for case in self.cases)} of the unfinished uploads")
 
     def is_named(self, difference: Difference) -> bool:
         return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
@@ -234,7 +235,6 @@ class Comparison:
 
     def complete_uploads(self) -> None:
         client = self.cluster.servers()[0].client()
-        self.say(f"completing the unfinished uploads, except {self.dropped_uploads} that the check named")
         for upload in (upload for case in self.cases for upload in case.history.unfinished):
             completed = upload.complete(client, {})
             self.require(client.send("GET", upload.path).body == upload.data, f"{upload.path} completes: {completed.body!r}")

@@ -92,8 +92,12 @@ def is_omitted(change: Change) -> bool:
     """A checksum that does not match its body is a difference of its own."""
     before, after = change.values
     is_checksum = re.search(r"^x-amz-checksum-|/Checksum\w+$", change.name)
-    is_of_kms = re.search("/UserMetadata/X-Amz-Server-Side-Encryption-(Aws-Kms-Key-Id|Context)$", change.name)
-    return before is None and bool(is_checksum or is_of_kms or (change.name, after) == ("/ObjectSize", "0"))
+    is_listed = re.search("/UserMetadata/(X-Amz-Server-Side-Encryption-(Aws-Kms-Key-Id|Context)|expires)$", change.name)
+    return before is None and bool(is_checksum or is_listed or (change.name, after) == ("/ObjectSize", "0"))
+
+
+def is_zero_date(change: Change) -> bool:
+    return change.name.endswith("/UserMetadata/expires") and change.values == ("Mon, 01 Jan 0001 00:00:00 GMT", None)
 
 
 def is_range_of_nothing(change: Change) -> bool:
@@ -133,17 +137,18 @@ def is_upload_class(change: Change) -> bool:
 def is_folder_etag(change: Change) -> bool:
     before, after = (str(value).strip('"') for value in change.values)
     is_etag = change.name.lower().endswith("etag") and change.subject()[0].endswith("/")
-    return is_etag and after == hashlib.md5().hexdigest() and before.startswith("20000f00")
+    return is_etag and after in (hashlib.md5().hexdigest(), before[-32:]) and before.startswith("20000f00")
 
 
 # docs/reference/minio-takeover.md has the same list.
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
-    "MinIO omits a checksum, its type, a listed object's SSE-KMS key, or a size of 0": is_omitted,
+    "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, or a size of 0": is_omitted,
+    "MinIO lists the year 1 as the expires of an object that has none": is_zero_date,
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
-    "MinIO repeats entries on the next page, or lists a prefix whose keys are all deleted": is_extra_entry,
+    "MinIO lists an entry twice, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
 }
