@@ -90,7 +90,8 @@ impl Planner<'_> {
     fn compare_policies(&mut self) {
         let named = self.planned.policies.iter().filter(|(name, _)| self.may_be_in_use(name));
         let named = named.map(|(name, policy)| (name, &policy.document));
-        let of_keys = self.planned.access_keys.iter();
+        let sessions = self.planned.sessions.iter().map(|session| (&session.name, &session.key));
+        let of_keys = self.planned.access_keys.iter().chain(sessions);
         let of_keys = of_keys.filter_map(|(name, key)| Some((name, key.policy.as_ref()?)));
         for (name, document) in named.chain(of_keys).collect::<Vec<_>>() {
             report_differences(
