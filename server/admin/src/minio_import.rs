@@ -50,6 +50,8 @@ pub struct Setup {
     pub master_key: Option<String>,
     pub base_config: Arc<BaseConfig>,
     pub accepted: Accepted,
+    /// Each pool as the command line names it.
+    pub pool_arguments: Vec<String>,
 }
 
 /// Reads and validates everything but the objects.

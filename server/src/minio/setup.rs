@@ -28,6 +28,7 @@ pub struct MinioSetup {
     master_keys: [Option<(String, [u8; 32])>; 2],
     file_users: Vec<String>,
     accepted: Accepted,
+    pool_arguments: Vec<String>,
 }
 
 impl fmt::Debug for MinioSetup {
@@ -44,6 +45,12 @@ impl MinioSetup {
             master_keys: settings.sealing.master_keys(),
             file_users: settings.users.iter().map(|user| user.name.clone()).collect(),
             accepted: settings.accepted.clone(),
+            pool_arguments: settings
+                .topology
+                .pools
+                .iter()
+                .map(|pool| pool.argument.clone())
+                .collect(),
         }
     }
 
@@ -59,6 +66,7 @@ impl MinioSetup {
             master_key: self.master_keys[0].as_ref().map(|(name, _)| name.clone()),
             base_config: Arc::clone(base_config),
             accepted: self.accepted.clone(),
+            pool_arguments: self.pool_arguments.clone(),
         }
     }
 

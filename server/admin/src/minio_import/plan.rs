@@ -53,7 +53,7 @@ impl Plan {
     ) -> Result<Self, Error> {
         let (source, mut findings) = (Source { runtime, minio }, Findings::new(&setup.accepted));
         let now_ms = runtime.wall().0;
-        source.check_activity(&mut findings).await?;
+        source.check_activity(setup, &mut findings).await?;
         let sections = source.encrypted(config::SETTINGS, config::sections).await;
         let sections = findings.require("server settings", sections)?.flatten().unwrap_or_default();
         let settings = PlannedSettings::new(&sections, setup, &mut findings);
@@ -167,8 +167,8 @@ impl Source<'_> {
         decode(&plain?).map(Some)
     }
 
-    /// Refuses a deployment that is moving objects, lacks a pool, or shares its state with others.
-    async fn check_activity(&self, findings: &mut Findings) -> Result<(), Error> {
+    /// Refuses a deployment that is moving objects, lacks a pool or has a retired one, or shares its state with others.
+    async fn check_activity(&self, setup: &Setup, findings: &mut Findings) -> Result<(), Error> {
         let listed = self.plain(pools::POOLS, pools::pools).await;
         let listed = findings.require(pools::POOLS, listed)?.flatten().unwrap_or_default();
         for pool in listed.iter().filter(|pool| pool.state == pools::State::Decommissioning) {
@@ -185,6 +185,15 @@ impl Source<'_> {
             let reason =
                 format!("MinIO has objects in {} pools: {}", needed.len(), needed.join(" "));
             findings.refuse("command line", reason, "name all of them");
+        }
+        // The arguments may have been spelled differently.
+        let has_spare = needed.len() < self.minio.layout().pools.len();
+        for pool in listed.iter().filter(|pool| pool.state == pools::State::Emptied) {
+            if has_spare || setup.pool_arguments.contains(&pool.argument) {
+                let reason = "its decommission is complete, and Basalt would fill it again";
+                let remedy = "remove it from the command line";
+                findings.refuse(format!("pool {}", pool.argument), reason, remedy);
+            }
         }
         let rebalance = self.plain(pools::REBALANCE, pools::is_rebalancing).await;
         if findings.require(pools::REBALANCE, rebalance)?.flatten() == Some(true) {

@@ -129,6 +129,7 @@ fn setup() -> Setup {
         master_key: None,
         base_config,
         accepted: Accepted::default(),
+        pool_arguments: vec!["/data".to_owned()],
     }
 }
 

@@ -2,8 +2,8 @@
 
 mod attributes;
 mod converting;
-mod order;
 mod listing;
+mod order;
 mod repairs;
 mod serving;
 

@@ -115,6 +115,12 @@ fn objects_that_are_moving_between_pools() {
         minio.0.system_object("rebalance.bin", binary(&state));
     };
     assert_refused("pool /d", |minio| pools(minio, &[json!({ "cmp": false })]));
+    assert_refused("pool /d", |minio| pools(minio, &[json!({ "cmp": true })]));
+    assert_refused("pool /data", |minio| {
+        let pools =
+            json!([{ "cl": "/data", "dec": { "cmp": true } }, { "cl": "/new", "dec": null }]);
+        minio.0.system_object("pool.bin", binary(&json!({ "pls": pools })));
+    });
     assert_refused("command line", |minio| pools(minio, &[Value::Null, json!({ "fl": true })]));
     assert_refused("rebalance", |minio| rebalance(minio, 0));
 
