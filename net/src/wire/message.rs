@@ -40,6 +40,8 @@ pub const VERSION: u8 = 11;
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
 pub const VERSION_OVERFLOW: u8 = 11;
+/// From this version on, MinIO's versions with equal times are imported in MinIO's order.
+pub const VERSION_MINIO_ORDER: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

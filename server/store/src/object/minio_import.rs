@@ -13,6 +13,7 @@ use basalt_engine::record::{Fields, Lineage, ObjectLockState, Record};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_minio::Version;
+use basalt_net::wire::message::VERSION_MINIO_ORDER;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -72,12 +73,17 @@ impl RoutedKey {
             if !awaits_import(&read) {
                 return Ok(read);
             }
-            let versions = self.in_resumed_order(bucket, key, &read, versions).await?;
-            let all = self.imported_fields(bucket, key, &versions).await?;
+            let (mut all, mut written) = (Vec::new(), None);
             let position = |metadata| VersionReplication::of(metadata).stamps.order_ns;
-            for _ in 0..all.len() + RACES_MAX {
+            for _ in 0..versions.len() + RACES_MAX {
                 if !awaits_import(&read) {
                     return Ok(read);
+                }
+                // Another importer may have chosen another order for versions with equal times.
+                let head = read.head().map(|(_, head)| head.version());
+                if all.is_empty() || head != written && records::ties(versions).next().is_some() {
+                    let ordered = self.in_resumed_order(bucket, key, &read, versions).await?;
+                    all = self.imported_fields(bucket, key, &ordered).await?;
                 }
                 let done = read.head().map_or(0, |(_, head)| {
                     let reached = position(head.metadata());
@@ -87,6 +93,7 @@ impl RoutedKey {
                     None if read.head().is_none() => return Ok(read),
                     None => return Err(missing_versions()),
                     Some(next) => {
+                        written = Some(next.version);
                         let is_null = next.extension.external_id.is_none();
                         registers.preserve_head(set, key, &read, is_null).await?;
                         Write::shared(
@@ -107,7 +114,8 @@ impl RoutedKey {
     }
 
     /// Release 0.2.0 imported versions with equal times by id. If it was interrupted among them, those
-    /// that it has imported count as the oldest, so that none is skipped or repeated.
+    /// that it has imported count as the oldest, so that none is skipped or repeated. It cannot resume
+    /// any other order, so its own is used while such a node is connected, and corrected later.
     async fn in_resumed_order<'a>(
         &self,
         bucket: &Bucket,
@@ -115,20 +123,24 @@ impl RoutedKey {
         read: &KeyRead,
         versions: &'a [Version],
     ) -> Result<Cow<'a, [Version]>> {
+        let mut versions = Cow::Borrowed(versions);
+        if !self.sets().connected_peers_support(VERSION_MINIO_ORDER) {
+            versions.to_mut().sort_by_key(|one| Reverse((one.time_ns, one.id)));
+        }
         let id = |version: &Version| records::version_id((&bucket.name, key.name()), version);
         let head = read.head().map(|(_, head)| head.version());
         let is_reached = |tied: &&[Version]| tied.iter().any(|one| Some(id(one)) == head);
-        let Some(tied) = records::ties(versions).find(is_reached) else {
-            return Ok(Cow::Borrowed(versions));
+        let Some(tied) = records::ties(&versions).find(is_reached).map(<[Version]>::to_vec) else {
+            return Ok(versions);
         };
         let (registers, mut imported) = (self.registers(), BTreeSet::new());
-        for version in tied {
+        for version in &tied {
             let name = records::name_of(version);
             if registers.version_named(self.place.set, key, read, name, false).await?.is_some() {
                 imported.insert(version.id);
             }
         }
-        let mut versions = versions.to_vec();
+        let mut versions = versions.into_owned();
         versions.sort_by_key(|one| (Reverse(one.time_ns), imported.contains(&one.id)));
         Ok(Cow::Owned(versions))
     }
