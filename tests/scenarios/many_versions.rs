@@ -170,7 +170,8 @@ async fn replicate(story: &ScriptedCluster, versions: u32) {
         let id = format!("00000000-0000-4000-8000-{number:012}");
         let id = ExternalVersionId::new(id.as_bytes()).expect("a UUID is an id");
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        let original = ReplicaOrigin { id, modified_ms: 1000 + number, stamps: Stamps::default() };
+        let original =
+            ReplicaOrigin { id, modified_ms: 1000 + number, stamps: Stamps::default(), etag: None };
         store.objects().put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
     }
 }
@@ -320,6 +321,7 @@ fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() 
                 id: ExternalVersionId::new(id.as_bytes()).expect("a UUID"),
                 modified_ms,
                 stamps: Stamps::default(),
+                etag: None,
             };
             let (store, other) = (&stores[step / 3 % 2], &stores[1 - step / 3 % 2]);
             let put = store

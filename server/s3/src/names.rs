@@ -4,7 +4,7 @@ use http::header::HeaderName;
 
 pub const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 
-pub(crate) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
+pub const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
 
 /// What the header of that name is called where it does not match.
 pub(crate) const CONTENT_MD5: &str = "Content-MD5";

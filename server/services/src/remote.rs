@@ -133,6 +133,11 @@ impl RemoteError {
         Self { is_of_target: true, ..Self::own(reason) }
     }
 
+    /// Says what was attempted, before the target's answer.
+    pub(crate) fn during(self, attempt: &str) -> Self {
+        Self { reason: format!("{attempt}: {}", self.reason), ..self }
+    }
+
     /// Whether the target has refused this request for a reason that will not pass.
     pub(crate) fn is_rejection(&self) -> bool {
         let is_final =

@@ -10,6 +10,7 @@ mod jobs;
 mod link;
 mod queue;
 pub mod scheduler;
+mod target_check;
 mod targets;
 mod transfer;
 

@@ -493,6 +493,8 @@ pub struct CompletionClaims {
     pub original_ms: Option<u64>,
     /// For a replica: [`Stamps::order_ns`] of its original.
     pub order_ns: Option<u64>,
+    /// For a replica: the ETag of its original.
+    pub original_etag: Option<Etag>,
 }
 
 #[derive(Clone, Debug)]

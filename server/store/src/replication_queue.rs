@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::record::{ExternalVersionId, Fields, Kind, Record};
+use basalt_engine::record::{Etag, ExternalVersionId, Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
@@ -125,7 +125,8 @@ pub(crate) fn note_completed(
         VersionReplication::of(fields.metadata.clone());
     match (id_to_be, original_time, rules) {
         (Some(id), Some((modified_ms, order_ns)), _) => {
-            ReplicaOrigin { id, modified_ms, stamps: Stamps { order_ns, ..stamps } }.stamp(fields)
+            let stamps = Stamps { order_ns, ..stamps };
+            ReplicaOrigin { id, modified_ms, stamps, etag: None }.stamp(fields)
         }
         (None, None, Some(rules)) => {
             let (_, tags) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
@@ -325,11 +326,15 @@ pub struct ReplicaOrigin {
     pub id: ExternalVersionId,
     pub modified_ms: u64,
     pub stamps: Stamps,
+    /// It may not be the MD5 of the data. It is kept only if it has the replica's number of parts.
+    pub etag: Option<Etag>,
 }
 
 impl ReplicaOrigin {
     pub(crate) fn stamp(self, fields: &mut Fields) {
         fields.modified_ms = self.modified_ms;
+        fields.etag =
+            self.etag.filter(|etag| etag.parts == fields.etag.parts).unwrap_or(fields.etag);
         fields.extension.external_id = Some(self.id);
         VersionReplication { stamps: self.stamps, ..VersionReplication::replica() }.write(fields);
     }

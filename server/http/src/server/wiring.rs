@@ -213,6 +213,7 @@ fn s3_api(
         store: store.clone(),
         identities: auth.identities.clone(),
         responses: Default::default(),
+        target_check: Box::new(remote_client(store, node)),
     });
     let buckets = Rc::new(BucketApi {
         store: store.clone(),
@@ -233,6 +234,14 @@ fn s3_api(
     S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
 }
 
+fn remote_client(store: &Store, node: &NodeServices) -> RemoteClient {
+    RemoteClient {
+        runtime: store.runtime().clone(),
+        transport: Rc::clone(&node.transport),
+        unknown_outcome_at: Rc::default(),
+    }
+}
+
 fn admin_api(
     api: &S3Api,
     settings: &basalt_settings::Settings,
@@ -240,11 +249,7 @@ fn admin_api(
     node: &NodeServices,
 ) -> AdminApi {
     let (store, identities) = (&api.auth.store, &api.auth.identities);
-    let client = RemoteClient {
-        runtime: store.runtime().clone(),
-        transport: Rc::clone(&node.transport),
-        unknown_outcome_at: Rc::default(),
-    };
+    let client = remote_client(store, node);
     let tiers =
         Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
     let replicator = Replicator {

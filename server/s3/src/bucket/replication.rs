@@ -55,6 +55,7 @@ impl BucketApi {
                 rule.id = format!("{:032x}", self.store.runtime().random_u128());
             }
         }
+        self.replication.check_new_rules(&bucket, &rules).await?;
         self.store.replication_queue().set_rules(&bucket.name, Some(&rules)).await?;
         Ok(response::empty(StatusCode::OK))
     }

@@ -10,7 +10,8 @@ use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
-use super::{ObjectApi, replica};
+use super::ObjectApi;
+use super::replica::{self, minio};
 use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
@@ -35,7 +36,10 @@ impl ObjectApi {
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let headers = &request.headers;
-        let sum = checksum::of_upload(headers)?;
+        let sum = match minio::is_sender(headers) {
+            true => minio::upload_checksum(headers)?,
+            false => checksum::of_upload(headers)?,
+        };
         let (original, extension) = match replica::original_id(request)? {
             Some(id) => {
                 (Some((id, self.source_stamps(request)?)), self.replica_extension(request).await?)
@@ -109,11 +113,16 @@ impl ObjectApi {
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
         let condition = attributes::write_condition(&request.headers)?;
-        let claims = CompletionClaims {
+        let mut claims = CompletionClaims {
+            original_etag: minio::original_etag(request),
             original_ms: self.original_ms(request)?,
             order_ns: self.source_stamps(request)?.order_ns,
             ..claims(&request.headers)?
         };
+        if minio::is_sender(&request.headers) {
+            // MinIO may name the wrong type. The value is verified all the same.
+            claims.composite = None;
+        }
         let expected = BodyExpectations::new(authorized, &request.headers, ChecksumScope::Object)?;
         let body = RequestBody::new(body, watch, expected);
         let too_long = || xml::too_long(COMPLETION_BYTES_MAX);
@@ -186,6 +195,7 @@ fn claims(headers: &HeaderMap) -> Result<CompletionClaims, S3Error> {
         composite,
         original_ms: None,
         order_ns: None,
+        original_etag: None,
     })
 }
 

@@ -5,6 +5,8 @@
 //! replication permission. Its changes to a stored version are authorized by their result, whatever
 //! headers it has.
 
+pub(crate) mod minio;
+
 use std::cell::Cell;
 
 use basalt_engine::record::{ExternalVersionId, RecordExtension, Retention, RetentionMode};
@@ -14,7 +16,6 @@ use basalt_jobs::Jobs;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::rules::NS_PER_MS;
 use basalt_store::rules::merge::Attributes;
-use basalt_store::rules::replication::uuid;
 use basalt_store::{
     Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,
     ReplicaUpdate, Stamps, VersionName,
@@ -24,9 +25,9 @@ use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body;
-use md5::{Digest, Md5};
 
 use super::ObjectApi;
+use crate::auth::permissions::DELETE;
 use crate::auth::{Authorized, Requester, RequiredPermission};
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
@@ -45,24 +46,13 @@ use crate::protocol::{attributes, tagging};
 /// So far the time of a replica may be ahead: until then it would stay current among those that follow.
 const AHEAD_MS_MAX: u64 = 15 * 60 * 1000;
 
-/// The null version of another store is not the one of this: it gets an id, the same each time.
-fn id_of(request: &Request, name: VersionName, telling: &str) -> ExternalVersionId {
-    let name = match name {
-        VersionName::Null => {
-            let sum = Md5::new().chain_update(request.key()).chain_update(telling).finalize();
-            uuid(u128::from_be_bytes(sum.into()))
-        }
-        name => name.to_string(),
-    };
-    ExternalVersionId::new(name.as_bytes()).expect("no name is longer")
-}
-
 /// The source version ID of a replication request.
 pub(crate) fn original_id(request: &Request) -> Result<Option<ExternalVersionId>, S3Error> {
     let name = requested_version(request)?.filter(|_| is_replication(&request.headers));
-    // CreateMultipartUpload carries no modification time.
-    let telling = request.header("x-minio-source-etag").or(request.header(MODIFIED));
-    Ok(name.map(|name| id_of(request, name, telling.unwrap_or_default())))
+    Ok(name.map(|name| match name {
+        VersionName::Null => minio::id_of_null(request.key(), minio::identity_of_null(request)),
+        name => ExternalVersionId::new(name.to_string().as_bytes()).expect("no name is longer"),
+    }))
 }
 
 fn source_state(request: &Request) -> Result<Option<SourceState>, S3Error> {
@@ -143,7 +133,8 @@ impl ObjectApi {
     fn original(&self, request: &Request) -> Result<ReplicaOrigin, S3Error> {
         let both = original_id(request)?.zip(self.original_ms(request)?);
         let (id, modified_ms) = both.expect("it is a request of replication that names a version");
-        Ok(ReplicaOrigin { id, modified_ms, stamps: self.source_stamps(request)? })
+        let (stamps, etag) = (self.source_stamps(request)?, minio::original_etag(request));
+        Ok(ReplicaOrigin { id, modified_ms, stamps, etag })
     }
 
     /// As [`Self::requested_extension`]. A replica also keeps a retention that has expired.
@@ -182,26 +173,25 @@ impl ObjectApi {
         }
     }
 
-    async fn requested_update(
-        &self,
-        request: &Request,
-        authority: Authority,
-    ) -> Result<ReplicaUpdate, S3Error> {
-        let (headers, mut stamps) = (&request.headers, self.source_stamps(request)?);
+    async fn requested_update(&self, request: &Request) -> Result<ReplicaUpdate, S3Error> {
+        let (headers, stamps) = (&request.headers, self.source_stamps(request)?);
         let is_complete = headers.contains_key(STATE) && !stamps.are_dropped;
         let retention = self.replica_extension(request).await?.protection.retention;
         let has_tags = headers.contains_key(STATE)
             || match request.operation {
                 Operation::CopyObject => tagging::are_replaced(headers)?,
-                _ => headers.contains_key("x-amz-tagging"),
+                // MinIO sends each change of a null version as a PUT.
+                _ => {
+                    headers.contains_key("x-amz-tagging")
+                        || requested_version(request)? == Some(VersionName::Null)
+                }
             };
-        if !is_complete && !authority.may_bypass_governance {
-            // The policy that MinIO documents for replication lacks this permission, and must keep working.
-            stamps.bypass_ms = 0;
-        }
+        // MinIO sends a cleared retention as a stamp without a value.
+        let is_stamped_by_minio = minio::is_sender(headers) && stamps.retention_ms > 0;
+        let has_retention = is_complete || is_stamped_by_minio || retention.is_some();
         Ok(ReplicaUpdate {
             tags: has_tags.then(|| tagging::of_headers(headers)).transpose()?,
-            retention: (is_complete || retention.is_some()).then_some(retention),
+            retention: has_retention.then_some(retention),
             is_held: RequestedLock::of(headers)?
                 .is_held
                 .or((is_complete && stamps.hold_ms > 0).then_some(false)),
@@ -219,7 +209,9 @@ impl ObjectApi {
     ) -> Result<S3Response, S3Error> {
         let (original, headers) = (self.original(request)?, &request.headers);
         let requester = authorized.requester();
-        let expected = BodyExpectations::new(authorized, headers, ChecksumScope::BODY)?;
+        let corrected = minio::without_composite_checksum(headers);
+        let of_body = corrected.as_ref().unwrap_or(headers);
+        let expected = BodyExpectations::new(authorized, of_body, ChecksumScope::BODY)?;
         let metadata = attributes::metadata(headers, self.auth.compat.get())?;
         let put = Put {
             bucket: request.bucket().to_owned(),
@@ -257,8 +249,17 @@ impl ObjectApi {
     /// Runs before a sender's HEAD for a version. A version that exists is not sent again, but its
     /// first delivery may have been interrupted before the latest version was made current again.
     pub(crate) async fn receive_version_probe(&self, request: &Request) -> Result<(), S3Error> {
-        if request.header(PROXY_REQUEST) == Some("false") {
-            self.store.objects().make_latest_current(request.bucket(), request.key()).await?;
+        if request.header(PROXY_REQUEST) != Some("false") {
+            return Ok(());
+        }
+        self.store.objects().make_latest_current(request.bucket(), request.key()).await?;
+        if requested_version(request)? == Some(VersionName::Null) {
+            // MinIO does not send the delete of a delete marker that it cannot find.
+            let replicas = Box::pin(self.replicas_of_null(request)).await?;
+            if let Some(found) = replicas.first().filter(|replica| replica.is_marker) {
+                let (marker, modified_ms) = (VersionName::Null, found.modified_ms);
+                return Err(Error::IsMarker { marker, modified_ms }.into());
+            }
         }
         Ok(())
     }
@@ -272,7 +273,7 @@ impl ObjectApi {
     ) -> Result<ObjectInfo, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
         let authority = self.authority(request, requester).await;
-        let update = self.requested_update(request, authority).await?;
+        let update = self.requested_update(request).await?;
         let refusal = Cell::new(None);
         let may_change = |before: &Attributes, after: &Attributes| {
             let (version, now_ms) =
@@ -318,46 +319,67 @@ impl ObjectApi {
         requester: &Requester,
     ) -> Result<S3Response, S3Error> {
         let (bucket, key) = (request.bucket(), request.key());
-        let mut deletion = Deletion::of(key.clone());
-        let deleted = match (is_marker(request), requested_version(request)?) {
-            (true, _) => {
-                self.store
-                    .objects()
-                    .put_marker_replica(bucket, key, self.original(request)?)
-                    .await?
-            }
-            (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
-            (false, version @ Some(name)) => {
-                if let Some(SourceState { if_sent_as: Some(target), is_from_site, .. }) =
-                    source_state(request)?
-                    && !self
-                        .store
-                        .replication()
-                        .takes_repeated_delete(bucket, (key, name), target, is_from_site)
-                        .await?
-                {
+        let version = requested_version(request)?.unwrap_or(VersionName::Null);
+        let names = match source_state(request)? {
+            None => self.versions_deleted_by_minio(request, version).await?,
+            Some(_) if is_marker(request) || version == VersionName::Null => Vec::new(),
+            Some(SourceState { if_sent_as: Some(target), is_from_site, .. }) => {
+                let replication = self.store.replication();
+                let at = (&key[..], version);
+                if !replication.takes_repeated_delete(bucket, at, target, is_from_site).await? {
                     return Ok(response::empty(StatusCode::NO_CONTENT));
                 }
-                deletion.version = version;
-                let mut deleted = None;
-                if let Some(SourceState { bypassed_until_ms, .. }) = source_state(request)? {
-                    let stamps = self.source_stamps(request)?;
-                    let state =
-                        DeletedState { stamps, bypassed_until_ms, ..DeletedState::default() };
-                    deleted = Some((state, self.authority(request, requester).await));
-                }
-                match self.store.objects().remove_replica(bucket, &deletion, deleted).await {
-                    Err(Error::NoSuchKey) => Deleted::absent(version),
-                    deleted => deleted?,
-                }
+                vec![version]
             }
+            Some(_) => vec![version],
         };
-        self.events.announce_deletion(request, &deletion, deleted);
+        let mut deleted = Deleted::absent(Some(version));
+        if names.is_empty() && is_marker(request) {
+            let original = self.original(request)?;
+            deleted = self.store.objects().put_marker_replica(bucket, key, original).await?;
+            self.events.announce_deletion(request, &Deletion::of(key.clone()), deleted);
+        }
+        for name in names {
+            deleted = Box::pin(self.remove_version(request, requester, name)).await?;
+        }
         let mut answer = response::empty(StatusCode::NO_CONTENT);
         set_version(&mut answer, deleted.version);
         if deleted.marker {
             response::set(&mut answer, DELETE_MARKER, "true");
         }
         Ok(answer)
+    }
+
+    async fn remove_version(
+        &self,
+        request: &Request,
+        requester: &Requester,
+        name: VersionName,
+    ) -> Result<Deleted, S3Error> {
+        let (bucket, key) = (request.bucket(), request.key());
+        if is_marker(request) {
+            // So far the request is authorized only to create a delete marker.
+            let need = RequiredPermission::of_version(DELETE, bucket, key, Some(&name.to_string()));
+            self.auth.check(requester, &need).await?;
+        }
+        let authority = self.authority(request, requester).await;
+        let mut deletion = Deletion { version: Some(name), ..Deletion::of(key.clone()) };
+        let state = match source_state(request)? {
+            Some(SourceState { bypassed_until_ms, .. }) => {
+                let stamps = self.source_stamps(request)?;
+                Some((DeletedState { stamps, bypassed_until_ms, was_original: false }, authority))
+            }
+            None => {
+                // MinIO has checked the bypass at the source, and does not mention it.
+                deletion.may_bypass_governance = authority.may_bypass_governance;
+                None
+            }
+        };
+        let deleted = match self.store.objects().remove_replica(bucket, &deletion, state).await {
+            Err(Error::NoSuchKey) => Deleted::absent(Some(name)),
+            deleted => deleted?,
+        };
+        self.events.announce_deletion(request, &deletion, deleted);
+        Ok(deleted)
     }
 }

@@ -20,13 +20,13 @@ const YEARS_MAX: u16 = 100;
 
 /// The retention and legal hold that a request specifies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct RequestedLock {
-    pub(crate) retention: Option<Retention>,
-    pub(crate) is_held: Option<bool>,
+pub struct RequestedLock {
+    pub retention: Option<Retention>,
+    pub is_held: Option<bool>,
 }
 
 impl RequestedLock {
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
+    pub fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let (mut mode, mut until_ms, mut is_held) = (None, None, None);
         for (name, value) in headers {
             let Some(word) = name.as_str().strip_prefix("x-amz-object-lock-") else { continue };

@@ -18,6 +18,8 @@ pub const REPLICA: &str = "REPLICA";
 
 pub const MODIFIED: &str = "x-minio-source-mtime";
 
+pub const ETAG: &str = "x-minio-source-etag";
+
 /// With the value `false`, stops MinIO from looking for the version on its own targets.
 pub const PROXY_REQUEST: &str = "x-minio-source-proxy-request";
 
@@ -34,8 +36,7 @@ pub const STAMPS: [&str; 3] = [
 pub const STATE: &str = "x-basalt-source-state";
 
 /// The headers that only a replication request may have.
-const OWN_HEADERS: [&str; 7] =
-    [REQUEST, MODIFIED, MARKER, "x-minio-source-etag", STAMPS[0], STAMPS[1], STAMPS[2]];
+const OWN_HEADERS: [&str; 7] = [REQUEST, MODIFIED, MARKER, ETAG, STAMPS[0], STAMPS[1], STAMPS[2]];
 
 /// What MinIO's headers cannot express, as JSON. With it, a request states all attributes of its version.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ const KEY_CHARACTERS_MAX: usize = 128;
 const VALUE_CHARACTERS_MAX: usize = 256;
 
 /// Parses x-amz-tagging, which uses query string syntax. A missing value is empty.
-pub(crate) fn of_headers(headers: &HeaderMap) -> Result<Tags, S3Error> {
+pub fn of_headers(headers: &HeaderMap) -> Result<Tags, S3Error> {
     let Some(value) = headers.value_of("x-amz-tagging") else { return Ok(Tags::new()) };
     let invalid = || {
         let text = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query \

@@ -284,6 +284,9 @@ impl Queue {
         key: &Bytes,
         change: Change<'_>,
     ) -> TransferResult {
+        if let Some(refusal) = link.refusal.borrow().clone() {
+            return Err(refusal);
+        }
         let transfer = KeyReplication {
             store: self.sender.store(),
             remote: Remote { client: &self.sender.replicator.client, target: &config.target },

@@ -15,9 +15,8 @@ use basalt_jobs::{Jobs, RESYNC_DELAY_MS};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::replication::Sample;
 use basalt_s3::stats::{Amount, ReplicationCounts};
-use basalt_store::Bucket;
-use basalt_store::LastError;
 use basalt_store::rules::replication::{Rules, TargetId};
+use basalt_store::{Bucket, LastError, RulesRevision};
 use futures_util::lock::Mutex;
 
 use super::queue::{Backoff, RETRY_MAX};
@@ -44,6 +43,7 @@ pub(super) struct TargetConfig {
     /// As modified by an ongoing resync.
     pub rules: Rc<Rules>,
     pub budget: Rc<ServerBudget>,
+    revision: Option<RulesRevision>,
     read_at: Moment,
 }
 
@@ -51,6 +51,8 @@ pub(super) struct Link {
     pub target: TargetId,
     /// Whether the target accepts versions in any order and merges repeated ones, once that is known.
     pub merges: Cell<Option<bool>>,
+    /// Why the target gets nothing more, until it or the rules are set again.
+    pub refusal: RefCell<Option<RemoteError>>,
     pub pacer: Rc<Pacer>,
     sender: Rc<Sender>,
     config: RefCell<Option<Rc<TargetConfig>>>,
@@ -74,6 +76,7 @@ impl Link {
         Self {
             target,
             merges: Cell::new(None),
+            refusal: RefCell::default(),
             pacer: Rc::new(Pacer::new(sender.store().runtime(), senders)),
             sender: Rc::clone(sender),
             config: RefCell::default(),
@@ -103,11 +106,12 @@ impl Link {
         let config = Box::pin(self.read_config(bucket)).await;
         let config = Rc::new(config.map_err(|error| RemoteError::of_target(error.message))?);
         self.pacer.limit.set(config.target.bandwidth);
-        if self
-            .config
-            .replace(Some(Rc::clone(&config)))
-            .is_some_and(|former| former.target != config.target)
-        {
+        let former = self.config.replace(Some(Rc::clone(&config)));
+        if former.as_ref().is_some_and(|former| former.revision != config.revision) {
+            self.refusal.take();
+        }
+        if former.is_some_and(|former| former.target != config.target) {
+            self.refusal.take();
             self.merges.set(None);
             // The change may have ended an outage, so the next attempt is due at once.
             self.pause
@@ -126,7 +130,7 @@ impl Link {
             rules = Rc::new(resync.apply_to(&rules));
         }
         let budget = replicator.state.budgets.of(&target, &store.payload_io());
-        Ok(TargetConfig { target, rules, budget, read_at })
+        Ok(TargetConfig { target, rules, budget, revision: bucket.replication, read_at })
     }
 
     pub(super) fn is_synchronous(&self) -> bool {

@@ -79,6 +79,10 @@ impl Replicator {
         target.source = bucket.incarnation.0;
         let target = self.checked(bucket, target).await?;
         let id = id_of(&target.arn)?;
+        let rules = self.store.replication_queue().rules(bucket).await?.unwrap_or_default();
+        if let Some(rule) = rules.0.iter().find(|rule| rule.target == id && rule.is_enabled) {
+            self.replication.target_check.check(bucket, rule, &target).await?;
+        }
         // The server at a new address may lack versions that are marked as replicated. The first
         // resync survives a crash after the change, and the second cannot start before it.
         let has_moved = former.is_some_and(|former| former.endpoint != target.endpoint);

@@ -1,10 +1,12 @@
 //! Sends one version, delete marker or delete to one target, in MinIO's request format.
 //!
 //! Invariants: every request is safe to repeat. A version counts as replicated only if the target
-//! kept its ID and a checksum of its data was compared.
+//! kept its ID and a checksum of its data was compared. No update rewrites a replica.
 
+mod documents;
 mod metadata;
 mod multipart;
+mod verification;
 
 use std::rc::Rc;
 
@@ -18,7 +20,7 @@ use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::stats::replication::LARGE_OBJECT_BYTES;
 use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{
-    Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, Span, Store,
+    Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, Span, Store, Tags,
     VersionName,
 };
 use basalt_transport::outbound::{Response, StreamingBody};
@@ -28,6 +30,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures_util::stream;
 use http::{Method, StatusCode};
+use md5::{Digest, Md5};
 
 use super::link::{Link, SMALL_BYTES, ServerBudget};
 use crate::remote::{Remote, RemoteCall, RemoteError};
@@ -61,6 +64,20 @@ fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
     answer.headers.get(name)?.to_str().ok()
 }
 
+/// Whether a response is known to come from Basalt. A proxy may replace the server's name.
+fn is_from_basalt(answer: &Response) -> bool {
+    answer.headers.contains_key(MERGES_REPLICAS) || header(answer, "server") == Some("Basalt")
+}
+
+/// What a target has under a version's ID.
+enum Presence {
+    Absent,
+    /// A delete marker, or something else that a HEAD does not describe.
+    Opaque,
+    /// With the response to a HEAD.
+    Version(Box<Response>),
+}
+
 /// The target's own null version is a different version, so a null version is sent under its alias.
 fn preferred_id<'a>(name: &'a str, alias: &'a str) -> &'a str {
     if name == VersionName::Null.to_string() { alias } else { name }
@@ -68,16 +85,26 @@ fn preferred_id<'a>(name: &'a str, alias: &'a str) -> &'a str {
 
 /// Requests the original's kind of encryption. No key is named, so the target uses its own.
 fn ask_for_encryption(call: &mut RemoteCall, info: &ObjectInfo) -> Result<(), RemoteError> {
-    match info.envelope.as_ref().map(Envelope::encryption) {
-        None => Ok(()),
-        Some(Encryption::Master { context, .. }) => {
-            if !context.is_empty() {
-                call.set(encryption::CONTEXT, context)?;
-            }
-            call.set(encryption::ALGORITHM, encryption::KMS)
-        }
-        Some(_) => call.set(encryption::ALGORITHM, encryption::AES),
+    if let Some(Encryption::Master { context, .. }) =
+        info.envelope.as_ref().map(Envelope::encryption)
+        && !context.is_empty()
+    {
+        call.set(encryption::CONTEXT, context)?;
     }
+    encryption_name(info).map_or(Ok(()), |name| call.set(encryption::ALGORITHM, name))
+}
+
+fn encryption_name(info: &ObjectInfo) -> Option<&'static str> {
+    info.envelope.as_ref().map(|envelope| match envelope.encryption() {
+        Encryption::Master { .. } => encryption::KMS,
+        _ => encryption::AES,
+    })
+}
+
+/// The value of `x-amz-tagging`.
+pub(super) fn tags_header(tags: &Tags) -> String {
+    let pair = |(key, value): &(String, String)| format!("{}={}", encoded(key), encoded(value));
+    tags.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
 /// States the checksum of a body, which the target verifies and keeps.
@@ -127,34 +154,63 @@ impl KeyReplication<'_> {
             Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(ReplicationOutcome::Void),
             Err(error) => return Err(RemoteError::own(error)),
         };
+        if self.key.starts_with(b"/") && !self.target_merges().await? {
+            return Err(RemoteError::own("the target would drop the key's leading slash"));
+        }
         let name = pending.name.to_string();
-        let (id, is_there) = match self.may_skip_head(pending) {
-            true => (preferred_id(&name, &pending.alias).to_owned(), false),
+        let (id, presence) = match self.may_skip_head(pending) {
+            true => (preferred_id(&name, &pending.alias).to_owned(), Presence::Absent),
             false => self.find(&name, &pending.alias).await?,
         };
+        if found
+            .as_ref()
+            .is_some_and(|(info, _)| info.metadata.iter().any(|(_, value)| !value.is_ascii()))
+        {
+            // The encoding of such a value depends on the kind of target.
+            self.target_merges().await?;
+        }
         let is_sent_if_missing = !pending.is_replica
             || pending.stamps.has_changed() && self.rules.sites().contains(&self.target)
             || self.rules.hand_on(self.target, pending.modified_ms)
             || found.as_ref().is_some_and(|(info, _)| self.is_protected(info));
-        let (answer, bytes) = match (&found, is_there) {
+        let (answer, bytes) = match (&found, presence) {
+            (_, Presence::Absent) if !is_sent_if_missing => return Ok(ReplicationOutcome::Void),
+            (None, Presence::Absent) => (self.marker(&id, pending).await?, 0),
+            (None, _) if self.target_merges().await? => (self.marker(&id, pending).await?, 0),
             // Other targets have nothing to merge, and may take the request for the marker's delete.
-            (None, true) if !self.target_merges().await? => {
+            (None, _) => return Ok(ReplicationOutcome::Arrived(0)),
+            (Some(_), Presence::Opaque) => {
+                return Err(RemoteError::own(
+                    "the target has a delete marker with the version's ID",
+                ));
+            }
+            (Some((info, _)), Presence::Version(head)) => {
+                Box::pin(self.amend(&id, (info, pending), &head)).await?;
                 return Ok(ReplicationOutcome::Arrived(0));
             }
-            (_, false) if !is_sent_if_missing => return Ok(ReplicationOutcome::Void),
-            (None, _) => (self.marker(&id, pending).await?, 0),
-            (Some((info, _)), true) => (self.amend(&id, info, pending.is_released).await?, 0),
-            (Some((info, parts)), false) if parts.is_empty() => {
+            (Some((info, parts)), Presence::Absent) if parts.is_empty() => {
                 (self.whole(&id, pending.name, info).await?, info.size)
             }
-            (Some((info, parts)), false) => {
+            (Some((info, parts)), Presence::Absent) => {
                 let replica =
                     MultipartReplica { transfer: self, id: &id, version: pending, info, parts };
                 (Box::pin(replica.send()).await?, info.size)
             }
         };
+        self.note_merging(&answer);
+        match is_from_basalt(&answer) {
+            true => check_id(&answer, &id)?,
+            false => {
+                let info = found.as_ref().map(|(info, _)| info);
+                Box::pin(self.verify_write(&id, info, &answer)).await?;
+            }
+        }
+        Ok(ReplicationOutcome::Arrived(bytes))
+    }
+
+    /// Learns from the response to a replication request whether the target merges replicas.
+    fn note_merging(&self, answer: &Response) {
         self.link.merges.set(Some(answer.headers.contains_key(MERGES_REPLICAS)));
-        check_id(&answer, &id).map(|()| ReplicationOutcome::Arrived(bytes))
     }
 
     /// Whether the target probably lacks the version, and a duplicate would be safe and cheap.
@@ -187,23 +243,14 @@ impl KeyReplication<'_> {
     }
 
     /// What the version is called at the target, and whether it is there.
-    async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), RemoteError> {
+    async fn find(&self, name: &str, alias: &str) -> Result<(String, Presence), RemoteError> {
         let mut id = preferred_id(name, alias);
         loop {
-            let mut call =
-                RemoteCall::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
-            call.set(PROXY_REQUEST, "false")?;
-            let began = self.store.runtime().now();
-            let result = self.remote.ask(call).await;
-            if !result.as_ref().is_err_and(|error| error.is_of_target) {
-                self.link.note_latency(began);
-            }
-            let Err(remote_error) = result else {
-                return Ok((id.to_owned(), true));
+            let remote_error = match self.head(id).await {
+                Ok(presence) => return Ok((id.to_owned(), presence)),
+                Err(remote_error) => remote_error,
             };
             match remote_error.status {
-                Some(StatusCode::METHOD_NOT_ALLOWED) => return Ok((id.to_owned(), true)),
-                Some(StatusCode::NOT_FOUND) => return Ok((id.to_owned(), false)),
                 Some(StatusCode::BAD_REQUEST) if id != alias => id = alias,
                 // The answer to a HEAD does not say why.
                 Some(StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) => {
@@ -213,6 +260,27 @@ impl KeyReplication<'_> {
                 }
                 _ => return Err(remote_error),
             }
+        }
+    }
+
+    async fn head(&self, id: &str) -> Result<Presence, RemoteError> {
+        let mut call =
+            RemoteCall::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
+        call.set(PROXY_REQUEST, "false")?;
+        // Asks MinIO to include the tags.
+        call.set("x-amz-tagging-directive", "ACCESS")?;
+        let began = self.store.runtime().now();
+        let result = self.remote.ask(call).await;
+        if !result.as_ref().is_err_and(|error| error.is_of_target) {
+            self.link.note_latency(began);
+        }
+        match result {
+            Ok(head) => Ok(Presence::Version(Box::new(head))),
+            Err(error) if error.status == Some(StatusCode::METHOD_NOT_ALLOWED) => {
+                Ok(Presence::Opaque)
+            }
+            Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(Presence::Absent),
+            Err(error) => Err(error),
         }
     }
 
@@ -247,6 +315,22 @@ impl KeyReplication<'_> {
         } else {
             Err(RemoteError::own("the version was overwritten during replication"))
         }
+    }
+
+    /// Reads bytes an extra time, for a target that can verify them in no other way.
+    async fn md5_of(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<String, RemoteError> {
+        let mut md5 = Md5::new();
+        if let Some(mut body) = self.open(name, info, span).await? {
+            while let Some(bytes) = body.next().await.map_err(RemoteError::own)? {
+                md5.update(bytes);
+            }
+        }
+        Ok(BASE64.encode(md5.finalize()))
     }
 
     /// Sends `call` with bytes `span` of the version as its body.
@@ -294,7 +378,15 @@ impl KeyReplication<'_> {
         set_checksum(&mut call, &info.checksums)?;
         let _admitted = self.budget.admit_body(info.size).await;
         let began = self.store.runtime().now();
-        let response = self.upload(call, name, info, Span { start: 0, end: info.size }).await?;
+        let span = Span { start: 0, end: info.size };
+        let response = match self.upload(call.clone(), name, info, span).await {
+            // An ETag that came from MinIO need not be the MD5 of the data.
+            Err(error) if error.code == "BadDigest" => {
+                call.set("content-md5", &Box::pin(self.md5_of(name, info, span)).await?)?;
+                Box::pin(self.upload(call, name, info, span)).await?
+            }
+            response => response?,
+        };
         if info.size <= SMALL_BYTES && self.remote.target.bandwidth.is_none() {
             self.link.note_latency(began);
         }

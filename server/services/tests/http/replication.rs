@@ -3,7 +3,9 @@
 mod deletes;
 mod events;
 mod existing;
+mod from_minio;
 mod operating;
+mod other_targets;
 mod receiving;
 mod scale;
 mod sending;
@@ -44,7 +46,7 @@ struct Sites {
     down: Cell<Option<usize>>,
     /// One answers, and reaches nobody meanwhile: the simulation of who asks stands still.
     is_answering: Cell<bool>,
-    /// Method and address of all that was sent.
+    /// Method and address of all that was sent, except for the probes of a new rule.
     heard: RefCell<Vec<String>>,
 }
 
@@ -64,7 +66,9 @@ impl Sites {
     }
 
     fn answer(&self, errand: &OutboundRequest) -> Option<outbound::Response> {
-        self.heard.borrow_mut().push(format!("{} {}", errand.method, errand.to));
+        if !is_probe(errand) {
+            self.heard.borrow_mut().push(format!("{} {}", errand.method, errand.to));
+        }
         let site: usize = errand.to.host()?.strip_suffix(".test")?.parse().ok()?;
         if self.down.get() == Some(site) || self.is_answering.replace(true) {
             return None;
@@ -84,6 +88,10 @@ impl Sites {
     fn count(&self, beginning: &str) -> usize {
         self.heard.borrow().iter().filter(|line| line.starts_with(beginning)).count()
     }
+}
+
+fn is_probe(request: &OutboundRequest) -> bool {
+    request.to.path().ends_with(".basalt-replication-check")
 }
 
 fn deliver(world: &World, errand: &OutboundRequest) -> Option<outbound::Response> {

@@ -67,6 +67,19 @@ impl Authority {
     }
 }
 
+/// MinIO does not stamp the removal of tags. It applies if MinIO has seen the tags that are stored
+/// here: they came from there, or have been sent there.
+fn removes_tags_without_stamp(
+    update: &ReplicaUpdate,
+    state: &VersionReplication,
+    modified_ms: u64,
+) -> bool {
+    let is_from_minio = update.stamps.sent_as.is_none();
+    let were_received = state.stamps.tags_ms <= update.stamps.tags_ms.max(modified_ms);
+    let were_sent = state.owed.is_empty() && !state.arrived.is_empty();
+    is_from_minio && update.tags.as_ref().is_some_and(Vec::is_empty) && (were_received || were_sent)
+}
+
 /// Merges another site's attributes into a record. Fails as a precondition does if nothing changes.
 fn merge_into(
     fields: &mut Fields,
@@ -81,6 +94,9 @@ fn merge_into(
     let merged = after.merge(update, now_ms);
     if merged == Merged::TooEarly {
         return Err(Error::Busy);
+    }
+    if removes_tags_without_stamp(update, &state, fields.modified_ms) {
+        after.tags.clear();
     }
     authority.check(before.protection, after.protection, now_ms)?;
     if !may_change(&before, &after) {

@@ -46,8 +46,9 @@ impl MultipartAttributes {
         let of_parts = |kind| checksums::of_parts(kind, &kept);
         let kind = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
         check_claims(claims, upload, size, of_parts)?;
+        let original = claims.original_etag.filter(|etag| etag.parts == count);
         Ok(Self {
-            etag: Etag { md5: md5_of(parts), parts: count },
+            etag: original.unwrap_or_else(|| Etag { md5: md5_of(parts), parts: count }),
             checksums: encode_checksums(of_parts(kind).as_slice()),
             table: Some(parts::encode(&table_of(parts, kind.algorithm))),
         })

@@ -67,6 +67,7 @@ reasons! {
     RemoteTargetMissing = 404 "XMinioAdminRemoteTargetNotFoundError" "The remote target does not exist",
     RemoteTargetNotDone = 501 "NotImplemented" "This remote target option is not supported; omit it",
     RemoteTargetUnanswered = 400 "XMinioAdminReplicationRemoteConnectionError" "The remote target cannot be used; check its address and credentials",
+    RemoteTargetUnsuitable = 400 "InvalidRequest" "The remote target cannot hold this rule's replicas",
     RemoteTargetUnversioned = 400 "RemoteTargetNotVersionedError" "The remote target's bucket is not versioned; enable versioning on it.",
     RemoteTargetWithoutLock = 400 "ReplicationDestinationMissingLockError" "The source bucket has object lock, but the remote target's bucket does not; enable object lock on it.",
     Reserved = 403 "XMinioInvalidIAMCredentials" "Credential is not allowed to be same as admin access key",

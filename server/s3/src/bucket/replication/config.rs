@@ -1,12 +1,14 @@
 //! The stored configuration of replication: the remote targets of buckets, and membership in a site group.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget, Site};
-use basalt_store::rules::replication::{Rule, SITE_RULE_PREFIX, TargetId};
+use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use basalt_store::{Bucket, Feature, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
+use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, HeaderName};
 
 use super::responses::ResponseState;
@@ -39,10 +41,22 @@ pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<
     }
 }
 
+/// Asks a remote target whether it can hold a rule's replicas.
+pub trait TargetCheck {
+    /// Fails only if the target is known to be unsuitable, and not if it is offline.
+    fn check<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        rule: &'a Rule,
+        target: &'a RemoteTarget,
+    ) -> LocalBoxFuture<'a, Result<(), AdminError>>;
+}
+
 pub struct ReplicationConfig {
     pub store: Store,
     pub identities: Identities,
     pub responses: ResponseState,
+    pub target_check: Box<dyn TargetCheck>,
 }
 
 impl ReplicationConfig {
@@ -68,6 +82,29 @@ impl ReplicationConfig {
         let target = self.identities.read::<RemoteTarget>(&name_of(&bucket.name, id)).await?;
         let target = target.filter(|target| target.source == bucket.incarnation.0);
         Ok(target.ok_or(AdminError::from(Reason::RemoteTargetMissing))?)
+    }
+
+    /// Checks the targets of the enabled rules, except for those that ask the same as a present rule.
+    pub(crate) async fn check_new_rules(
+        &self,
+        bucket: &Bucket,
+        rules: &Rules,
+    ) -> Result<(), S3Error> {
+        let demand = |rule: &Rule| {
+            let deletes = rule.sends_markers || rule.sends_removals;
+            rule.is_enabled.then(|| (rule.target, rule.prefix.clone(), deletes))
+        };
+        // Rules that cannot be read must remain replaceable.
+        let present = self.store.replication_queue().rules(bucket).await.ok().flatten();
+        let mut checked: BTreeSet<_> =
+            present.unwrap_or_default().0.iter().filter_map(demand).collect();
+        for rule in &rules.0 {
+            if demand(rule).is_some_and(|demand| checked.insert(demand)) {
+                let target = self.target(bucket, rule.target).await?;
+                self.target_check.check(bucket, rule, &target).await?;
+            }
+        }
+        Ok(())
     }
 
     pub async fn keep_target(

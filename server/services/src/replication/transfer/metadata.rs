@@ -4,23 +4,28 @@ use basalt_engine::record::{Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_jobs::PendingVersion;
 use basalt_s3::protocol::attributes;
-use basalt_s3::protocol::lock::{
-    HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
+use basalt_s3::protocol::lock::{HOLD, MODE, UNTIL, hold_name, mode_name};
+use basalt_s3::protocol::replication::{
+    ETAG, MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState,
 };
-use basalt_s3::protocol::replication::{MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState};
-use basalt_s3::protocol::tagging;
-use basalt_store::{DeletedState, ObjectInfo, PendingRemoval};
+use basalt_store::version::is_uuid;
+use basalt_store::{DeletedState, ObjectInfo, PendingRemoval, Stamps};
 use basalt_transport::outbound::Response;
 use basalt_wire::date;
 use basalt_wire::percent::encoded;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, StatusCode};
-use md5::{Digest, Md5};
 
 use crate::remote::{RemoteCall, RemoteError};
 
-use super::{KeyReplication, ReplicationOutcome};
+use super::documents::protection_in;
+use super::verification::flaw;
+use super::{
+    KeyReplication, Presence, ReplicationOutcome, check_id, header, is_from_basalt, tags_header,
+};
+
+fn is_from_minio(answer: &Response) -> bool {
+    header(answer, "server").is_some_and(|name| name.starts_with("MinIO"))
+}
 
 fn state_of(info: &ObjectInfo) -> SourceState {
     SourceState { modified_ms: info.modified_ms, stamps: info.stamps, ..SourceState::default() }
@@ -39,8 +44,25 @@ impl KeyReplication<'_> {
         &self,
         removal: &PendingRemoval,
     ) -> Result<ReplicationOutcome, RemoteError> {
-        let (id, is_there) = self.find(&removal.name, &removal.alias).await?;
-        if is_there {
+        let (mut id, mut presence) = self.find(&removal.name, &removal.alias).await?;
+        if id != removal.name && is_uuid(&removal.name) {
+            // Every target takes a UUID, so it has rejected the HEAD for lack of an SSE-C key.
+            (id, presence) = (removal.name.clone(), Presence::Opaque);
+        }
+        // MinIO applies a replicated delete even to a locked version.
+        if let Presence::Version(head) = &presence
+            && !removal.state.covers(
+                protection_in(head),
+                Stamps::default(),
+                self.store.runtime().wall().0,
+            )
+            && !self.is_basalt(head).await?
+        {
+            return Err(RemoteError::own(
+                "the replica has a retention or legal hold of its own at the target",
+            ));
+        }
+        if !matches!(presence, Presence::Absent) {
             let DeletedState { stamps, bypassed_until_ms, .. } = removal.state;
             let state = SourceState {
                 stamps,
@@ -83,8 +105,13 @@ impl KeyReplication<'_> {
         call: &mut RemoteCall,
         info: &ObjectInfo,
     ) -> Result<(), RemoteError> {
-        for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
-            call.set(name, &attributes::response_header_value(name, value))?;
+        let is_local = |name: &str| name == STATUS || name.starts_with("x-amz-restore");
+        for (name, value) in info.metadata.iter().filter(|(name, _)| !is_local(name)) {
+            // MinIO would store an encoded word as it is.
+            let is_literal = self.link.merges.get() == Some(false) && !value.is_ascii();
+            if !is_literal || call.set(name, value).is_err() {
+                call.set(name, &attributes::response_header_value(name, value))?;
+            }
         }
         let rule = self.rules.deciding(self.target, self.key, Some(&info.tags));
         let class = rule.and_then(|rule| rule.class.as_deref());
@@ -93,11 +120,9 @@ impl KeyReplication<'_> {
             class.unwrap_or(attributes::storage_class_name(info.class)),
         )?;
 
-        call.set("x-minio-source-etag", &info.etag.to_string())?;
+        call.set(ETAG, &info.etag.to_string())?;
         if !info.tags.is_empty() {
-            let pair =
-                |(key, value): &(String, String)| format!("{}={}", encoded(key), encoded(value));
-            call.set("x-amz-tagging", &info.tags.iter().map(pair).collect::<Vec<_>>().join("&"))?;
+            call.set("x-amz-tagging", &tags_header(&info.tags))?;
         }
         if let Some(retention) = self.binding(info) {
             call.set(MODE.as_str(), mode_name(retention.mode))?;
@@ -120,60 +145,51 @@ impl KeyReplication<'_> {
         self.set_state(call, SourceState { expired_retention, ..state_of(info) })
     }
 
-    /// Gives a version that is there the present tags and protection.
+    /// Gives a version that is there, as its `head` shows it, the present tags and protection.
     pub(super) async fn amend(
         &self,
         id: &str,
-        info: &ObjectInfo,
-        is_released: bool,
-    ) -> Result<Response, RemoteError> {
-        // A copy would change its ETag at MinIO, which rewrites it as one part.
-        if info.etag.parts > 0 && self.link.merges.get() != Some(true) {
-            let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
-            match self.amend_by_documents(id, info, is_released).await {
-                Err(remote_error) if unheard.contains(&remote_error.status) => {}
-                outcome => return outcome,
-            }
+        (info, pending): (&ObjectInfo, &PendingVersion),
+        head: &Response,
+    ) -> Result<(), RemoteError> {
+        if self.is_basalt(head).await? {
+            return self.amend_by_copy(id, info, pending.is_released).await;
         }
-        self.amend_by_copy(id, info, is_released).await
+        // Earlier releases did not keep the ETag of an original at MinIO.
+        if let Some(flaw) = flaw(info, head).filter(|_| !pending.is_replica) {
+            return Err(RemoteError::own(format!(
+                "the replica lacks its original's {flaw}; delete version {id} at the target, \
+                 and it is sent again"
+            )));
+        }
+        match self.amend_by_documents(id, (info, pending.is_released), head).await {
+            // Release 0.1.0 behind a proxy.
+            Err(error)
+                if error.status == Some(StatusCode::NOT_IMPLEMENTED) && !is_from_minio(head) =>
+            {
+                self.amend_by_copy(id, info, pending.is_released).await
+            }
+            result => result,
+        }
     }
 
-    async fn amend_by_documents(
-        &self,
-        id: &str,
-        info: &ObjectInfo,
-        is_released: bool,
-    ) -> Result<Response, RemoteError> {
-        let put = async |subresource: &str, document: String| {
-            let mut call =
-                self.call(Method::PUT, format!("{subresource}=&versionId={}", encoded(id)))?;
-            call.set("content-md5", &BASE64.encode(Md5::digest(&document)))?;
-            call.body = document.into();
-            self.remote.ask(call).await
-        };
-        let answer = put("tagging", tagging::document(&info.tags)).await?;
-        if let Some(retention) = self.binding(info) {
-            put("retention", retention_document(retention)).await?;
-        }
-        if info.protection.is_held || is_released {
-            put("legal-hold", hold_document(info.protection.is_held)).await?;
-        }
-        Ok(answer)
+    async fn is_basalt(&self, head: &Response) -> Result<bool, RemoteError> {
+        Ok(is_from_basalt(head) || !is_from_minio(head) && self.target_merges().await?)
     }
 
     /// Its retention, unless that is over.
-    fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
+    pub(super) fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
         let now_ms = self.store.runtime().wall().0;
         info.protection.retention.filter(|retention| now_ms < retention.until_ms)
     }
 
-    /// Onto itself.
-    async fn amend_by_copy(
+    /// Copies the version onto itself, which only Basalt takes as a change of metadata.
+    pub(super) async fn amend_by_copy(
         &self,
         id: &str,
         info: &ObjectInfo,
         is_released: bool,
-    ) -> Result<Response, RemoteError> {
+    ) -> Result<(), RemoteError> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         let source = format!("{}?versionId={}", self.remote.path(self.key), encoded(id));
         call.set("x-amz-copy-source", &source)?;
@@ -186,6 +202,8 @@ impl KeyReplication<'_> {
             // A target that ignores stamps would lift a hold of its own.
             call.headers.remove(HOLD);
         }
-        self.remote.ask(call).await
+        let answer = self.remote.ask(call).await?;
+        self.note_merging(&answer);
+        check_id(&answer, id)
     }
 }

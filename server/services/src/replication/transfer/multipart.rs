@@ -8,9 +8,10 @@ use basalt_engine::seam::Clock;
 use basalt_jobs::{Jobs, PendingVersion, UploadCheckpoint};
 use basalt_s3::names::checksum_type;
 use basalt_s3::protocol::attributes::unquoted;
+use basalt_s3::protocol::replication::ETAG;
 use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::xml;
-use basalt_store::{Body, ObjectInfo, ObjectPart};
+use basalt_store::{ObjectInfo, ObjectPart};
 use basalt_transport::outbound::Response;
 use basalt_wire::percent::encoded;
 use basalt_wire::xml::Writer;
@@ -21,7 +22,7 @@ use futures_util::{StreamExt, stream};
 use http::Method;
 use md5::{Digest, Md5};
 
-use super::{KeyReplication, ask_for_encryption, header, set_checksum};
+use super::{KeyReplication, Presence, ask_for_encryption, header, is_from_basalt, set_checksum};
 use crate::remote::{RemoteCall, RemoteError};
 
 const PARTS_IN_FLIGHT: usize = 16;
@@ -80,11 +81,16 @@ impl MultipartReplica<'_> {
             Err(error) if error.is_rejection() => self.abort(&upload).await,
             Err(_) => self.save_checkpoint(&mut upload).await,
         }
-        if result.is_ok() && (is_resumed || may_have_twin) {
+        let response = result?;
+        if is_resumed || may_have_twin {
             // The upload, or a copy that arrived before its completion, may have older tags or protection.
-            self.transfer.amend(self.id, self.info, self.version.is_released).await?;
+            if is_from_basalt(&response) {
+                self.transfer.amend_by_copy(self.id, self.info, self.version.is_released).await?;
+            } else if let Presence::Version(head) = self.transfer.head(self.id).await? {
+                self.transfer.amend(self.id, (self.info, self.version), &head).await?;
+            }
         }
-        result
+        Ok(response)
     }
 
     async fn create(&self) -> Result<UploadCheckpoint, RemoteError> {
@@ -133,7 +139,8 @@ impl MultipartReplica<'_> {
             if has_checksums {
                 set_checksum(&mut call, &part.checksums)?;
             } else if !has_md5_etags {
-                call.set("content-md5", &self.md5_of(part).await?)?;
+                let md5 = self.transfer.md5_of(self.version.name, self.info, part.span).await?;
+                call.set("content-md5", &md5)?;
             }
             let response =
                 self.transfer.upload(call, self.version.name, self.info, part.span).await?;
@@ -152,17 +159,6 @@ impl MultipartReplica<'_> {
                 Either::Right((None, _)) => return Ok(()),
             }
         }
-    }
-
-    /// Reads a part an extra time, for a target that can verify it in no other way.
-    async fn md5_of(&self, part: &ObjectPart) -> Result<String, RemoteError> {
-        let mut md5 = Md5::new();
-        if let Some(mut body) = self.transfer.open(self.version.name, self.info, part.span).await? {
-            while let Some(bytes) = body.next().await.map_err(RemoteError::own)? {
-                md5.update(bytes);
-            }
-        }
-        Ok(BASE64.encode(md5.finalize()))
     }
 
     fn has_same_etag(&self, checkpoint: &UploadCheckpoint) -> bool {
@@ -188,7 +184,7 @@ impl MultipartReplica<'_> {
         }
         let mut call = self.transfer.call(Method::POST, upload.query())?;
         self.transfer.describe_completion(&mut call, self.info)?;
-        call.set("x-minio-source-etag", &self.info.etag.to_string())?;
+        call.set(ETAG, &self.info.etag.to_string())?;
         call.set("x-minio-replication-actual-object-size", &self.info.size.to_string())?;
         call.body = document.finish().into();
         self.transfer.remote.ask(call).await

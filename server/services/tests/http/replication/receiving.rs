@@ -8,10 +8,10 @@ use basalt_store::Stamps;
 
 use super::*;
 
-const REQUEST: (&str, &str) = ("x-minio-source-replication-request", "true");
-const MARKER: (&str, &str) = ("x-minio-source-deletemarker", "true");
+pub(super) const REQUEST: (&str, &str) = ("x-minio-source-replication-request", "true");
+pub(super) const MARKER: (&str, &str) = ("x-minio-source-deletemarker", "true");
 
-fn id(number: u8) -> String {
+pub(super) fn id(number: u8) -> String {
     format!("00000000-0000-4000-8000-0000000000{number:02}")
 }
 
@@ -21,7 +21,7 @@ fn body(number: u8) -> Vec<u8> {
 }
 
 /// Of the version of that number, which was written in that minute.
-fn send_as(
+pub(super) fn send_as(
     world: &World,
     signer: (&'static str, &'static str),
     (method, number): (&'static str, u8),
@@ -44,11 +44,11 @@ fn send_as(
     )
 }
 
-fn send(world: &World, call: (&'static str, u8), more: &[(&str, &str)]) -> Response {
+pub(super) fn send(world: &World, call: (&'static str, u8), more: &[(&str, &str)]) -> Response {
     send_as(world, ROOT, call, more)
 }
 
-fn ids(world: &World) -> Vec<String> {
+pub(super) fn ids(world: &World) -> Vec<String> {
     let listed = world.ask("GET", "/bucket?versions", &[], b"");
     let mut ids: Vec<String> =
         listed.elements("VersionId").into_iter().map(str::to_owned).collect();
@@ -156,7 +156,8 @@ fn object_lock_holds_against_replication() {
     };
     let bypass = ("x-amz-bypass-governance-retention", "true");
     assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-03T00:00:00Z")).status, 200);
-    refused(&send(&world, ("DELETE", 1), &[bypass]), 403, "AccessDenied");
+    let state = SourceState::default().encode();
+    refused(&send(&world, ("DELETE", 1), &[bypass, (STATE, &state)]), 403, "AccessDenied");
     let shorter = [&retained("2013-06-01T00:00:00Z")[..], &[bypass]].concat();
     assert_eq!(send(&world, ("PUT", 1), &shorter).status, 200);
     let other_mode = [("x-amz-object-lock-mode", "COMPLIANCE"), shorter[1], bypass];
@@ -184,10 +185,12 @@ fn no_replica_takes_the_place_of_a_version() {
     assert_eq!(world.ask("PUT", "/bucket?versioning", &[], ENABLED).status, 200);
     let headers = |time| [REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", time)];
     let null = "/bucket/key?versionId=null";
-    for method in ["PUT", "PUT", "DELETE"] {
-        assert!(world.ask(method, null, &headers("2013-05-23T00:00:00Z"), b"").status < 300);
+    let source_etag = ("x-minio-source-etag", "d41d8cd98f00b204e9800998ecf8427e");
+    for (method, count) in [("PUT", 2), ("PUT", 2), ("DELETE", 1)] {
+        let headers = [&headers("2013-05-23T00:00:00Z")[..], &[source_etag]].concat();
+        assert!(world.ask(method, null, &headers, b"").status < 300);
+        assert_eq!((ids(&world).len(), world.ask("GET", null, &[], b"").text()), (count, "own"));
     }
-    assert_eq!((ids(&world).len(), world.ask("GET", null, &[], b"").text()), (2, "own"));
     refused(&world.ask("PUT", null, &headers("2014-01-01T00:00:00Z"), b""), 400, "InvalidArgument");
     refused(&world.ask("DELETE", null, &[REQUEST], b""), 400, "InvalidRequest");
     let sealed = ("x-minio-replication-server-side-encryption-sealed-key", "a");

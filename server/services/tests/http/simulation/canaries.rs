@@ -168,6 +168,7 @@ impl Canary {
             has_session: self == Self::LocalSessions,
             has_events: self == Self::LostEvents,
             resyncs: false,
+            deletes_like_minio: false,
             lifecycles,
             keys: &["key"],
             rounds: 3,
@@ -207,12 +208,12 @@ fn with_stamp(head: TestRequest, name: &str, value: u64) -> TestRequest {
     head.with(STATE, &state.to_string())
 }
 
-fn without_headers(mut head: TestRequest, prefix: &str) -> TestRequest {
+pub(super) fn without_headers(mut head: TestRequest, prefix: &str) -> TestRequest {
     head.headers.retain(|(name, _)| !name.starts_with(prefix));
     head
 }
 
-fn sign_again(world: &World, site: usize, mut head: TestRequest) -> TestRequest {
+pub(super) fn sign_again(world: &World, site: usize, mut head: TestRequest) -> TestRequest {
     head.scope.timestamp = head.header("x-amz-date").unwrap().to_owned();
     head.signer = ROOTS[site];
     if world.options.topology == Topology::Sites {

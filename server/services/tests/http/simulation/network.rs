@@ -9,9 +9,11 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_fixture::node::incoming;
 use basalt_fixture::world::Response;
+use basalt_s3::protocol::replication::{MARKER, STATE, SourceState};
 use basalt_transport::outbound::testing::Mock;
 use basalt_transport::outbound::{self, OutboundRequest, Transport};
 
+use super::canaries::{sign_again, without_headers};
 use super::faults::Fault;
 use super::world::{Call, World};
 
@@ -85,9 +87,22 @@ async fn exchange(world: Rc<World>, from: usize, to: Host, call: Call) -> Option
     response
 }
 
+/// Strips the state from the first delete of a version. MinIO sends a release of a legal hold
+/// separately, so a delete that carries one stays as it is.
+fn like_minio(world: &World, to: Host, Call { mut head, body }: Call) -> Call {
+    let state = head.header(STATE).and_then(|text| serde_json::from_str::<SourceState>(text).ok());
+    if let (Host::Site(site), "DELETE", None) = (to, head.method, head.header(MARKER))
+        && state.is_some_and(|state| state.if_sent_as.is_none() && state.stamps.hold_ms == 0)
+    {
+        head = sign_again(world, site, without_headers(head, STATE));
+    }
+    Call { head, body }
+}
+
 async fn deliver(world: &World, from: usize, to: Host, call: Call) -> Option<Response> {
     let (to, Call { head, body }) = match world.canary {
         Some(canary) => canary.rewrite_message(world, to, call)?,
+        None if world.options.deletes_like_minio => (to, like_minio(world, to, call)),
         None => (to, call),
     };
     if !matches!(head.method, "GET" | "HEAD") && !head.path.starts_with("/minio/") {

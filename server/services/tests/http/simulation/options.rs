@@ -44,6 +44,8 @@ pub(super) struct Options {
     pub has_events: bool,
     /// The operator resyncs the second deployment while the clients write.
     pub resyncs: bool,
+    /// Deletes of versions arrive as MinIO sends them, without the bypass that allowed them.
+    pub deletes_like_minio: bool,
     /// By deployment.
     pub lifecycles: Vec<Lifecycle>,
     pub keys: &'static [&'static str],
@@ -93,6 +95,7 @@ impl Options {
             has_events: prng.below(4) == 0,
             // With two-way bucket replication, a resync restores the versions whose delete is still queued.
             resyncs: topology != TwoWay && prng.below(6) == 0,
+            deletes_like_minio: matches!(topology, OneWay | MovedTarget) && prng.coin(),
             // More than the longest backoff of a target and that of a key together.
             convergence_time: Duration::from_secs(150),
         }
