@@ -149,7 +149,7 @@ pub fn lock_document(lock: Lock) -> String {
 }
 
 /// An empty document asks for no retention.
-pub(crate) fn parse_retention(document: &[u8]) -> Result<RequestedLock, S3Error> {
+pub fn parse_retention(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["Retention", "ObjectLockRetention"])?;
     root.allow_only(&["Mode", "RetainUntilDate"], &[])?;
@@ -172,7 +172,7 @@ pub fn retention_document(retention: Retention) -> String {
     xml.finish()
 }
 
-pub(crate) fn parse_hold(document: &[u8]) -> Result<RequestedLock, S3Error> {
+pub fn parse_hold(document: &[u8]) -> Result<RequestedLock, S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &["LegalHold", "ObjectLockLegalHold"])?;
     root.allow_only(&["Status"], &[])?;

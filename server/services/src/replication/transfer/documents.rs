@@ -6,7 +6,8 @@
 
 use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
-use basalt_s3::protocol::lock::{RequestedLock, hold_document, retention_document};
+use basalt_s3::error::S3Error;
+use basalt_s3::protocol::lock::{self, RequestedLock, hold_document, retention_document};
 use basalt_s3::protocol::tagging;
 use basalt_store::ObjectInfo;
 use basalt_store::rules::merge::weakens;
@@ -37,6 +38,28 @@ fn shows_same_tags(head: &Response, info: &ObjectInfo) -> bool {
 }
 
 impl KeyReplication<'_> {
+    /// As [`protection_in`], of an SSE-C replica, whose HEAD needs the key.
+    pub(super) async fn ask_for_protection(
+        &self,
+        id: &str,
+    ) -> Result<ObjectLockState, RemoteError> {
+        let ask = async |subresource: &str, parse: fn(&[u8]) -> Result<RequestedLock, S3Error>| {
+            let call =
+                self.call(Method::GET, format!("{subresource}=&versionId={}", encoded(id)))?;
+            match self.remote.ask(call).await {
+                Ok(response) => Ok(parse(&response.body).unwrap_or_default()),
+                Err(error) if error.status.is_some_and(|status| status.is_client_error()) => {
+                    Ok(RequestedLock::default())
+                }
+                Err(error) => Err(error),
+            }
+        };
+        Ok(ObjectLockState {
+            retention: ask("retention", lock::parse_retention).await?.retention,
+            is_held: ask("legal-hold", lock::parse_hold).await?.is_held == Some(true),
+        })
+    }
+
     /// Attempts every change, so that a rejected one does not hold back the others.
     pub(super) async fn amend_by_documents(
         &self,
@@ -67,14 +90,15 @@ impl KeyReplication<'_> {
         result
     }
 
-    /// The target keeps a stronger retention, unless a client has bypassed governance here.
+    /// The target keeps a stronger retention, unless the last change here has bypassed governance.
     fn retention_change(
         &self,
         id: &str,
         info: &ObjectInfo,
         theirs: Option<Retention>,
     ) -> Result<Option<RemoteCall>, RemoteError> {
-        let (own, was_bypassed) = (self.binding(info), info.stamps.bypass_ms > 0);
+        let (own, stamps) = (self.binding(info), info.stamps);
+        let was_bypassed = stamps.bypass_ms > 0 && stamps.bypass_ms >= stamps.retention_ms;
         let is_needed = match own {
             None => was_bypassed,
             Some(_) => {

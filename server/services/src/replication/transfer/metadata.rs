@@ -50,14 +50,19 @@ impl KeyReplication<'_> {
             (id, presence) = (removal.name.clone(), Presence::Opaque);
         }
         // MinIO applies a replicated delete even to a locked version.
-        if let Presence::Version(head) = &presence
-            && !removal.state.covers(
-                protection_in(head),
-                Stamps::default(),
-                self.store.runtime().wall().0,
-            )
-            && !self.is_basalt(head).await?
-        {
+        let is_covered = |protection| {
+            removal.state.covers(protection, Stamps::default(), self.store.runtime().wall().0)
+        };
+        let is_protected = match &presence {
+            Presence::Version(head) => {
+                !is_covered(protection_in(head)) && !self.is_basalt(head).await?
+            }
+            Presence::Opaque => {
+                !self.target_merges().await? && !is_covered(self.ask_for_protection(&id).await?)
+            }
+            _ => false,
+        };
+        if is_protected {
             return Err(RemoteError::own(
                 "the replica has a retention or legal hold of its own at the target",
             ));
