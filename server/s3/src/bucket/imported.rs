@@ -108,7 +108,7 @@ impl ImportedBucket {
         document: &[u8],
         is_tier: &dyn Fn(&str) -> bool,
     ) -> Result<(), S3Error> {
-        let (rules, filters) = super::lifecycle::document::parse(document)?;
+        let (rules, filters) = super::lifecycle::document::parse_from_minio(document)?;
         super::lifecycle::check_against_lock(&rules, self.lock.is_some())?;
         if let Some(tier) = rules.0.iter().flat_map(|rule| rule.tiers()).find(|tier| !is_tier(tier))
         {

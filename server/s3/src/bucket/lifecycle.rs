@@ -58,9 +58,14 @@ impl BucketApi {
         text: &[u8],
         minimum_size: Option<&str>,
     ) -> Result<(), S3Error> {
-        let has_lock = self.store.buckets().get(bucket).await?.lock.is_some();
-        let (mut rules, filters) = document::parse(text)?;
-        check_against_lock(&rules, has_lock)?;
+        let found = self.store.buckets().get(bucket).await?;
+        // A client that changes one rule puts the imported ones again.
+        let (mut rules, filters) = match found.incarnation == self.store.minio().incarnation(bucket)
+        {
+            true => document::parse_from_minio(text)?,
+            false => document::parse(text)?,
+        };
+        check_against_lock(&rules, found.lock.is_some())?;
         self.check_tiers_of(&rules).await?;
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
             rule.id = format!("{:032x}", self.store.runtime().random_u128());

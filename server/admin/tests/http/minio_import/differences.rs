@@ -167,6 +167,22 @@ fn lifecycle_rules_that_may_delete_more() {
 }
 
 #[test]
+fn a_size_filter_beside_the_expiry_of_deleted_keys_is_imported_and_can_be_put_again() {
+    let (world, mut minio) = (World::new(1), Minio::new());
+    let document = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter>\
+                    <ObjectSizeLessThan>9</ObjectSizeLessThan></Filter><DelMarkerExpiration>\
+                    <Days>1</Days></DelMarkerExpiration></Rule></LifecycleConfiguration>";
+    minio.0.bucket_with("data", &[("LifecycleConfigXML", document)]);
+    minio.import(&world);
+    let rules = world.ask("GET", "/data?lifecycle", &[], b"");
+    assert_eq!(rules.element("ObjectSizeLessThan"), "9");
+    assert_eq!(world.ask("PUT", "/new", &[], b"").status, 200);
+    for (target, status) in [("/data?lifecycle", 200), ("/new?lifecycle", 400)] {
+        assert_eq!(world.ask("PUT", target, &[], &rules.body).status, status);
+    }
+}
+
+#[test]
 fn credentials_of_a_provider_that_is_not_configured() {
     let mut minio = Minio::new();
     let claims = json!({ "sa-policy": "inherited-policy", "ldapUser": "uid=a,dc=corp" });

@@ -39,6 +39,20 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, S3Error> {
 }
 
 pub fn parse(document: &[u8]) -> Result<(Rules, Vec<FilterSyntax>), S3Error> {
+    let (rules, spellings) = parse_from_minio(document)?;
+    if rules.0.iter().any(|rule| rule.deleted_days.is_some() && !rule.filter.matches_by_key_only())
+    {
+        return filter_is_not_allowed();
+    }
+    Ok((rules, spellings))
+}
+
+fn filter_is_not_allowed<T>() -> Result<T, S3Error> {
+    invalid(format!("{DELETED} and {UPLOADS} cannot be filtered by tags or sizes."))
+}
+
+/// As [`parse`], but allows a size filter beside `DelMarkerExpiration`, which ignores it.
+pub fn parse_from_minio(document: &[u8]) -> Result<(Rules, Vec<FilterSyntax>), S3Error> {
     // Some SDKs call it by the name of its type.
     let root = xml::parse_as(document, &[ROOT, "BucketLifecycleConfiguration"])?;
     // MinIO exports when its rules were changed.
@@ -88,8 +102,10 @@ fn rule(element: &Element) -> Result<Rule, S3Error> {
     if ACTIONS.iter().all(|name| element.child(name).is_none()) {
         return invalid("At least one action needs to be specified in a rule");
     }
-    if rule.deleted_days.or(rule.upload_days).is_some() && !rule.filter.matches_by_key_only() {
-        return invalid(format!("{DELETED} and {UPLOADS} cannot be filtered by tags or sizes."));
+    if (rule.upload_days.is_some() && !rule.filter.matches_by_key_only())
+        || (rule.deleted_days.is_some() && !rule.filter.tags.is_empty())
+    {
+        return filter_is_not_allowed();
     }
     Ok(rule)
 }
