@@ -90,6 +90,9 @@ impl S3Api {
         if let Some(origin) = request.origin.as_mut().filter(|_| drops_slash) {
             leading_slash::normalize(&mut origin.key)?;
         }
+        if self.auth.compat.get().drops_leading_slash {
+            leading_slash::check_replica(method, &request)?;
+        }
         request.is_anonymous = is_anonymous;
         if matches!(
             request.operation,

@@ -51,6 +51,7 @@ pub struct Settings {
     base_config: Arc<BaseConfig>,
     /// Set from the core's start until it has applied the stored settings.
     unread_since: Rc<Cell<Option<Moment>>>,
+    has_read_value: Rc<Cell<bool>>,
     unusable_targets: Rc<RefCell<UnusableTargets>>,
 }
 
@@ -69,6 +70,7 @@ impl Settings {
             identities,
             base_config,
             unread_since: Rc::default(),
+            has_read_value: Rc::default(),
             unusable_targets: Rc::default(),
         }
     }
@@ -76,6 +78,11 @@ impl Settings {
     /// Whether this core has just started and has not yet applied the stored settings.
     pub fn are_unread(&self) -> bool {
         self.unread_since.get().is_some()
+    }
+
+    /// Whether this core has applied settings that were stored, rather than found that there are none.
+    pub fn has_read_value(&self) -> bool {
+        self.has_read_value.get()
     }
 
     /// Whether the stored settings may define an event target that this core could not load.
@@ -335,6 +342,7 @@ fn follow<'a>(
                         }
                     }
                     settings.unusable_targets.replace(unusable);
+                    settings.has_read_value.set(true);
                     seen = value;
                     unread_since.set(None);
                 }

@@ -36,9 +36,8 @@ impl Server {
             return Ok(None);
         }
         let mut waited = Duration::ZERO;
-        // The stored settings decide about root's access, and what keys and policies mean.
-        let needs_settings = || operation.is_none() && self.inner.settings.are_unread();
-        while gate.admission() == Admission::Nothing || needs_settings() {
+        // The import always stores settings. They decide about root, and what keys and policies mean.
+        while gate.admission() == Admission::Nothing || !self.inner.settings.has_read_value() {
             if waited >= START_TIMEOUT {
                 let text = "The server is starting on MinIO's drives; try again later.";
                 return Err(S3Error::new(Code::ServiceUnavailable, text));

@@ -56,6 +56,19 @@ fn every_request_that_names_a_key_drops_it() {
 }
 
 #[test]
+fn a_replica_with_a_slash_is_refused_and_replaces_no_other_object() {
+    let world = compatible();
+    assert_eq!(world.ask("PUT", "/bucket/a", &[], b"own").status, 200);
+    let headers = [("x-minio-source-replication-request", "true")];
+    for (method, query) in [("PUT", ""), ("POST", "?uploads"), ("DELETE", "")] {
+        let response = world.ask(method, &format!("/bucket//a{query}"), &headers, b"");
+        refused(&response, 400, "InvalidArgument");
+        assert_eq!(response.element("ArgumentValue"), "/a");
+    }
+    assert_eq!(world.ask("GET", "/bucket/a", &[], b"").text(), "own");
+}
+
+#[test]
 fn a_slash_passes_no_denial() {
     let world = compatible();
     let policy = r#"{"Version": "2012-10-17", "Statement": [
