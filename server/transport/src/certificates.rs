@@ -5,6 +5,7 @@
 //! Each core loads the files and reloads them when they change. If reloading fails, it logs the
 //! error and keeps the previous certificates.
 
+mod ca_flag;
 mod pair;
 
 use std::borrow::Cow;
@@ -16,7 +17,7 @@ use std::{fmt, fs};
 use basalt_wire::text_encoding;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -172,16 +173,18 @@ impl TrustRoots {
         }
         let directory = self.directory.as_deref().unwrap_or(Path::new("/etc/ssl"));
         let unusable = |error: &dyn fmt::Display| CertificateLoadError::new(directory, error);
+        let (roots, algorithms) = (Arc::new(roots), provider.signature_verification_algorithms);
         let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
+            WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()
                 .map_err(|error| unusable(&error))?;
+        let verifier = CaOrPinnedVerifier { known, verifier, roots, algorithms };
         let versions = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?;
         let mut config = versions
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(CaOrPinnedVerifier { known, verifier }))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
         config.alpn_protocols = vec![protocol.to_vec()];
         Ok(Arc::new(config))
@@ -200,7 +203,8 @@ pub(crate) fn insecure_client_config() -> Result<Arc<ClientConfig>, rustls::Erro
     ))
 }
 
-/// Accepts any certificate, but still verifies that the server has its key.
+/// Accepts any certificate, even one that webpki cannot parse or whose key is too short for it. The
+/// handshake's signature is not verified either: an attacker could sign with a certificate of its own.
 #[derive(Debug)]
 struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
@@ -218,35 +222,38 @@ impl ServerCertVerifier for AcceptAnyCertificate {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
+        // GnuTLS takes the first that fits its type of key, and 1024 bits are too few for this one.
+        schemes.sort_by_key(|scheme| *scheme == SignatureScheme::RSA_PSS_SHA512);
+        schemes
     }
 }
 
-/// Trusts CA-signed certificates and exact matches of those in this node's files. Self-signed
-/// certificates often have the CA flag, which normal verification rejects for a server.
+/// Trusts CA-signed certificates and exact matches of those in this node's files, with or without
+/// the CA flag.
 #[derive(Debug)]
 struct CaOrPinnedVerifier {
     known: Vec<CertificateDer<'static>>,
     verifier: Arc<WebPkiServerVerifier>,
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for CaOrPinnedVerifier {
@@ -265,7 +272,18 @@ impl ServerCertVerifier for CaOrPinnedVerifier {
                 return Ok(ServerCertVerified::assertion());
             }
         }
-        self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        let verified = self.verifier.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        );
+        verified.or_else(|error| {
+            let trust = (&*self.roots, self.algorithms.all);
+            let verified = ca_flag::verify((end_entity, intermediates), trust, server_name, now);
+            verified.unwrap_or(Err(error)).map(|()| ServerCertVerified::assertion())
+        })
     }
 
     fn verify_tls12_signature(

@@ -60,7 +60,7 @@ fn read_key(
     let bytes = read_pem(file)?;
     let encrypted: [&[u8]; 2] = [b"-----BEGIN ENCRYPTED", b"Proc-Type: 4,ENCRYPTED"];
     if bytes
-        .split(|byte| *byte == b'\n')
+        .split(|byte| matches!(byte, b'\n' | b'\r'))
         .any(|line| encrypted.iter().any(|one| line.starts_with(one)))
     {
         return Err(unusable(&"the key is encrypted").with_remedy(

@@ -181,6 +181,16 @@ impl Text {
 fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
     let inside =
         text.strip_prefix('(').ok_or_else(|| format!("{text:?} has no opening parenthesis"))?;
+    after_parenthesis(text, inside, depth)
+}
+
+/// As [`one`], where `inside` is the part of `text` after the opening parenthesis. As in MinIO and
+/// Active Directory, parentheses may be doubled, and left out after `!`.
+fn after_parenthesis<'a>(
+    text: &str,
+    inside: &'a str,
+    depth: usize,
+) -> Result<(Filter, &'a str), String> {
     if depth > DEPTH_MAX {
         return Err(format!("the filter is nested more than {DEPTH_MAX} levels deep"));
     }
@@ -193,6 +203,11 @@ fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
                 rest = after.trim_start();
             }
             (if operator == '&' { Filter::And(all) } else { Filter::Or(all) }, rest)
+        }
+        Some('(') => one(inside, depth + 1)?,
+        Some('!') if !inside[1..].trim_start().starts_with('(') => {
+            let (filter, rest) = after_parenthesis(text, &inside[1..], depth + 1)?;
+            return Ok((Filter::Not(Box::new(filter)), rest));
         }
         Some('!') => {
             let (filter, rest) = one(inside[1..].trim_start(), depth + 1)?;
@@ -227,7 +242,7 @@ fn item(text: &str) -> Result<Filter, String> {
         _ => (Comparison::Equal, name),
     };
     let name = name.trim();
-    let is_plain = |one: char| one.is_ascii_alphanumeric() || matches!(one, '-' | '.' | ';');
+    let is_plain = |one: char| !one.is_whitespace() && one != '(';
     if name.is_empty() || !name.chars().all(is_plain) {
         return Err(wrong());
     }
@@ -268,6 +283,7 @@ mod tests {
         assert_eq!(encode("(m:1.2:=%d)"), b"\xa9\x16\x81\x031.2\x82\x01m\x83\x0cuid=ann,dc=x");
         assert_eq!(encode("(m:dn:=x)"), b"\xa9\x09\x82\x01m\x83\x01x\x84\x01\xff");
         assert_eq!(["(a>=1)", "(a<=1)", "(a~=1)"].map(|text| encode(text)[0]), [0xa5, 0xa6, 0xa8]);
+        assert_eq!(encode("((&((a_b=1))(!c=2)))"), encode("(&(a_b=1)(!(c=2)))"));
         assert_eq!(encode(" (|(a>=1) (b~=x)) "), encode("(|(a>=1)(b~=x))"));
     }
 
