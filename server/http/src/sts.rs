@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::{Holder, Identities, TemporaryCredentials};
-use basalt_iam::policy::{ACCOUNT, Policy, PolicyError, PolicyOwner};
+use basalt_iam::policy::{ACCOUNT, Policy, PolicyError, PolicyOwner, compact};
 use basalt_iam::providers::{ldap, openid};
 use basalt_notify::trace::Signer;
 use basalt_s3::auth::{self, Arrival, AuthHead, Authorizer};
@@ -24,6 +24,7 @@ use basalt_s3::protocol::payload::Payload;
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target, parse_decimal};
 use basalt_wire::date::iso;
+use basalt_wire::text_encoding::BYTE_ORDER_MARK;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -112,7 +113,7 @@ impl TokenService {
         let wanted = CredentialOptions::read(&form)?;
         let lasting = Duration::from_secs(wanted.seconds.unwrap_or(SECONDS));
         let (identities, holder) = (&self.identities, Holder::User(&owner.name));
-        let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
+        let made = identities.make_temporary(holder, lasting, wanted.policy.as_deref()).await?;
         let told = document("AssumeRoleResponse", "AssumeRoleResult", &made, assumed_user);
         Ok(response::xml(told))
     }
@@ -143,36 +144,35 @@ fn unsupported(action: &str) -> S3Error {
 }
 
 /// The duration and session policy requested for temporary credentials.
-struct CredentialOptions<'a> {
+struct CredentialOptions {
     seconds: Option<u64>,
     /// It has to allow things as well.
-    policy: Option<&'a str>,
+    policy: Option<String>,
 }
 
-impl<'a> CredentialOptions<'a> {
-    fn read(form: &'a Query) -> Result<Self, S3Error> {
+impl CredentialOptions {
+    fn read(form: &Query) -> Result<Self, S3Error> {
         let seconds = |text| {
             parse_decimal(text)
                 .filter(|seconds| (SECONDS_MIN..=SECONDS_MAX).contains(seconds))
                 .ok_or_else(|| invalid("DurationSeconds must be a number from 900 to 31536000."))
         };
         let seconds = form.filled("DurationSeconds").map(seconds).transpose()?;
-        let policy = form.filled("Policy");
-        if let Some(policy) = policy {
-            if policy.chars().count() > POLICY_CHARACTERS_MAX {
-                return Err(invalid("The Policy has more than 2048 characters."));
-            }
-            Policy::accept(policy.as_bytes(), PolicyOwner::User).map_err(
-                |PolicyError { reason, .. }| {
-                    S3Error::new(
-                        Code::MalformedPolicy,
-                        format!("The Policy is not valid: {reason}."),
-                    )
-                },
-            )?;
-        }
-        Ok(Self { seconds, policy })
+        Ok(Self { seconds, policy: form.filled("Policy").map(session_policy).transpose()? })
     }
+}
+
+/// Checks a session policy, and removes its white space, which would only lengthen the token.
+fn session_policy(text: &str) -> Result<String, S3Error> {
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).as_bytes();
+    let packed = String::from_utf8(compact(text).collect()).expect("only ASCII was removed");
+    if packed.chars().count() > POLICY_CHARACTERS_MAX {
+        return Err(invalid("The Policy has more than 2048 characters without white space."));
+    }
+    Policy::accept(text, PolicyOwner::User).map_err(|PolicyError { reason, .. }| {
+        S3Error::new(Code::MalformedPolicy, format!("The Policy is not valid: {reason}."))
+    })?;
+    Ok(packed)
 }
 
 /// The response that carries credentials; `more` precedes them.

@@ -95,6 +95,7 @@ pub use staging::stage::BytesSource;
 pub use store::Store;
 pub use upload::Uploads;
 pub use upload::checksums::Hasher;
+pub use upload::large_put::PUT_BYTES_MAX;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
 pub use upload::streaming::PIECE_BYTES;
 pub use upload::sweep::UploadSweepCounts;

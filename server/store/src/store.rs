@@ -103,6 +103,7 @@ impl Layers {
             replication_queue: replication_queue.clone(),
             objects: objects.clone(),
             part_bytes_min: deployment.part_bytes_min,
+            one_payload_bytes_max: crate::upload::large_put::ONE_PAYLOAD_BYTES_MAX.into(),
         });
         Self {
             sets,

@@ -6,12 +6,14 @@ mod attributes;
 pub(crate) mod checksums;
 mod completion;
 pub(crate) mod internal;
+pub(crate) mod large_put;
 mod list;
 mod minio;
 pub(crate) mod multipart;
 pub(crate) mod streaming;
 pub(crate) mod sweep;
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -150,6 +152,8 @@ pub struct UploadsState {
     pub(crate) replication_queue: Rc<QueueState>,
     pub(crate) objects: Rc<ObjectsState>,
     pub(crate) part_bytes_min: u64,
+    /// A larger PUT is written in parts. Only tests change it.
+    pub(crate) one_payload_bytes_max: Cell<u64>,
 }
 
 impl Uploads {

@@ -32,6 +32,9 @@ pub use redirect::Scope;
 pub use retry::{Retries, is_transient, retry_after};
 pub use url::{Origin, host_and_port, masked, redacted};
 
+/// Header fields of one HTTP message, in either direction. 2 KiB of user metadata can have 1,050 names.
+pub const FIELDS_MAX: usize = 1200;
+
 /// One request.
 #[derive(Clone, Debug)]
 pub struct OutboundRequest {

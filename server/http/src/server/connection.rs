@@ -8,6 +8,7 @@
 //! and Transfer-Encoding, and rejects obsolete line folding, conflicting lengths and malformed
 //! chunks.
 
+mod large_head;
 mod suspension;
 
 use std::convert::Infallible;
@@ -26,6 +27,7 @@ use basalt_s3::limits::timeouts::{
 };
 use basalt_s3::stats::RequestCounters;
 use basalt_store::payload::pace::Pace;
+use basalt_transport::outbound::FIELDS_MAX;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
@@ -33,10 +35,10 @@ use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 
 use super::Server;
+use large_head::LargeHeadStream;
 use suspension::SuspendingStream;
 
-/// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
-/// are lower, are the service's.
+/// A longer head is not read to its end. The router enforces S3's own limits, which are lower.
 const HEAD_BYTES_MAX: usize = 30 << 10;
 /// Discarded input is read in pieces of this size, and the task yields after this many pieces.
 const DROPPED_BYTES: usize = 16 << 10;
@@ -127,10 +129,13 @@ pub(crate) async fn serve<S, F, B>(
     let StreamObservers { watch, counters, pace, lacks_room } = observers;
     let stream = MonitoredStream { stream, watch: Rc::clone(&watch), counters, is_shut: false };
     let stream = SuspendingStream::new(stream, Rc::clone(&watch), runtime.clone(), pace);
+    let stream = LargeHeadStream::new(stream, Rc::clone(&watch));
+    // With more than 100 fields, hyper allocates two tables for each request, but touches only the entries in use.
     let mut connection = pin!(
         http1::Builder::new()
             .max_buf_size(buffer_bytes)
             .max_header_size(HEAD_BYTES_MAX)
+            .max_headers(FIELDS_MAX)
             .auto_date_header(false)
             .serve_connection(stream, service)
     );

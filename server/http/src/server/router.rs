@@ -24,7 +24,9 @@ use basalt_wire::client_address::ClientAddress;
 use basalt_wire::date;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
+use http::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER,
+};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 
@@ -364,6 +366,16 @@ fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), S3Error> {
     // The client does not choose the length of its session token.
     let counted = headers.iter().filter(|(name, _)| *name != "x-amz-security-token");
     let bytes: usize = counted.map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if bytes <= HEADERS_BYTES_MAX {
+        return Ok(());
+    }
+    // User metadata counts as in its own limit: without the prefix, and not again in the signature's list.
+    let names = headers.keys().map(HeaderName::as_str);
+    let of_user = names.filter(|name| name.starts_with(attributes::USER_PREFIX));
+    let is_listed = headers.contains_key(AUTHORIZATION);
+    let overhead =
+        |name: &str| attributes::USER_PREFIX.len() + usize::from(is_listed) * (name.len() + 1);
+    let bytes = bytes.saturating_sub(of_user.map(overhead).sum());
     if bytes > HEADERS_BYTES_MAX {
         let text = format!("The headers have {bytes} bytes; {HEADERS_BYTES_MAX} are allowed.");
         let failure = S3Error::new(Code::HeadersTooLarge, text);

@@ -125,7 +125,7 @@ impl TokenService {
         &self,
         guest: &FederatedUser,
         seconds: u64,
-        wanted: &CredentialOptions<'_>,
+        wanted: &CredentialOptions,
         arrival: Arrival,
     ) -> Result<TemporaryCredentials, S3Error> {
         let identities = &self.identities;
@@ -152,7 +152,7 @@ impl TokenService {
             check_federated_user(guest, &policies, wanted.seconds.unwrap_or(seconds), arrival)?;
         }
         let (lasting, holder) = (Duration::from_secs(seconds), Holder::Federated(guest));
-        let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
+        let made = identities.make_temporary(holder, lasting, wanted.policy.as_deref()).await?;
         if made.token.len() > SESSION_TOKEN_BYTES_MAX {
             return Err(too_long(&made));
         }

@@ -48,8 +48,14 @@ fn begin_slowly(world: &World, (method, target, headers, body): RequestSpec<'_>)
 
 #[test]
 fn a_long_copy_gets_the_announced_version_id_although_another_write_overtakes_it() {
-    let world = versioned();
-    let pipe = begin_slowly(&world, ("PUT", "/bucket/copy", &[SOURCE, ENCRYPTION], b""));
+    overtake_a_long_copy(&versioned());
+    let in_parts = versioned();
+    in_parts.store.uploads().limit_single_payloads(SIZE as u64 - 1);
+    overtake_a_long_copy(&in_parts);
+}
+
+fn overtake_a_long_copy(world: &World) {
+    let pipe = begin_slowly(world, ("PUT", "/bucket/copy", &[SOURCE, ENCRYPTION], b""));
     let other = world.ask("PUT", "/bucket/copy", &[], b"other");
     let copied = world.end(pipe);
     assert!(is_kept_alive(&copied) && copied.status == 200, "{copied:?}");

@@ -45,6 +45,15 @@ fn request_heads() {
             format!("GET /bucket HTTP/1.1\r\nhost: h\r\nx: {value}\r\n\r\n").as_bytes(),
         )
     });
+    check("header fields", 1200, 403, |count| {
+        let fields = "x: v\r\n".repeat(count - 1);
+        send_head(&world, format!("GET /bucket HTTP/1.1\r\nhost: h\r\n{fields}\r\n").as_bytes())
+    });
+    let smuggling = format!(
+        "PUT /bucket/a HTTP/1.1\r\ncontent-length: {}\r\n\r\nGET / HTTP/1.1\r\nhost: h\r\n\r\n",
+        u64::MAX
+    );
+    assert_eq!(send_head(&world, smuggling.as_bytes()).status, 431);
     check("path and query", 16 << 10, 200, |bytes| {
         world.ask("GET", &format!("/bucket?x={}", letters(bytes - "/bucketx=".len())), &[], b"")
     });
@@ -70,7 +79,7 @@ fn objects() {
     check("user metadata", 2 << 10, 200, |bytes| {
         world.ask("PUT", "/bucket/key", &[("x-amz-meta-n", &letters(bytes - 1))], b"")
     });
-    check("single PUT, part, copy", 5 << 30, 100, |bytes| {
+    check("single PUT, POST upload, copy", 5 << 40, 100, |bytes| {
         let request = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD")
             .with("content-length", &bytes.to_string())
             .with("expect", "100-continue");
@@ -256,7 +265,10 @@ fn policies() {
         world.send(&request.sign_unsaid(form.as_bytes()), form.as_bytes())
     };
     check("session policy", 2048, 200, |count| {
-        assume_role(format!("Policy={}", basalt_wire::percent::encoded(&policy(count, ""))))
+        let indented = policy(count, "").replace(',', &format!(",\r\n{}", " ".repeat(4000)));
+        let made = assume_role(format!("Policy={}", basalt_wire::percent::encoded(&indented)));
+        assert!(made.element("SessionToken").len() < 8 << 10, "the token has the white space");
+        made
     });
     check("life of temporary credentials", 31_536_000, 200, |seconds| {
         assume_role(format!("DurationSeconds={seconds}"))

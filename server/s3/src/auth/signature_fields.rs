@@ -185,7 +185,9 @@ pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Resul
     if headers.get_all(http::header::HOST).iter().count() > 1 {
         return Err(denied("The request has more than one host header."));
     }
-    let is_signed = |name: &str| names.binary_search(&name).is_ok();
+    // The payload hash is the last line of the canonical request, so it is signed even if it is not listed.
+    let is_signed =
+        |name: &str| names.binary_search(&name).is_ok() || name == "x-amz-content-sha256";
     let must_be_signed =
         std::iter::once("host").chain(headers.keys().map(http::HeaderName::as_str));
     let is_open = |name: &&str| {

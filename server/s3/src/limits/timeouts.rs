@@ -190,6 +190,11 @@ impl ConnectionWatchdog {
         }
     }
 
+    /// Whether a request has begun and its response has not ended.
+    pub fn is_serving(&self) -> bool {
+        self.idle_since.get().is_none() && self.head_since.get().is_none()
+    }
+
     pub fn request_begins(&self) {
         self.idle_since.set(None);
         self.head_since.set(None);

@@ -21,7 +21,7 @@ use super::get::{OVERWRITE_RETRIES_MAX, unsatisfiable};
 use crate::auth::{Authorized, of_copied_tags};
 use crate::error::{Code, S3Error};
 use crate::protocol::attributes::{self, PreconditionResult, ReadConditions};
-use crate::protocol::body::check_size;
+use crate::protocol::body::{check_size, object_size};
 use crate::protocol::copy_source::CopySourceObject;
 use crate::protocol::multipart::{part_number, upload_id};
 use crate::protocol::request::Request;
@@ -70,7 +70,7 @@ impl ObjectApi {
                         location or encryption attributes.";
             return Err(S3Error::new(Code::InvalidRequest, text));
         }
-        check_size(info.size)?;
+        object_size(info.size)?;
         let metadata = || match replaces {
             true => attributes::metadata(headers, self.auth.compat.get()),
             false => attributes::copied(&info.metadata, headers),
@@ -87,8 +87,8 @@ impl ObjectApi {
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
         let preview = Rc::default();
-        let objects = store.objects().with_preview(&preview);
-        let write = Box::pin(objects.put_extended(put, extension, &mut copied));
+        let uploads = store.uploads().with_preview(&preview);
+        let write = Box::pin(uploads.put(put, extension, &mut copied));
         let head =
             async || Some(with_source_version(self.early_headers(request, &preview).await?, &info));
         let written = request.keep_alive.during(write, head).await;

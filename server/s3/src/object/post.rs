@@ -18,7 +18,7 @@ use crate::error::{Code, S3Error};
 use crate::limits::spool::PIECE_BYTES;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::attributes::{self, CONTENT_HEADERS};
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, object_size};
 use crate::protocol::context::EventContext;
 use crate::protocol::form::{self, Form};
 use crate::protocol::incoming::Incoming;
@@ -128,14 +128,14 @@ impl ObjectApi {
         let put = Put {
             bucket: bucket.clone(),
             key: Bytes::from(key.clone()),
-            size: checked_size(&expected)?,
+            size: object_size(expected.length()?)?,
             class: attributes::storage_class(&headers)?,
             metadata: attributes::metadata(&headers, self.auth.compat.get())?,
             tags,
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = store.objects().put_extended(put, extension, &mut source).await;
+        let written = store.uploads().put(put, extension, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {

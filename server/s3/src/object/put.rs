@@ -11,7 +11,7 @@ use crate::auth::decision::Authorized;
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::{
-    BodyExpectations, ChecksumScope, PUT_BYTES_MAX, RequestBody, checked_size,
+    BodyExpectations, ChecksumScope, PART_BYTES_MAX, RequestBody, object_size,
 };
 use crate::protocol::request::Request;
 use crate::protocol::response::{S3Response, set_checksum_type, write_response};
@@ -30,7 +30,7 @@ impl ObjectApi {
         let put = Put {
             bucket: request.bucket().to_owned(),
             key: request.key().clone(),
-            size: if is_open { PUT_BYTES_MAX } else { checked_size(&expected)? },
+            size: if is_open { PART_BYTES_MAX } else { object_size(expected.length()?)? },
             class: attributes::storage_class(&request.headers)?,
             metadata: attributes::metadata(&request.headers, self.auth.compat.get())?,
             tags: tagging::of_headers(&request.headers)?,
@@ -55,7 +55,7 @@ impl ObjectApi {
                 self.check_before_receiving(&put).await?;
                 store.uploads().put_streaming(put, extension.protection, &mut body).await?
             }
-            false => store.objects().put_extended(put, extension, &mut body).await?,
+            false => store.uploads().put(put, extension, &mut body).await?,
         };
         self.events.announce(request, Kind::Put, || {
             Version::written(

@@ -32,7 +32,7 @@ use crate::auth::{Authorized, Requester, RequiredPermission};
 use crate::error::S3Error;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::names::DELETE_MARKER;
-use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, checked_size};
+use crate::protocol::body::{BodyExpectations, ChecksumScope, RequestBody, object_size};
 use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
 use crate::protocol::replication::{
@@ -216,7 +216,7 @@ impl ObjectApi {
         let put = Put {
             bucket: request.bucket().to_owned(),
             key: request.key().clone(),
-            size: checked_size(&expected)?,
+            size: object_size(expected.length()?)?,
             class: attributes::storage_class(headers)?,
             metadata: metadata.clone(),
             tags: tagging::of_headers(headers)?,
@@ -226,7 +226,7 @@ impl ObjectApi {
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
         if let Some(written) =
-            store.objects().put_replica(put, extension, original, &mut body).await?
+            store.uploads().put_replica(put, extension, original, &mut body).await?
         {
             self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = write_response(&written);

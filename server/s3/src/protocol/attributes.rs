@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use basalt_settings::Compat;
+use basalt_store::format::metadata::PAIRS_BYTES_MAX;
 use basalt_store::{Condition, HOLD_OFF, Metadata, ObjectInfo, Span, StorageClass};
 use basalt_wire::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -26,11 +27,11 @@ pub(crate) const CONTENT_HEADERS: [&str; 6] = [
 ];
 /// All names and values of user metadata together, in bytes, as S3 counts them.
 const USER_METADATA_BYTES_MAX: usize = 2048;
-/// Everything that is kept, names and values together: it rests in the object's record.
+/// All stored names and values together, with user metadata counted as above.
 const METADATA_BYTES_MAX: usize = 8 << 10;
-/// The same with the four bytes that each pair takes there: beside tags, parts and the tab of replication no more fits.
-const STORED_BYTES_MAX: usize = METADATA_BYTES_MAX + 256;
-const USER_PREFIX: &str = "x-amz-meta-";
+/// What a pair takes in the object's record beyond its name and value.
+const PAIR_OVERHEAD_BYTES: usize = 4;
+pub const USER_PREFIX: &str = "x-amz-meta-";
 /// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
 const REDIRECT: &str = "x-amz-website-redirect-location";
 /// MinIO's second prefix for user metadata.
@@ -70,14 +71,13 @@ pub(crate) fn metadata(headers: &HeaderMap, compat: Compat) -> Result<Metadata, 
     if headers.get(HOLD).is_some_and(is_off) {
         metadata.push((HOLD_OFF.0.to_owned(), HOLD_OFF.1.to_owned()));
     }
-    check_length(&metadata)?;
     if user_bytes > USER_METADATA_BYTES_MAX {
         let text = format!(
             "The user metadata has {user_bytes} bytes; {USER_METADATA_BYTES_MAX} are allowed."
         );
         return Err(too_large(user_bytes, USER_METADATA_BYTES_MAX, text));
     }
-    Ok(metadata)
+    check_length(&metadata).map(|()| metadata)
 }
 
 /// The metadata that a copy inherits from its source: everything except the redirect and the legal
@@ -92,7 +92,9 @@ pub(crate) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata,
 
 fn check_length(metadata: &Metadata) -> Result<(), S3Error> {
     let bytes: usize = metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let bytes_max = METADATA_BYTES_MAX.min(STORED_BYTES_MAX.saturating_sub(4 * metadata.len()));
+    let of_user = metadata.iter().filter(|(name, _)| name.starts_with(USER_PREFIX)).count();
+    let bytes_max = (METADATA_BYTES_MAX + of_user * USER_PREFIX.len())
+        .min(PAIRS_BYTES_MAX.saturating_sub(PAIR_OVERHEAD_BYTES * metadata.len()));
     if bytes <= bytes_max {
         return Ok(());
     }
@@ -135,11 +137,12 @@ fn without_aws_chunked(value: &str) -> String {
     kept.join(", ")
 }
 
-/// Encodes a stored metadata value for a response header.
+/// Encodes a stored metadata value for a response header. Standard headers stay in UTF-8, because
+/// browsers do not reliably decode encoded words in a file name.
 pub fn response_header_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match name.starts_with(USER_PREFIX) {
         true => encoded_word::encode(value),
-        false => encoded_word::encode_within(value),
+        false => encoded_word::encode_controls(value),
     }
 }
 
@@ -541,8 +544,8 @@ mod tests {
         let redirect = |length| copied(&source, &HeaderMap::from_iter([header(REDIRECT, length)]));
         assert!(redirect(1000).is_ok());
         assert_eq!(redirect(5200).map_err(|failure| failure.code), Err(Code::MetadataTooLarge));
-        let many = (100..400).map(|number| header(&format!("{USER_PREFIX}{number}"), 1));
-        let headers = many.chain([header("content-disposition", 3600)]).collect();
+        let many = (100..600).map(|number| header(&format!("{USER_PREFIX}{number}"), 1));
+        let headers = many.chain([header("content-disposition", 4200)]).collect();
         assert_eq!(metadata(&headers).map_err(|failure| failure.code), Err(Code::MetadataTooLarge));
     }
 }

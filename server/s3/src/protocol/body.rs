@@ -436,19 +436,28 @@ fn stated_by_trailer(
 #[cfg(test)]
 mod tests;
 
-/// Longest object or part of one PUT, in bytes.
-pub(crate) const PUT_BYTES_MAX: u64 = 5 << 30;
+/// S3's limit for one request. It applies to parts, tar uploads, and bodies that are buffered or of unknown length.
+pub(crate) const PART_BYTES_MAX: u64 = 5 << 30;
 
-/// The declared size of a body, checked against the limit.
+/// The declared size of a part or an archive, checked against the limit.
 pub(crate) fn checked_size(expected: &BodyExpectations) -> Result<u64, S3Error> {
     let size = expected.length()?;
     check_size(size).map(|()| size)
 }
 
 pub(crate) fn check_size(size: u64) -> Result<(), S3Error> {
-    if size <= PUT_BYTES_MAX {
-        return Ok(());
+    within(size, PART_BYTES_MAX).map(drop)
+}
+
+/// The size of an object that one request creates, checked against the limit.
+pub(crate) fn object_size(size: u64) -> Result<u64, S3Error> {
+    within(size, basalt_store::PUT_BYTES_MAX)
+}
+
+fn within(size: u64, bytes_max: u64) -> Result<u64, S3Error> {
+    if size <= bytes_max {
+        return Ok(size);
     }
-    let text = format!("The body has {size} bytes; {PUT_BYTES_MAX} are allowed.");
-    Err(S3Error::too_large(Code::EntityTooLarge, size, PUT_BYTES_MAX, text))
+    let text = format!("The body has {size} bytes; {bytes_max} are allowed.");
+    Err(S3Error::too_large(Code::EntityTooLarge, size, bytes_max, text))
 }

@@ -1,7 +1,7 @@
 //! Encodes and decodes non-ASCII text in user-supplied headers as RFC 2047 encoded words, as S3
 //! does. Values are stored decoded.
 //!
-//! Many clients reject a whole response if a header contains non-ASCII bytes.
+//! Many clients reject or garble user metadata that contains non-ASCII bytes.
 
 use std::borrow::Cow;
 
@@ -17,15 +17,14 @@ pub(crate) fn encode(value: &str) -> Cow<'_, str> {
     if value.chars().all(is_plain) { Cow::Borrowed(value) } else { Cow::Owned(words(value)) }
 }
 
-/// Like [`encode`], but leaves the surrounding ASCII text unchanged, for headers that third parties
-/// parse, such as Content-Disposition.
-pub(crate) fn encode_within(value: &str) -> Cow<'_, str> {
-    let is_other = |character: char| !is_plain(character);
+/// Encodes only the span with control characters, which HTTP cannot carry, for headers that third
+/// parties parse, such as Content-Disposition.
+pub(crate) fn encode_controls(value: &str) -> Cow<'_, str> {
+    let is_other = |character: char| character.is_ascii() && !is_plain(character);
     let (Some(start), Some(last)) = (value.find(is_other), value.rfind(is_other)) else {
         return Cow::Borrowed(value);
     };
-    let end = last + value[last..].chars().next().map_or(0, char::len_utf8);
-    Cow::Owned([&value[..start], &words(&value[start..end]), &value[end..]].concat())
+    Cow::Owned([&value[..start], &words(&value[start..=last]), &value[last + 1..]].concat())
 }
 
 fn is_plain(character: char) -> bool {
@@ -126,7 +125,7 @@ mod tests {
             assert!(sent.chars().all(is_plain), "{sent}");
             assert!(sent.split(' ').all(|word| text.is_ascii() || word.len() <= 75), "{sent}");
             assert_eq!(decode(&sent), text);
-            assert_eq!(decode(&encode_within(text)), text);
+            assert_eq!(decode(&encode_controls(text)), text);
         }
         assert_eq!(encode("ä"), "=?UTF-8?B?w6Q=?=");
     }
@@ -134,9 +133,9 @@ mod tests {
     #[test]
     fn what_surrounds_a_name_stays_readable() {
         let value = "attachment; filename=\"ä.pdf\"";
-        let sent = encode_within(value);
-        assert_eq!(sent, "attachment; filename=\"=?UTF-8?B?w6Q=?=.pdf\"");
-        assert_eq!(decode(&sent), value);
+        assert_eq!(encode_controls(value), value);
+        assert_eq!(decode("attachment; filename=\"=?UTF-8?B?w6Q=?=.pdf\""), value);
+        assert_eq!(encode_controls("ä\r\nb"), "ä=?UTF-8?B?DQo=?=b");
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod copies;
 mod details;
 mod errors;
 mod headers;
+mod large_puts;
 mod leniency;
 mod limits;
 mod listings;

@@ -29,7 +29,7 @@ const ENCRYPTED: u8 = 254;
 /// as the header that it is.
 pub const HOLD_OFF: (&str, &str) = ("x-amz-object-lock-legal-hold", "OFF");
 /// The pairs of headers and tags together: the rest of a record is for parts, checksums and the replication status.
-pub(crate) const PAIRS_BYTES_MAX: usize = 13_648;
+pub const PAIRS_BYTES_MAX: usize = 13_648;
 /// What a tag takes beside its key and value. A header takes less.
 pub(crate) const PAIR_OVERHEAD_BYTES: usize = 4 + TAG_PREFIX.len();
 

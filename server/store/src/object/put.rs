@@ -88,6 +88,16 @@ impl Objects {
         self.commit_put(put, prepared, staged, original).await
     }
 
+    /// Fails as the PUT would before it reads its body. Otherwise as [`Self::offer_preview`].
+    pub(crate) async fn check_put(
+        &self,
+        put: &Put,
+        extension: RecordExtension,
+    ) -> Result<Option<ExternalVersionId>> {
+        let prepared = self.prepare_put(put, extension).await?;
+        Ok(self.offer_preview(put, &prepared, OperationId(self.runtime().random_u128())))
+    }
+
     /// Offers the expected result to a caller that wants it, and returns the version ID in it. An
     /// ordinary ID contains the slot, which only the commit decides, so this is an external one.
     fn offer_preview(

@@ -144,6 +144,19 @@ impl Objects {
         original: ReplicaOrigin,
         body: &mut impl Source,
     ) -> Result<Option<Written>> {
+        let write =
+            async |put, extension| self.put_version(put, extension, Some(original), body).await;
+        self.put_replica_with(put, extension, original, write).await
+    }
+
+    /// As [`Self::put_replica`], where `write` stores the version.
+    pub(crate) async fn put_replica_with(
+        &self,
+        put: Put,
+        extension: RecordExtension,
+        original: ReplicaOrigin,
+        write: impl AsyncFnOnce(Put, RecordExtension) -> Result<Written>,
+    ) -> Result<Option<Written>> {
         let (bucket, key, size) = (put.bucket.clone(), put.key.clone(), put.size);
         let name = name_of(original.id)?;
         let is_there = async || match self.head(&bucket, &key, Some(name)).await {
@@ -155,7 +168,7 @@ impl Objects {
         let extension = RecordExtension { external_id: Some(original.id), ..extension };
         let written = match is_there().await? {
             true => None,
-            false => match self.put_version(put, extension, Some(original), body).await {
+            false => match write(put, extension).await {
                 Err(Error::PreconditionFailed) if is_there().await? => None,
                 written => Some(written?),
             },

@@ -4,7 +4,8 @@
 //! that say "relocated", which release without freeing.
 
 use basalt_engine::record::{
-    Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record, RecordExtension,
+    ExternalVersionId, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record,
+    RecordExtension,
 };
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, VersionId};
@@ -30,7 +31,14 @@ pub(super) enum Outcome<'a> {
     /// An object in parts, if these claims hold of it.
     InParts(&'a CompletionClaims),
     /// The object that a single PUT of all their bytes would have made, with checksums as its record holds them.
-    Whole { md5: [u8; 16], checksums: &'a Bytes },
+    Whole {
+        md5: [u8; 16],
+        checksums: &'a Bytes,
+        /// Of a replica: [`CompletionClaims::original_ms`] and [`CompletionClaims::order_ns`].
+        original_time: Option<(u64, Option<u64>)>,
+        /// A version ID that the client already knows.
+        external_id: Option<ExternalVersionId>,
+    },
 }
 
 impl Uploads {
@@ -97,7 +105,7 @@ impl Uploads {
         let size = parts.iter().map(|part| part.record.size()).sum();
         let MultipartAttributes { etag, checksums, table } = match outcome {
             Outcome::InParts(claims) => MultipartAttributes::in_parts(upload, parts, size, claims)?,
-            Outcome::Whole { md5, checksums } => {
+            Outcome::Whole { md5, checksums, .. } => {
                 MultipartAttributes::whole(upload, parts, md5, checksums.clone())
             }
         };
@@ -120,16 +128,16 @@ impl Uploads {
             Some(table) => encode_checksums_and_parts(checksums, &table),
         };
         let modified_ms = self.runtime().wall().0;
-        let original_time = match outcome {
-            Outcome::InParts(claims) => claims.original_ms.map(|ms| (ms, claims.order_ns)),
-            Outcome::Whole { .. } => None,
+        let (original_time, external_id) = match outcome {
+            Outcome::InParts(claims) => (claims.original_ms.map(|ms| (ms, claims.order_ns)), None),
+            Outcome::Whole { original_time, external_id, .. } => (original_time, external_id),
         };
         let protection = match original_time {
             Some(_) => upload.protection,
             None => names.lock.protection(upload.protection, modified_ms),
         };
         let extension = enveloped(
-            RecordExtension { protection, ..RecordExtension::default() },
+            RecordExtension { protection, external_id, ..RecordExtension::default() },
             upload.envelope.as_ref(),
         );
         let mut fields = Fields {

@@ -63,6 +63,7 @@ impl Uploads {
         if let Some(preview) = self.preview()
             && names.versioning != Versioning::Enabled
             && condition == Condition::None
+            && matches!(outcome, Outcome::InParts(_))
         {
             preview.offer(Expected::default());
         }
@@ -121,7 +122,11 @@ impl Uploads {
                 if let Some((slot, twin)) = twin.await? {
                     self.end_upload(names, &before).await?;
                     self.remove_parts(names, &[]).await?;
-                    return Ok(written(&twin, slot));
+                    return match outcome {
+                        Outcome::InParts(_) => Ok(written(&twin, slot)),
+                        // As a single PUT, whose caller then merges the attributes.
+                        Outcome::Whole { .. } => Err(Error::PreconditionFailed),
+                    };
                 }
                 room = self
                     .buckets()

@@ -18,6 +18,7 @@ use futures_util::future::join;
 use super::Uploads;
 use super::assembly::Outcome;
 use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
+use crate::encryption::envelope::Envelope;
 use crate::error::{Result, SourceError};
 use crate::format::metadata::stored_checksums;
 use crate::payload::admission::{Admission, Permit};
@@ -110,18 +111,31 @@ impl Uploads {
         let sums = hash.finish().await;
         drop(source);
         let checksums = body.finish(&sums)?;
-        let object_key = match envelope.filter(|envelope| envelope.is_of_customer()) {
-            Some(envelope) => Some(self.keyring().unwrap_key(&envelope).await?),
-            None => None,
+        let outcome = Outcome::Whole {
+            md5: sums.md5,
+            checksums: &self.stored_whole_checksums(&checksums, envelope).await?,
+            original_time: None,
+            external_id: None,
         };
-        let stored = stored_checksums(&checksums, object_key.as_ref());
-        let outcome = Outcome::Whole { md5: sums.md5, checksums: &stored };
         let written = self.end_in(&bucket, &key, &id, &parts, condition, outcome).await?;
         unfinished.done();
         Ok(Written { checksums, ..written })
     }
 
-    fn abort_in_background(&self, bucket: &str, key: &Bytes, id: &str) {
+    /// The checksums of a whole body, as the record of an object with this envelope holds them.
+    pub(super) async fn stored_whole_checksums(
+        &self,
+        checksums: &[Checksum],
+        envelope: Option<Envelope>,
+    ) -> Result<Bytes> {
+        let object_key = match envelope.filter(|envelope| envelope.is_of_customer()) {
+            Some(envelope) => Some(self.keyring().unwrap_key(&envelope).await?),
+            None => None,
+        };
+        Ok(stored_checksums(checksums, object_key.as_ref()))
+    }
+
+    pub(super) fn abort_in_background(&self, bucket: &str, key: &Bytes, id: &str) {
         let (this, bucket, key, id) = (self.clone(), bucket.to_owned(), key.clone(), id.to_owned());
         self.runtime().spawn(async move {
             if let Err(error) = this.abort(&bucket, &key, &id).await {

@@ -18,7 +18,7 @@ use hyper::client::conn::http1;
 use hyper::rt::{Read, Write};
 
 use crate::outbound::{
-    Cause, Fault, OutboundRequest, Proxy, Response, Scope, StreamingBody, host_and_port,
+    Cause, FIELDS_MAX, Fault, OutboundRequest, Proxy, Response, Scope, StreamingBody, host_and_port,
 };
 
 /// Bounds the head of a response, and the memory that an idle connection keeps.
@@ -43,7 +43,10 @@ impl Connection {
         peer: Option<IpAddr>,
         forwarder: Option<Proxy>,
     ) -> Result<Self, Fault> {
-        let handshake = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(stream);
+        let handshake = http1::Builder::new()
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .max_headers(FIELDS_MAX)
+            .handshake(stream);
         let (sender, driver) =
             handshake.await.map_err(|error| Fault::new(Cause::NotSent, reason(&error)))?;
         let driver = driver.map(drop).boxed_local().fuse();

@@ -1,5 +1,6 @@
 //! Tests the request and response headers common to all operations.
 
+use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::begin;
 use basalt_fixture::world::{World, refused, world};
 use basalt_s3::protocol::request::OWNER_ID;
@@ -112,7 +113,7 @@ fn a_region_is_told_to_who_signs_for_another() {
 }
 
 #[test]
-fn text_beyond_ascii_is_sent_as_encoded_words() {
+fn text_beyond_ascii_is_encoded_only_in_user_metadata() {
     let world = world();
     let name = "Zoë Müller";
     let words = "=?UTF-8?B?Wm/DqyBNw7xsbGVy?=";
@@ -126,11 +127,32 @@ fn text_beyond_ascii_is_sent_as_encoded_words() {
             for method in ["GET", "HEAD"] {
                 let answer = world.ask(method, target, &[], b"");
                 assert_eq!(answer.header("x-amz-meta-author"), words, "{method} {target}");
-                let sent = "attachment; filename=\"=?UTF-8?B?w6Q=?=.pdf\"";
-                assert_eq!(answer.header("content-disposition"), sent, "{method} {target}");
+                assert_eq!(answer.header("content-disposition"), disposition, "{method} {target}");
             }
         }
     }
+    let form = TestForm::new("form", b"").with("content-disposition", disposition);
+    assert_eq!(form.sign().send(&world).status, 204);
+    let overridden = "key?response-content-disposition=attachment%3B%20filename%3D%22%C3%A4.pdf%22";
+    for target in ["form", overridden] {
+        let answer = world.ask("GET", &format!("/bucket/{target}"), &[], b"");
+        assert_eq!(answer.header("content-disposition"), disposition, "{target}");
+    }
+}
+
+#[test]
+fn the_hash_of_a_body_need_not_be_among_the_signed_headers() {
+    let world = world();
+    let hash = basalt_s3::testing::sha256_hex;
+    let put = TestRequest::new("PUT", "/bucket/key", "").sign_unsaid(b"data");
+    let stating = |hash: &str| put.clone().with("x-amz-content-sha256", hash);
+    assert_eq!(world.send(&stating(&hash(b"data")), b"data").status, 200);
+    refused(&world.send(&stating(&hash(b"data")), b"else"), 400, "XAmzContentSHA256Mismatch");
+    for other in [&*hash(b"else"), "UNSIGNED-PAYLOAD"] {
+        refused(&world.send(&stating(other), b"else"), 403, "SignatureDoesNotMatch");
+    }
+    let unsigned = stating(&hash(b"data")).with("x-amz-meta-a", "b");
+    assert_eq!(world.send(&unsigned, b"data").element("HeadersNotSigned"), "x-amz-meta-a");
 }
 
 /// Some clients sign the hash of the body, and do not send it.

@@ -1,6 +1,6 @@
 //! Tests values at and just beyond each limit.
 
-use basalt_fixture::requests::{begin, complete, put_part};
+use basalt_fixture::requests::{begin, complete, put_part, shortest_metadata_names};
 use basalt_fixture::world::{etag, refused, world};
 use basalt_s3::testing::TestRequest;
 
@@ -35,6 +35,40 @@ fn user_metadata_has_2_kib() {
     let (one, two) = ("v".repeat(1023), "v".repeat(1024));
     let headers = [("x-amz-meta-a", &*one), ("x-amz-meta-b", &*two)];
     refused(&world.ask("PUT", "/bucket/key", &headers, b""), 400, "MetadataTooLarge");
+}
+
+#[test]
+fn user_metadata_may_have_as_many_names_as_fit() {
+    let world = world();
+    let names = shortest_metadata_names();
+    let headers: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "v")).collect();
+    assert_eq!(world.ask("PUT", "/bucket/key", &headers, b"data").status, 200);
+    let id = begin(&world, "parts", &headers);
+    assert_eq!(put_part(&world, "parts", &id, 1, b"data").status, 200);
+    assert_eq!(complete(&world, "parts", &id, &[(1, &etag(b"data"))]).status, 200);
+    let copy = world.ask("PUT", "/bucket/copy", &[("x-amz-copy-source", "bucket/key")], b"");
+    assert_eq!(copy.status, 200);
+    for key in ["key", "parts", "copy"] {
+        let got = world.ask("GET", &format!("/bucket/{key}"), &[], b"");
+        assert!(names.iter().all(|name| got.header(name) == "v"), "{key}");
+    }
+    let more = [&headers[..], &[("x-amz-meta-more", "v")]].concat();
+    refused(&world.ask("PUT", "/bucket/key", &more, b""), 400, "MetadataTooLarge");
+}
+
+#[test]
+fn a_connection_continues_after_a_request_with_many_headers() {
+    let world = world();
+    let looks_like_a_refusal = b"HTTP/1.1 431 Request Header Fields Too Large\r\n\r\n";
+    let pipe = world.connect();
+    for count in [0, 200, 0, 300] {
+        let add = |request: TestRequest, number| request.with(&format!("x-{number}"), "v");
+        let put = (0..count).fold(TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD"), add);
+        pipe.send(&put.sign().wire(looks_like_a_refusal));
+        assert_eq!(world.answer(&pipe, false).status, 200);
+        pipe.send(&TestRequest::new("GET", "/bucket/key", "UNSIGNED-PAYLOAD").sign().wire(b""));
+        assert_eq!(world.answer(&pipe, false).body, looks_like_a_refusal);
+    }
 }
 
 #[test]
@@ -114,12 +148,12 @@ fn a_thousand_keys_are_deleted_at_once() {
 }
 
 #[test]
-fn one_put_has_up_to_5_gib() {
+fn one_put_has_up_to_5_tib_and_a_part_5_gib() {
     let world = world();
     let id = begin(&world, "key", &[]);
     let part = format!("partNumber=1&uploadId={id}");
-    for query in ["", &*part] {
-        for (length, status) in [((5_u64 << 30) + 1, 400), (5 << 30, 100)] {
+    for (query, max) in [("", 5_u64 << 40), (&*part, 5 << 30)] {
+        for (length, status) in [(max + 1, 400), (max, 100)] {
             let mut request = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD");
             request.query = query.to_owned();
             let request = request.sign().with("content-length", &length.to_string());

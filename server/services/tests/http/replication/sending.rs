@@ -33,6 +33,29 @@ pub(super) fn queued(world: &World) -> Value {
 }
 
 #[test]
+fn large_puts_many_headers_and_utf_8_arrive() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    sites.worlds.iter().for_each(|world| world.store.uploads().limit_single_payloads(80_000));
+    replicate(here, 1, "");
+    let names = basalt_fixture::requests::shortest_metadata_names();
+    let mut headers: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "v")).collect();
+    headers.push(("content-disposition", "attachment; filename=\"Grüße  à\u{a0}tous.pdf\""));
+    for (key, size) in [("small", 4), ("large", 400_000)] {
+        put(here, key, &headers, &bytes(size));
+    }
+    start_sender(here);
+    sites.pass(4);
+    sites.worlds.iter().for_each(tidy);
+    assert_eq!(versions(there), versions(here));
+    for (key, size) in [("small", 4), ("large", 400_000)] {
+        let replica = there.ask("GET", &format!("/bucket/{key}"), &[], b"");
+        assert!(replica.body == bytes(size) && replica.header(STATUS) == "REPLICA", "{key}");
+        assert!(headers.iter().all(|(name, value)| replica.header(name) == *value), "{key}");
+    }
+}
+
+#[test]
 fn every_way_to_write_arrives_as_it_is_here() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
