@@ -5,13 +5,15 @@
 
 use std::rc::Rc;
 
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex};
+use basalt_engine::units::{
+    DriveIndex, Incarnation, KEY_BYTES_MAX, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, SetIndex,
+};
 use basalt_net::cross_set::Expected;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use crate::api::StorageClass;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::set_keys::belongs_to_set;
 use crate::handle::Handle;
 use crate::placement::{KeyLocation, LEGACY_RECORD_SET};
@@ -113,6 +115,9 @@ impl SystemValues {
 
     pub fn get_for_update<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<Value>> {
         Box::pin(async move {
+            if name.len() > KEY_BYTES_MAX - KEY_PREFIX_BYTES {
+                return Err(Error::InvalidAnnex("the name is too long"));
+            }
             let key = value_key(name);
             let (read, bytes) = self.records().read_value(&key).await?;
             Ok(Value { bytes, key, unchanged: read.unchanged() })
@@ -176,7 +181,6 @@ fn value_key(name: &str) -> Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::Error;
     use crate::register::cluster::IN_RECORD_BYTES_MAX;
     use crate::testing::TestStore;
 

@@ -100,7 +100,8 @@ pub fn compact(ms: u64) -> String {
 }
 
 /// The milliseconds that `2013-05-24T00:00:00Z` names, with any fraction and offset. The seconds, the time, the
-/// offset and its colon may be left out, and the compact form is accepted; a time without an offset is in UTC.
+/// offset and its colon may be left out, a space may replace the `T`, and the compact form is accepted. A time without an
+/// offset is in UTC.
 pub fn parse_iso(text: &str) -> Option<u64> {
     u64::try_from(parse_iso_ns(text)? / 1_000_000).ok()
 }
@@ -113,6 +114,7 @@ pub fn parse_iso_ns(text: &str) -> Option<i128> {
     }
     let (day, rest) = text.split_once(['T', ' ']).unwrap_or((&text, "00:00"));
     let (time, offset) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+    let time = time.trim_end();
     let seconds = if time.len() == "00:00".len() { ":00" } else { "" };
     let offset = match offset.split_at_checked("+00".len()) {
         None if offset.is_empty() => "Z".to_owned(),
@@ -196,6 +198,13 @@ mod tests {
         assert_eq!(parse_compact("20130524T000000Z"), Some(MAY_24));
         assert_eq!(compact(MAY_24 + 999), "20130524T000000Z");
         assert_eq!(iso(u64::MAX), "9999-12-31T23:59:59.000Z");
+    }
+
+    #[test]
+    fn a_space_may_replace_the_t() {
+        for text in ["2013-05-24 00:00:00Z", "2013-05-24 00:00", "2013-05-24 02:00:00.0 +0200"] {
+            assert_eq!(parse_iso(text), Some(MAY_24), "{text}");
+        }
     }
 
     #[test]

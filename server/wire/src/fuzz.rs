@@ -14,6 +14,10 @@ const INPUTS_AT_ONCE: u64 = 256;
 pub struct FuzzRng(u64);
 
 impl FuzzRng {
+    pub fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;

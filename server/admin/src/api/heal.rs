@@ -1,5 +1,6 @@
 //! Parses a heal request from its path, query and body.
 
+use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_s3::protocol::target::{Query, Target};
 use basalt_wire::admin::call::BodyFormat;
 use basalt_wire::admin::error::{AdminError, Reason};
@@ -26,6 +27,10 @@ pub(super) fn parse_heal_request(
     let path = String::from_utf8_lossy(target.key.as_deref().unwrap_or_default()).into_owned();
     let path = path.strip_prefix(PATH).unwrap_or_default();
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    if prefix.len() > OBJECT_KEY_BYTES_MAX {
+        let what = format!("the prefix must have at most {OBJECT_KEY_BYTES_MAX} bytes");
+        return Err(AdminError::because(Reason::InvalidRequest, what));
+    }
     let step = match later_step(&target.query) {
         Some(step) => step,
         None => Step::Begin(serde_json::from_slice::<Options>(body).map_err(|error| {

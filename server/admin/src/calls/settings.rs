@@ -114,7 +114,9 @@ impl Call {
                 return help(parameters.one("subSys"), parameters.one("key"), as_variables);
             }
             Self::History => return history(settings, parameters.one("count")).await,
-            Self::Import => settings.replace(&text).await?,
+            Self::Import => {
+                settings.replace(&text.replace("\r\n", "\n").replace('\r', "\n")).await?
+            }
             Self::Set => {
                 for target in settings.enabled_event_targets(&text).await? {
                     let unusable = |why| AdminError::because(Reason::TargetUnusable, why);

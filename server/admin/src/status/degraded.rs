@@ -8,6 +8,7 @@ use std::time::Duration;
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
+use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{Finding, Redundancy};
 use basalt_store::version::VersionName;
@@ -59,6 +60,9 @@ impl Query {
             })?),
         };
         let [bucket, prefix] = ["bucket", "prefix"].map(|name| parameters.one(name).to_owned());
+        if prefix.len() > OBJECT_KEY_BYTES_MAX {
+            return Err(invalid(format!("prefix must have at most {OBJECT_KEY_BYTES_MAX} bytes")));
+        }
         Ok(Self { bucket, prefix, limit, marker })
     }
 }
@@ -79,7 +83,8 @@ impl Marker {
         let bucket = str::from_utf8(fields.next()?).ok()?.to_owned();
         let Some(version) = fields.next() else { return Some(Self { bucket, after: None }) };
         let version = VersionName::parse(str::from_utf8(version).ok()?)?;
-        Some(Self { bucket, after: Some((Bytes::copy_from_slice(fields.next()?), version)) })
+        let key = fields.next().filter(|key| key.len() <= OBJECT_KEY_BYTES_MAX)?;
+        Some(Self { bucket, after: Some((Bytes::copy_from_slice(key), version)) })
     }
 }
 

@@ -101,7 +101,10 @@ impl TakeoverCall {
             ("GET", "buckets") => Self::Buckets,
             ("GET", "changes") => {
                 let after = given("after").map(|after| URL_SAFE_NO_PAD.decode(after)).transpose();
-                let after = after.map_err(|_| invalid("after must be the previous page's next"))?;
+                let fits = |key: &Vec<u8>| key.len() <= basalt_engine::units::OBJECT_KEY_BYTES_MAX;
+                let after = after.ok().filter(|after| after.as_ref().is_none_or(fits));
+                let after =
+                    after.ok_or_else(|| invalid("after must be the previous page's next"))?;
                 let bucket = given("bucket").ok_or_else(|| invalid("bucket is missing"))?;
                 Self::Changes { bucket: bucket.to_owned(), after: after.map(Bytes::from) }
             }

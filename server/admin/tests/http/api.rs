@@ -183,14 +183,13 @@ fn a_master_key_is_told_of_and_no_other_is_made() {
     let (status, metrics) = told("GET", "metrics");
     assert_eq!((status, &metrics["kms_req_error"]), (200, &json!(0)));
     assert_eq!(metrics["kms_resp_time"]["10000000000"], 0);
-    for (method, path, why) in [
-        ("POST", "key/create?key-id=my-key", "(key with given key ID already exits)"),
-        ("POST", "key/create?key-id=other", "(requested functionality is not supported)"),
-        ("GET", "apis", "(requested functionality is not supported)"),
+    for (method, path, expected, code) in [
+        ("POST", "key/create?key-id=my-key", 409, "kms:KeyAlreadyExists"),
+        ("POST", "key/create?key-id=other", 501, "kms:NotSupported"),
+        ("GET", "apis", 501, "kms:NotSupported"),
     ] {
         let (status, document) = told(method, path);
-        assert_eq!((status, &document["Code"]), (500, &"InternalError".into()), "{path}");
-        assert!(document["Message"].as_str().is_some_and(|text| text.ends_with(why)), "{document}");
+        assert_eq!((status, &document["Code"]), (expected, &code.into()), "{path}");
     }
     assert_eq!(told("DELETE", "key/delete?key-id=my-key").0, 501);
     // Older clients ask in another place.
@@ -243,14 +242,14 @@ fn policies_name_master_keys() {
     put_sealed(&world, ROOT, ("POST", "idp/builtin/policy/attach"), &attached).is_done();
     // A statement, and the status of each of the above.
     for (statement, expected) in [
-        (json!({"Action": "kms:*"}), [200, 200, 200, 200, 200, 500, 403, 403]),
+        (json!({"Action": "kms:*"}), [200, 200, 200, 200, 200, 501, 403, 403]),
         (
             json!({"Action": "kms:*", "Resource": "arn:minio:kms:::my-*"}),
             [200, 200, 200, 403, 200, 403, 403, 403],
         ),
         (
             json!({"Action": "kms:*", "Resource": "arn:minio:kms:::other"}),
-            [200, 200, 403, 200, 200, 500, 403, 403],
+            [200, 200, 403, 200, 200, 501, 403, 403],
         ),
         (json!({"Action": "kms:KeyStatus"}), [403, 403, 200, 200, 403, 403, 403, 403]),
         (json!({"Action": "admin:KMSKeyStatus"}), [403, 403, 403, 403, 403, 403, 200, 403]),

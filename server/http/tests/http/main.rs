@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod federated;
+mod hostile;
 mod keep_alive;
 mod limits;
 mod memory;
@@ -10,3 +11,4 @@ mod shared_memory;
 mod sign_out;
 mod sts;
 mod throttle;
+mod typed;

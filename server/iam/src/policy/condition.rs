@@ -509,6 +509,9 @@ fn seconds(text: &str) -> Option<i64> {
     if let Some(seconds) = number(text) {
         return Some(seconds);
     }
+    if let Some(ns) = basalt_wire::date::parse_iso_ns(text) {
+        return ns.div_euclid(1_000_000_000).try_into().ok();
+    }
     let text = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
     Some(OffsetDateTime::parse(&text, &Iso8601::PARSING).ok()?.unix_timestamp())
 }

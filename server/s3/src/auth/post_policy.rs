@@ -57,8 +57,11 @@ impl PostPolicy {
             root.get("expiration").ok_or_else(|| invalid("Policy missing expiration."))?;
         let expiration = expiration.as_str().ok_or_else(not_json)?;
         let expires_ms = OffsetDateTime::parse(expiration, &Iso8601::PARSING)
-            .map(|moment| moment.unix_timestamp_nanos() / 1_000_000)
-            .map_err(|_| invalid(&format!("Invalid 'expiration' value: '{expiration}'")))?;
+            .map(OffsetDateTime::unix_timestamp_nanos)
+            .ok()
+            .or_else(|| basalt_wire::date::parse_iso_ns(expiration))
+            .map(|ns| ns / 1_000_000)
+            .ok_or_else(|| invalid(&format!("Invalid 'expiration' value: '{expiration}'")))?;
         let listed = root.get("conditions").ok_or_else(|| invalid("Policy missing conditions."))?;
         let listed = listed.as_array();
         let mut policy = Self { expires_ms, conditions: Vec::new(), length: None };

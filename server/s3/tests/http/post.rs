@@ -11,6 +11,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 const WIDE_POLICY: &str = "{\"expiration\": \"2099-01-01T00:00:00Z\", \"conditions\": []}";
 
 #[test]
+fn the_expiration_may_have_a_space_for_the_t() {
+    let world = world();
+    for (expiration, status) in [("2013-05-24 01:00:00", 204), ("2013-05-24 01:00:00+02:00", 403)] {
+        let mut form = TestForm::new("key", b"");
+        form.expiration = expiration;
+        assert_eq!(form.sign().send(&world).status, status, "{expiration}");
+    }
+}
+
+#[test]
 fn a_form_becomes_an_object() {
     let world = world();
     for length in [0, 10, 100_000, 5_000_000] {

@@ -43,8 +43,10 @@ impl UnfinishedBucketOps {
     }
 }
 
+/// A name that no key can hold is shortened. It is then still too long to be a bucket's, so it is not found.
 pub fn bucket_key(name: &str) -> Key {
-    Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name.as_bytes()].concat())
+    let name = &name.as_bytes()[..name.len().min(basalt_engine::units::OBJECT_KEY_BYTES_MAX)];
+    Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name].concat())
 }
 
 /// The operation that wrote a bucket's record. All copies share its version id.

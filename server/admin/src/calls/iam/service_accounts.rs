@@ -20,8 +20,6 @@ use basalt_wire::date::iso;
 use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use serde::Deserialize;
 use serde_json::json;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::policies::validate_identity_policy;
 use super::users::{check_access_key, check_secret};
@@ -82,10 +80,10 @@ pub(crate) fn policy(document: Json) -> Result<Option<String>, AdminError> {
 /// Parses an expiration time. The Unix epoch and Go's zero time both mean never.
 pub(super) fn parse_key_expiration(text: Option<&str>) -> Result<Option<u64>, AdminError> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
+    let ns = basalt_wire::date::parse_iso_ns(text).ok_or_else(|| {
         AdminError::because(Reason::InvalidArgument, "the expiration is not an RFC 3339 timestamp")
     })?;
-    let seconds = u64::try_from(moment.unix_timestamp()).unwrap_or(0);
+    let seconds = u64::try_from(ns / 1_000_000_000).unwrap_or(0);
     Ok((seconds > 0).then_some(seconds * 1000))
 }
 

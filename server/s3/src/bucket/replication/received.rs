@@ -37,7 +37,9 @@ impl ReplicationConfig {
     pub(crate) fn count_received(self: &Rc<Self>, request: &Request) {
         let length =
             request.header("x-amz-decoded-content-length").or(request.header("content-length"));
-        let length = length.and_then(|length| length.parse().ok()).unwrap_or_default();
+        let length = length.and_then(|length| length.parse().ok());
+        // The header is not verified unless the body was read in chunks.
+        let length = length.filter(|length| *length <= basalt_store::PUT_BYTES_MAX).unwrap_or(0);
         let (count, bytes) = match request.operation {
             Operation::PutObject => (1, length),
             Operation::PutPart => (0, length),
