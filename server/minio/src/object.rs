@@ -32,7 +32,7 @@ pub struct Object {
     pub doubt: Option<String>,
     /// The drives with those remains. Empty if the doubt concerns all files of the key.
     pub doubted_drives: Vec<DriveId>,
-    /// A drive has a version that was deleted or overwritten without it, or never acknowledged.
+    /// A drive has a version that was deleted without it, replaced in another pool, or never acknowledged.
     pub has_stale_files: bool,
     /// A drive is offline or lacks the metadata of a counted version.
     pub is_degraded: bool,

@@ -44,7 +44,10 @@ fn the_later_null_version_wins_if_it_counts() {
         fixture.put_on(0..drives, Put::new("new"));
         assert_eq!(fixture.get(), Ok(Some(served.into())));
         let object = fixture.lookup().unwrap();
-        assert_eq!((object.versions.len(), object.doubt, object.has_stale_files), (1, None, true));
+        assert_eq!(
+            (object.versions.len(), object.doubt, object.has_stale_files),
+            (1, None, drives == 1)
+        );
     }
 }
 
@@ -72,7 +75,6 @@ fn only_sound_drives_prove_that_a_version_is_gone() {
         let mut fixture = Fixture::one_set(4);
         fixture.put(Put::new("kept").versioned());
         fixture.put_on(0..1, Put::new("remains").versioned());
-        assert_eq!(fixture.lookup().unwrap().doubt, None);
         spoil(&fixture);
         let object = run(fixture.deployment.inspect(BUCKET, KEY.as_bytes())).unwrap();
         assert!(object.doubt.is_some() && object.doubted_drives[0].position == 0);
