@@ -27,7 +27,9 @@ IGNORED_HEADERS = re.compile(
 )
 # The status of a response that ended early, or that an SDK found to be corrupt.
 BROKEN = "broken"
-PAGES_MAX = 10_000
+# The status of a listing that has more pages than any history can fill.
+ENDLESS = "endless"
+PAGES_MAX = 200
 
 
 def text_of(value: str | None) -> str:
@@ -149,7 +151,7 @@ class Recorder:
             if page.findtext("IsTruncated") != "true":
                 return
             position = next_page(page, query)
-        raise RuntimeError(f"the listing of {bucket} with {query} does not end")
+        self.answers[question] = {"status": ENDLESS}
 
 
 def add_entry(listing: Fields, entry: ET.Element) -> None:

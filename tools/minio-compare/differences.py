@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from answers import BROKEN, Answers
+from answers import BROKEN, ENDLESS, Answers
 from client import Fields
 
 
@@ -119,6 +119,8 @@ def follows_from_gaps(change: Change) -> bool:
 
 def is_extra_entry(change: Change) -> bool:
     """Basalt has MinIO's entries once each, and those prefixes below which MinIO's listing without a delimiter has a key."""
+    if change.values == (ENDLESS, "200"):
+        return True
     if change.name == "order of keys":
         before, after = (str(value).split("|") for value in change.values)
         return list(dict.fromkeys(before)) == after
@@ -148,7 +150,7 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
-    "MinIO lists an entry twice, or lists a prefix whose keys are all deleted": is_extra_entry,
+    "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
 }
