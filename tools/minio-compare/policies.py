@@ -19,6 +19,7 @@ Document = dict[str, Any]
 
 SECRET = "secret-of-all"
 REQUESTS = 260
+SESSION_POLICY_BYTES = 2000
 NO_VERSION = "00000000-0000-4000-8000-000000000000"
 TAGS = {"private/report": ("class", "secret"), "public/photo": ("class", "open")}
 OBJECT_ACTIONS = [
@@ -33,7 +34,7 @@ BUCKET_ACTIONS = [
     *["ListBucketVersions", "ListBucketMultipartUploads", "GetBucketLocation", "GetBucketPolicy", "HeadBucket"],
     *["GetBucketTagging", "ListAllMyBuckets", "List*", "GetBucket*"],
 ]
-KEY_PATTERNS = ["*", "*", "*", "public/*", "private/*", "home/${aws:username}/*", "home/${aws:username}*", "folder", "*t"]
+KEY_PATTERNS = ["*", "*", "*", "public/*", "private/*", "home/${aws:username}/*", "home/${aws:username}*", "*t"]
 STRING_OPERATORS = ["StringEquals", "StringNotEquals", "StringLike", "StringNotLike", "StringNotEqualsIgnoreCase"]
 STRING_VALUES = {
     "aws:Referer": ["", "https://example.test/", "https://*"],
@@ -114,19 +115,22 @@ class Access:
         """Of the policy of `bucket`, or of an identity."""
         pick, chance = self.random.choice, self.random.random
         name = bucket or pick([*self.buckets, f"{self.name}-*", "*-plain"])
+        # Releases differ in whether the first matches the key `folder/` in a bucket policy.
+        patterns = ["folder", *KEY_PATTERNS] if bucket is None else KEY_PATTERNS
         actions, paths = pick(
             [
-                (self.random.sample(OBJECT_ACTIONS, 3), [f"{name}/{pick(KEY_PATTERNS)}"]),
+                (self.random.sample(OBJECT_ACTIONS, 3), [f"{name}/{pick(patterns)}"]),
                 (self.random.sample(OBJECT_ACTIONS, 1), [f"{name}/{pick(KEY_PATTERNS)}"]),
                 (self.random.sample(BUCKET_ACTIONS, 2), [name if bucket else pick([name, f"{name}/*", "*"])]),
                 (["*"], [name, f"{name}/{pick(KEY_PATTERNS)}"]),
             ]
         )
-        if bucket and chance() < 0.05:
+        is_negated = chance() < 0.12
+        if bucket and effect == "Allow" and not is_negated and chance() < 0.05:
             actions = [action.lower() for action in actions]
         statement: Document = {
             "Effect": effect,
-            "NotAction" if chance() < 0.12 else "Action": [f"s3:{action}" for action in actions],
+            "NotAction" if is_negated else "Action": [f"s3:{action}" for action in actions],
             "NotResource" if chance() < 0.08 else "Resource": [f"arn:aws:s3:::{path}" for path in paths],
         }
         if bucket:
@@ -148,8 +152,9 @@ class Access:
         """The first random policy that MinIO stores. It refuses many pairs of action and condition key."""
         for _ in range(200):
             self.documents[name] = self.policy(bucket)
-            if name == self.key and any("NotAction" in statement for statement in self.documents[name]["Statement"]):
-                # MinIO 2025.01 cannot store it with an access key.
+            text = json.dumps(self.documents[name])
+            if name in (self.key, f"{self.name}-session") and ("NotAction" in text or len(text) > SESSION_POLICY_BYTES):
+                # MinIO cannot embed it in credentials.
                 continue
             try:
                 store(self.documents[name])

@@ -30,7 +30,7 @@ pub use error::PolicyError;
 pub use json::{Json, compact};
 pub use key::{ConditionValue, ConditionValues, Key, Kind, Name};
 pub use minio_differences::{MinioDifference, minio_differences};
-pub use normalize::{combined, normalize_policy};
+pub use normalize::{combined, normalize_policy, without_empty_lists};
 pub use possible::{Candidates, PlannedRequest};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 

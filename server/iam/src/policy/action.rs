@@ -344,8 +344,13 @@ pub(super) fn named(pattern: &str, home: PolicyOwner<'_>) -> Result<BTreeSet<Act
 }
 
 /// What MinIO makes of a pattern that is [`named`] here. It compares with case, and
-/// `s3:GetObjectVersion` also stands for `s3:GetObject`.
-pub(super) fn named_in_minio(pattern: &str, named: &BTreeSet<Action>) -> Vec<Action> {
+/// `s3:GetObjectVersion` also stands for `s3:GetObject`. A pattern that `restricts` access is never
+/// void because of its case.
+pub(super) fn named_in_minio(
+    pattern: &str,
+    named: &BTreeSet<Action>,
+    restricts: bool,
+) -> Vec<Action> {
     let exact = Pattern::parse(pattern, Syntax { wildcards: true, variables: false });
     let exact = exact.unwrap_or_default();
     let matches = |action: &Action| {
@@ -354,6 +359,9 @@ pub(super) fn named_in_minio(pattern: &str, named: &BTreeSet<Action>) -> Vec<Act
             .iter()
             .any(|name| exact.matches(name, &ConditionValues::default()))
     };
+    if restricts && !named.iter().any(matches) {
+        return named.iter().copied().collect();
+    }
     let implied = (pattern == "s3:GetObjectVersion").then_some(Action::GetObject);
     named.iter().copied().filter(matches).chain(implied).collect()
 }

@@ -127,3 +127,31 @@ fn who_is_denied_all_on_all_buckets_administers_nothing() {
         }
     }
 }
+
+#[test]
+fn a_bucket_policy_that_releases_of_minio_read_differently_is_reported() {
+    for (mut statement, count) in [
+        (json!({"Action": "s3:GetObjectVersion", "Resource": "*"}), 1),
+        (json!({"Action": ["s3:GetObjectVersion", "s3:GetObject"], "Resource": "*"}), 0),
+        (
+            json!({"Action": "s3:GetObject", "Resource": [], "NotResource": "arn:aws:s3:::bucket/a"}),
+            1,
+        ),
+    ] {
+        (statement["Effect"], statement["Principal"]) = ("Allow".into(), "*".into());
+        let text = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
+        let found = minio_differences(text.as_bytes(), PolicyOwner::Bucket("bucket"));
+        assert_eq!(found.expect("valid").len(), count, "{text}");
+    }
+}
+
+#[test]
+fn an_action_in_another_case_denies_but_does_not_allow_under_minios_rules() {
+    let (caller, facts) = (&Caller::Anonymous, &ConditionValues::default());
+    let request = AccessRequest { caller, action: Action::DeleteObject, resource: OBJECT, facts };
+    for (effect, expected) in [("Allow", Silent), ("Deny", Denied)] {
+        let statement = json!({"Effect": effect, "Action": "s3:deleteobject", "Resource": "*"});
+        let policy = policy(&statement, PolicyOwner::Bucket("bucket")).expect("valid");
+        assert_eq!(decide_part([&policy], &request, None, Dialect::Minio), expected);
+    }
+}

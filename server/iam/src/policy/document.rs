@@ -195,7 +195,9 @@ impl Statement {
         });
         let mut named = named.collect::<Result<Vec<_>, _>>()?;
         let named_in_minio: BTreeSet<Action> = (patterns.iter().zip(&named))
-            .flat_map(|(pattern, named)| action::named_in_minio(pattern, named))
+            .flat_map(|(pattern, named)| {
+                action::named_in_minio(pattern, named, (effect == Effect::Deny) != not_actions)
+            })
             .collect();
         if home == PolicyOwner::User {
             for actions in &mut named {

@@ -23,12 +23,16 @@ pub fn minio_differences(
     text: &[u8],
     owner: PolicyOwner<'_>,
 ) -> Result<BTreeSet<MinioDifference>, PolicyError> {
+    let text = &super::without_empty_lists(text)[..];
     let policy = Policy::examine(text, owner)?;
     let mut found = BTreeSet::new();
     found.extend(policy.uses_source_address().then_some(MinioDifference::SourceAddress));
     for statement in &policy.statements {
         found.extend(loses_administration(statement).then_some(MinioDifference::Administration));
         found.extend(may_refuse_by_tags(statement).then_some(MinioDifference::StoredTags));
+        found.extend(
+            by_release(statement).map(|remark| MinioDifference::Element(remark.to_owned())),
+        );
     }
     let document = Json::parse(text)?;
     let statements = members(&document).iter().filter(|(name, _)| name == "Statement");
@@ -48,6 +52,22 @@ pub fn minio_differences(
 fn loses_administration(statement: &Statement) -> bool {
     let mut lost = statement.minio_actions.difference(&statement.actions);
     statement.effect == Effect::Allow && lost.any(|action| action.scope() == Scope::Administration)
+}
+
+/// What older releases made of a bucket policy's statement. The drives do not record the release.
+fn by_release(statement: &Statement) -> Option<&'static str> {
+    let implies_get = statement.minio_actions.contains(&Action::GetObject)
+        && !statement.actions.contains(&Action::GetObject)
+        && !statement.not_actions;
+    match statement.principals {
+        Some(_) if statement.not_resources => {
+            Some("a statement with NotResource has no effect in MinIO 2024.12")
+        }
+        Some(_) if implies_get => {
+            Some("s3:GetObjectVersion does not stand for s3:GetObject in MinIO 2023.08")
+        }
+        _ => None,
+    }
 }
 
 /// Whether the stored tags can refuse a request for which MinIO does not read them. An Allow that

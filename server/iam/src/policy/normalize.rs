@@ -33,6 +33,24 @@ pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
     Json::Object(vec![("Version".to_owned(), version), ("Statement".to_owned(), Json::List(all))])
 }
 
+/// A bucket policy without the empty Resource that MinIO stores beside a NotResource. Any other
+/// text stays as it is.
+pub fn without_empty_lists(text: &[u8]) -> Vec<u8> {
+    let Ok(document) = Json::parse(text) else { return text.to_vec() };
+    let is_empty = |value: &Json| [Json::Null, Json::List(Vec::new())].contains(value);
+    let trim = |mut statement: Json| {
+        if let Json::Object(members) = &mut statement {
+            members.retain(|(name, value)| !LISTS.contains(&name.as_str()) || !is_empty(value));
+        }
+        statement
+    };
+    let trimmed = with_members(document.clone(), |name, value| match (name, value) {
+        ("Statement", Json::List(list)) => Json::List(list.into_iter().map(trim).collect()),
+        (_, value) => value,
+    });
+    if trimmed == document { text.to_vec() } else { trimmed.to_string().into_bytes() }
+}
+
 fn statement(mut statement: Json) -> Json {
     if let Json::Object(members) = &mut statement {
         members.retain(|(name, value)| name != "Principal" || !is_wildcard_principal(value));
@@ -76,6 +94,14 @@ mod tests {
         let long = r#"{"Version":"2012-10-17","Statement":[{"Sid":"a","Effect":"Allow","Action":["s3:*"],"Resource":["*"],"Condition":{"StringEquals":{"aws:username":["alice"]}}}]}"#;
         assert_eq!(normalize_policy(parse(short)).to_string(), long);
         assert_eq!(normalize_policy(parse(long)).to_string(), long);
+    }
+
+    #[test]
+    fn only_the_empty_lists_that_minio_stores_are_removed() {
+        let stored = br#"{"Statement":[{"Resource":[],"NotResource":["a"]}]}"#;
+        assert_eq!(without_empty_lists(stored), br#"{"Statement":[{"NotResource":["a"]}]}"#);
+        let spaced = br#"{ "Statement": [{ "Resource": ["a"] }] }"#;
+        assert_eq!(without_empty_lists(spaced), spaced);
     }
 
     #[test]

@@ -21,7 +21,7 @@ impl Authorizer {
             || requester.user().is_some_and(|user| self.authenticator.is_file_user(user));
         requester.dialect = if self.compat.get().has_minio_policies && !is_file_user() {
             Dialect::Minio
-        } else if self.is_takeover {
+        } else if self.is_takeover && !is_file_user() {
             Dialect::TakenOver
         } else {
             Dialect::S3

@@ -2,6 +2,7 @@
 //! parsers of their S3 requests, and stored later without contacting a tier, target or webhook.
 
 use basalt_engine::seam::Random;
+use basalt_iam::policy::without_empty_lists;
 use basalt_store::rules::lifecycle::{self, Presentation};
 use basalt_store::rules::replication;
 use basalt_store::{
@@ -74,6 +75,7 @@ impl ImportedBucket {
 
     pub fn add_policy(&mut self, document: &[u8]) -> Result<(), S3Error> {
         if !policy::has_no_statements(document) {
+            let document = &without_empty_lists(document)[..];
             self.settings.push((POLICY, policy::validate(&self.name, document)?.1));
         }
         Ok(())
