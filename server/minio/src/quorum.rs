@@ -100,7 +100,7 @@ pub(crate) struct Decision {
 /// A write without a quorum.
 pub(crate) struct Remains {
     pub record: Arc<Record>,
-    /// The drives that have it.
+    /// The drives that have it, or its shards.
     pub positions: Vec<usize>,
     /// A majority of sound drives lacks it, so it was deleted or never acknowledged. The other drives
     /// are fewer than its data shards. Drives that have yet to vote cannot make it count.
@@ -205,13 +205,30 @@ impl SetVotes {
             });
             let possible = group.len() + self.lost() + healing.count();
             self.exclude(possible, read_quorum.max(self.majority()))?;
+            let positions = self.holders(&group);
+            let possible = possible + positions.len() - group.len();
             decision.remains.push(Remains {
                 record: record.clone(),
-                positions: group.iter().map(|member| member.0).collect(),
+                positions,
                 is_outvoted: possible + self.majority() <= self.votes.len(),
             });
         }
         Ok(decision)
+    }
+
+    /// The drives with the group's shards. An interrupted copy of a version onto itself leaves them
+    /// under two different times.
+    fn holders(&self, group: &Group) -> Vec<usize> {
+        let write = group[0].1;
+        let has_shards = |other: &Arc<Record>| {
+            !write.is_marker
+                && !other.is_marker
+                && (other.id, other.data_directory) == (write.id, write.data_directory)
+        };
+        let holds = |position: &usize| {
+            has_position(group, *position) || self.votes[*position].records().iter().any(has_shards)
+        };
+        (0..self.votes.len()).filter(holds).collect()
     }
 
     fn read_quorum(&self, record: &Record) -> usize {

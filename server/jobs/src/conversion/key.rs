@@ -142,10 +142,11 @@ impl Converter {
                     key,
                 };
                 let converted = conversion.run(&found.versions).await;
-                self.store
-                    .objects()
-                    .correct_minio_order(bucket, &conversion.key.name_bytes(), &found.versions)
-                    .await?;
+                // With a doubt, only a minority of the drives may be left to vote on the order.
+                if found.doubt.is_none() {
+                    let (objects, name) = (self.store.objects(), conversion.key.name_bytes());
+                    objects.correct_minio_order(bucket, &name, &found.versions).await?;
+                }
                 converted?
             }
             None => {

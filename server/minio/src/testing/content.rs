@@ -26,6 +26,8 @@ pub struct Put {
     pub id: Option<[u8; 16]>,
     /// By default one second after the previous version.
     pub time_ns: Option<u64>,
+    /// By default a new one.
+    pub data_directory: Option<[u8; 16]>,
     /// Any metadata, including `x-minio-internal-*`.
     pub headers: Vec<(String, String)>,
     pub tags: Vec<(String, String)>,

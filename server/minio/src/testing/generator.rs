@@ -252,7 +252,7 @@ impl Generator {
             time_ns: put.time_ns.unwrap_or(self.time_ns),
             coding: Coding { data: width - parity, parity, block_size: self.block_size },
             distribution: (1..=width).map(|at| ((rotation + at) % width + 1) as u8).collect(),
-            data_directory: Some(self.uuid()),
+            data_directory: Some(put.data_directory.unwrap_or(self.uuid())),
             ..content.record
         };
         (set, content)

@@ -37,6 +37,23 @@ fn each_kind_of_version_has_its_quorum() {
 }
 
 #[test]
+fn shards_of_one_version_under_several_times_are_all_doubtful() {
+    for (width, parity, splits) in [(16, 4, vec![0..9, 9..16]), (8, 4, vec![0..3, 3..6, 6..8])] {
+        let mut fixture = Fixture::one_set(width);
+        for positions in splits {
+            let (parity, data_directory) = (Some(parity), Some([7; 16]));
+            fixture.put_on(positions, Put { parity, data_directory, ..Put::new("data") });
+        }
+        let object = fixture.lookup().unwrap();
+        assert!(object.doubt.is_some() && !object.has_stale_files);
+        assert_eq!(
+            std::collections::BTreeSet::from_iter(object.doubted_drives).len(),
+            width.into()
+        );
+    }
+}
+
+#[test]
 fn the_later_null_version_wins_if_it_counts() {
     for (drives, served) in [(1, "old"), (2, "new"), (3, "new")] {
         let mut fixture = Fixture::one_set(4);
