@@ -14,6 +14,8 @@ use crate::bench::print;
 use crate::cli::GlobalFlags;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+const SURVEY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLLS_PER_MESSAGE: u64 = 20;
 const REMEDY: &str = "check the URL and `mc admin info`, then repeat the command";
 
 #[derive(Subcommand, Debug)]
@@ -54,6 +56,7 @@ pub(super) fn run(
         Convert::Start { status: Status { url, follow }, limit } => {
             let limit = limit.map(|limit| limit.to_string()).unwrap_or_default();
             let mut admin = connect(url, "conversion cannot be started")?;
+            await_survey(&mut admin)?;
             admin.call::<()>("POST", "convert", &[("bytes-per-second", &limit)])?;
             (url, *follow)
         }
@@ -64,6 +67,23 @@ pub(super) fn run(
         Convert::Status(Status { url, follow }) => (url, *follow),
     };
     show(connect(url, "the status of conversion is not available")?, follows, global.json)
+}
+
+/// The server starts the conversion only once it knows that the space suffices.
+fn await_survey(admin: &mut Admin) -> Result<(), CommandError> {
+    for polls in 1_u64.. {
+        let status: ConversionStatus = admin.call("GET", "status", &[])?;
+        // With an obstacle the count may never end, and the server's refusal says why.
+        if status.phase != Phase::Serving || !status.is_counting || !status.obstacles.is_empty() {
+            break;
+        }
+        if polls.is_multiple_of(POLLS_PER_MESSAGE) {
+            let keys = status.total_keys;
+            tracing::info!("conversion starts once all keys are counted; {keys} so far");
+        }
+        std::thread::sleep(SURVEY_POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 fn show(mut admin: Admin, follows: bool, is_json: bool) -> Result<(), CommandError> {

@@ -89,7 +89,9 @@ impl Converter {
 impl ConversionStatus {
     fn add(&mut self, progress: Progress, is_running: bool) {
         let (total, converted) = (progress.total.unwrap_or(progress.surveyed), progress.converted);
-        self.is_counting |= progress.total.is_none() && self.phase != Phase::Converted;
+        // A survey by release 0.2.0 has not measured the space that conversion needs, and is repeated.
+        self.is_counting |= progress.total.is_none() && self.phase != Phase::Converted
+            || progress.demand.is_none() && self.phase == Phase::Serving;
         self.total_keys += total.keys.max(converted.keys);
         self.total_bytes += total.bytes.max(converted.bytes);
         self.degraded_keys += progress.degraded;
