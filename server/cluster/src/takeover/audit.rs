@@ -132,6 +132,7 @@ mod tests {
             }
             files.obstacles().into_keys().map(PathBuf::from).collect::<Vec<_>>()
         };
+        #[expect(clippy::disallowed_methods, reason = "the test changes this thread's user")]
         let named = std::thread::spawn(walk).join().unwrap();
         assert_eq!(named, ["fixed", "secret/part.1"].map(|path| root.path().join(path)));
     }

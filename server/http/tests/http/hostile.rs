@@ -222,13 +222,17 @@ fn post_uploads() {
     let (inputs, names) = (Inputs::new(seed, "POST"), Names::of(&["s3/src"]));
     let world = basalt_fixture::requests::keyed();
     for _ in 0..10 * setting("BASALT_FUZZ_INPUTS").unwrap_or(REQUESTS_PER_ROUTE) {
-        let name = inputs.pick(*inputs.pick(&[&names.headers, &names.parameters]));
+        let kind = *inputs.pick(&[&names.headers, &names.parameters]);
+        let name = inputs.pick(kind);
         let (value, form) = (inputs.value(&names), TestForm::new("key", b"file"));
         let range =
             format!(r#"["content-length-range", {}, {}]"#, inputs.number(), inputs.number());
         let form = match inputs.below(8) {
             0 => form.condition(&range).sign(),
-            1 => form.sign().spoiled(*inputs.pick(&["key", "x-amz-date", "policy"]), &value),
+            1 => {
+                let field: &&str = inputs.pick(&["key", "x-amz-date", "policy"]);
+                form.sign().spoiled(field, &value)
+            }
             _ => form.with(name, &value).sign(),
         };
         let status = form.send(&world).status;

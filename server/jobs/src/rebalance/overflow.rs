@@ -4,6 +4,7 @@
 //! Invariant: a record is deleted only after it was closed, the map of its key's set was renewed, and
 //! reads after that have shown that nothing depends on it.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -100,9 +101,9 @@ impl Rebalancer {
                 fenced.push(object);
                 continue;
             };
-            if !is_fenced.contains_key(&home) {
+            if let Entry::Vacant(entry) = is_fenced.entry(home) {
                 let renewed = self.or_report(object.records[0], self.fence(home).await).await;
-                is_fenced.insert(home, renewed.is_some());
+                entry.insert(renewed.is_some());
             }
             fenced.extend(is_fenced[&home].then_some(object));
         }

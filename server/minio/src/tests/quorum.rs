@@ -48,7 +48,7 @@ fn shards_of_one_version_under_several_times_are_all_doubtful() {
         assert!(object.doubt.is_some() && !object.has_stale_files);
         assert_eq!(
             std::collections::BTreeSet::from_iter(object.doubted_drives).len(),
-            width.into()
+            usize::from(width)
         );
     }
 }
