@@ -80,11 +80,7 @@ class Lifecycle:
         ]
         chosen = [actions[index] for index in pick([[0], [1], [1], [1], [0, 1], [2]])]
         status = element("Status", "Disabled" if self.random.random() < 0.1 else "Enabled")
-        scope = self.filter()
-        # The check refuses the whole takeover for such a rule.
-        while "DelMarker" in chosen[0] and "ObjectSize" in scope:
-            scope = self.filter()
-        return element("Rule", element("ID", f"rule{number}"), status, scope, *chosen)
+        return element("Rule", element("ID", f"rule{number}"), status, self.filter(), *chosen)
 
     def record(self, server: Server) -> Answers:
         recorder = Recorder([server])
