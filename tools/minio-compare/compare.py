@@ -132,6 +132,7 @@ class Comparison:
                 self.save(case, "operations", case.history.log)
         accepted = sum((case.history.accepted for case in self.cases), Counter[str]())
         tried = sum((case.history.refused for case in self.cases), accepted)
+        self.require(2 * accepted.total() > tried.total(), "MinIO accepts most operations")
         self.say("MinIO accepted " + ", ".join(f"{name} {accepted[name]}/{count}" for name, count in sorted(tried.items())))
 
     def each(self, activity: str) -> Iterator[Case]:

@@ -79,13 +79,34 @@ def prefixes(listing: Fields) -> list[str]:
     return [entry.removesuffix(" ") for entry in listing.get("order of prefixes", "").split("|")[1:]]
 
 
+def entries(listing: Fields) -> list[str]:
+    return listing.get("order of keys", "").split("|")[1:]
+
+
+def flat_listing(change: Change) -> Fields:
+    """MinIO's listing of the same kind with all keys on one page."""
+    return change.expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", change.question)]
+
+
+def expected_entries(change: Change) -> list[str]:
+    """The entries of the flat listing that have the question's prefix and no delimiter after it."""
+    query = parse(change.question)[2]
+    prefix, delimiter = query["prefix"], query["delimiter"]
+    below = (entry for entry in dict.fromkeys(entries(flat_listing(change))) if entry.startswith(prefix))
+    return [entry for entry in below if not delimiter or delimiter not in entry.rpartition(" ")[0][len(prefix) :]]
+
+
 def is_unreadable(change: Change) -> bool:
     """MinIO's GET fails, or has an error document as its body. Basalt may fail only where MinIO did."""
-    if change.name == "status" and change.minio["status"].startswith("5") and change.basalt["status"].startswith("2"):
+    is_read = parse(change.question)[0] in ("GET", "HEAD", "boto3", "minio-py")
+    if is_read and change.name == "status" and change.minio["status"].startswith("5") and change.basalt["status"].startswith("2"):
         return True
     read = change.related(change.expected, "boto3")
     has_failed = read.get("status", "").startswith(("5", BROKEN)) or (read.get("status") == "200" and "etag" not in read)
-    return has_failed and (change.name != "status" or not change.minio["status"].startswith("2") or change.basalt["status"] < "5")
+    if change.name != "status":
+        return has_failed
+    status = change.basalt["status"]
+    return has_failed and (status.startswith("2") or (status.startswith("5") and not change.minio["status"].startswith("2")))
 
 
 def is_omitted(change: Change) -> bool:
@@ -120,14 +141,13 @@ def follows_from_gaps(change: Change) -> bool:
 def is_extra_entry(change: Change) -> bool:
     """Basalt has MinIO's entries once each, and those prefixes below which MinIO's listing without a delimiter has a key."""
     if change.values == (ENDLESS, "200"):
-        return True
+        return entries(change.basalt) == expected_entries(change)
     if change.name == "order of keys":
         before, after = (str(value).split("|") for value in change.values)
         return list(dict.fromkeys(before)) == after
     if change.name != "order of prefixes":
         return False
-    flat = change.expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", change.question)]
-    keys = flat.get("order of keys", "").split("|")
+    keys = entries(flat_listing(change))
     wanted = [prefix for prefix in dict.fromkeys(prefixes(change.minio)) if any(key.startswith(prefix) for key in keys)]
     return prefixes(change.basalt) == wanted
 

@@ -39,6 +39,12 @@ impl Server {
         // The import always stores settings. They decide about root, and what keys and policies mean.
         while gate.admission() == Admission::Nothing || !self.inner.settings.has_read_value() {
             if waited >= START_TIMEOUT {
+                // Drives may have to be examined and healed before the settings can be read.
+                let is_recovery =
+                    operation.is_some_and(|it| method.is_safe() || it.contains("heal"));
+                if is_recovery && gate.admission() != Admission::Nothing {
+                    break;
+                }
                 let text = "The server is starting on MinIO's drives; try again later.";
                 return Err(S3Error::new(Code::ServiceUnavailable, text));
             }

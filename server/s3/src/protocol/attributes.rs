@@ -39,10 +39,11 @@ pub(crate) const MINIO_USER_PREFIX: &str = "x-minio-meta-";
 
 /// The metadata that a write's headers give the object.
 pub(crate) fn metadata(headers: &HeaderMap, compat: Compat) -> Result<Metadata, S3Error> {
-    // A replica keeps what its source has, and the source may have encoded it.
+    // A replica keeps what its source has, which only Basalt encodes for the transfer.
     let is_replica = super::replication::is_replication(headers);
     let keeps_minio_prefix = compat.minio_metadata || is_replica;
-    let is_verbatim = compat.minio_metadata && !is_replica;
+    let is_encoded = is_replica && headers.contains_key(super::replication::STATE);
+    let is_verbatim = keeps_minio_prefix && !is_encoded;
     let mut metadata = Metadata::new();
     let mut user_bytes = 0;
     for name in headers.keys() {

@@ -94,8 +94,9 @@ impl Uploads {
             self.write_parts((&bucket, &key, &id), size, parts).await?
         };
         let checksums = body.finish(&sums)?;
+        let original_etag = original.and_then(|one| one.etag).filter(|etag| etag.parts == 0);
         let outcome = Outcome::Whole {
-            md5: sums.md5,
+            md5: original_etag.map_or(sums.md5, |etag| etag.md5),
             checksums: &self.stored_whole_checksums(&checksums, envelope).await?,
             original_time: original.map(|one| (one.modified_ms, one.stamps.order_ns)),
             external_id: offered_id.filter(|_| self.preview().is_some_and(Preview::withdraw)),
