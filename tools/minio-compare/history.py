@@ -345,6 +345,8 @@ class History:
         key, parts = encryption.boto if encryption is SSE_C else {}, []
         for number, span in enumerate(spans, 1):
             result = boto.upload_part_copy(**upload, PartNumber=number, **source.boto(), **span, **key)
+            if "ETag" not in result.get("CopyPartResult", {}):
+                raise Refused("the part's copy failed after status 200")
             parts.append({"PartNumber": number, "ETag": result["CopyPartResult"]["ETag"]})
         self.wrote(path, boto.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, **key).get("VersionId"))
 
