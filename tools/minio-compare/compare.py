@@ -40,8 +40,8 @@ class Case:
         self.expected: Answers = {}
         self.has_failed = False
 
-    def record(self, servers: list[Server]) -> Answers:
-        return answers.record(servers, self.history) | self.lifecycle.record(servers[0]) | self.access.record(servers[-1])
+    def record_objects(self, servers: list[Server]) -> Answers:
+        return answers.record(servers, self.history) | self.lifecycle.record(servers[0])
 
 
 def kind_of(difference: Difference) -> str:
@@ -121,13 +121,15 @@ class Comparison:
         self.start_minio()
         for case in self.each("writing"):
             case.access.install(cluster.servers()[0])
+            # After a restart, MinIO loads no identity if one policy has NotAction.
+            case.expected = case.access.record(cluster.servers()[-1])
             case.history.create_buckets(cluster.servers()[0])
             case.history.run(cluster.servers(), self.options.operations - late)
         with self.degraded_minio():
             for case in self.each("writing and recording"):
                 case.history.run(cluster.servers(), late)
                 case.history.attempt(case.history.leave_upload, cluster.servers()[0])
-                case.expected = case.record(cluster.servers())
+                case.expected |= case.record_objects(cluster.servers())
                 self.save(case, "minio", case.expected)
                 self.save(case, "operations", case.history.log)
         accepted = sum((case.history.accepted for case in self.cases), Counter[str]())
@@ -174,12 +176,14 @@ class Comparison:
     def is_named(self, difference: Difference) -> bool:
         return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
 
-    def compare(self, step: str, only_lifecycle: bool = False) -> None:
+    def compare(self, step: str, only_lifecycle: bool = False, with_access: bool = True) -> None:
         servers, count = self.cluster.servers(), 0
         excused: Counter[str] = Counter()
         wrong: dict[str, list[str]] = {}
         for case in self.each(step):
-            found = case.lifecycle.record(servers[0]) if only_lifecycle else case.record(servers)
+            found = case.lifecycle.record(servers[0]) if only_lifecycle else case.record_objects(servers)
+            if with_access and not only_lifecycle:
+                found |= case.access.record(servers[-1])
             self.save(case, step, found)
             count += len(found)
             for difference in differences(case.expected, found):
@@ -200,7 +204,7 @@ class Comparison:
         self.require("written-meanwhile" in cluster.administer([self.basalt, "minio", "revert"]), "revert lists the write")
         cluster.await_exit()
         with self.degraded_minio():
-            self.compare("reverted")
+            self.compare("reverted", with_access=False)
         cluster.stop()
         self.start_basalt()
 

@@ -103,6 +103,8 @@ def is_unreadable(change: Change) -> bool:
         return True
     read = change.related(change.expected, "boto3")
     has_failed = read.get("status", "").startswith(("5", BROKEN)) or (read.get("status") == "200" and "etag" not in read)
+    # MinIO cannot unseal the key of a copy that inherited an SSE-KMS context.
+    has_failed |= read.get("status") == "400" and change.related(change.expected, "HEAD", " with checksum").get("status") == "200"
     if change.name != "status":
         return has_failed
     status = change.basalt["status"]
