@@ -121,10 +121,11 @@ class Comparison:
         self.start_minio()
         for case in self.each("writing"):
             case.access.install(cluster.servers()[0])
-            # After a restart, MinIO loads no identity if one policy has NotAction.
-            case.expected = case.access.record(cluster.servers()[-1])
             case.history.create_buckets(cluster.servers()[0])
             case.history.run(cluster.servers(), self.options.operations - late)
+        # After a restart, MinIO loads no identity if one policy has NotAction.
+        for case in self.each("recording decisions"):
+            case.expected = case.access.record(cluster.servers()[-1])
         with self.degraded_minio():
             for case in self.each("writing and recording"):
                 case.history.run(cluster.servers(), late)

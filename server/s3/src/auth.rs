@@ -413,7 +413,7 @@ impl Authenticator {
         region: (Purpose, ClaimLocation),
         (proof, hoisted): (SignatureSource, Vec<(String, String)>),
     ) -> Result<Authenticated, S3Error> {
-        check_signed_headers(head.headers, &claim.header_names)?;
+        check_signed_headers(head.headers, &claim.header_names, region.1)?;
         Payload::check_form(content)?;
         let has_token = lookup::session_token(head).is_some();
         let claimant = (head.claimant, has_token);

@@ -173,7 +173,11 @@ pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], S3Error> {
 
 /// Checks that every signed header is present, except `Expect`, which a proxy may remove, and that
 /// every header that could change the request's meaning is signed.
-pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Result<(), S3Error> {
+pub(super) fn check_signed_headers(
+    headers: &HeaderMap,
+    names: &[&str],
+    location: ClaimLocation,
+) -> Result<(), S3Error> {
     for name in names {
         let is_lower_case = !name.bytes().any(|byte| byte.is_ascii_uppercase());
         let is_there = headers.contains_key(*name) || *name == sigv4::EXPECT;
@@ -186,8 +190,10 @@ pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Resul
         return Err(denied("The request has more than one host header."));
     }
     // The payload hash is the last line of the canonical request, so it is signed even if it is not listed.
-    let is_signed =
-        |name: &str| names.binary_search(&name).is_ok() || name == "x-amz-content-sha256";
+    // A presigned URL lists every header that its holder may add.
+    let is_hash =
+        |name: &str| name == "x-amz-content-sha256" && matches!(location, ClaimLocation::Header);
+    let is_signed = |name: &str| names.binary_search(&name).is_ok() || is_hash(name);
     let must_be_signed =
         std::iter::once("host").chain(headers.keys().map(http::HeaderName::as_str));
     let is_open = |name: &&str| {

@@ -138,9 +138,12 @@ fn a_copy_whose_record_has_a_wrong_key_is_replaced_before_the_files_are_removed(
     run(async |mut test| {
         let put = Put { encryption: Some(Encryption::S3), ..Put::new(content(9_000)) };
         test.minio.put(PLAIN, "key", &put);
-        // A version on one drive makes conversion keep the files, so that it verifies the copy again.
-        let stray = Put { positions: Some(vec![0]), time_ns: Some(1), ..Put::new("a").versioned() };
-        let stray = test.minio.put(PLAIN, "key", &stray);
+        // Doubtful versions on all drives make conversion keep the files, so that it verifies the copy again.
+        let strays = [[0, 1], [2, 3]].map(|positions| {
+            let stray = Put { parity: Some(1), time_ns: Some(1), ..Put::new("a").versioned() };
+            let stray = Put { positions: Some(positions.to_vec()), ..stray };
+            (positions, test.minio.put(PLAIN, "key", &stray).id)
+        });
         test.try_to_convert().await;
 
         let (objects, keyring) = (test.store.objects(), test.store.keyring());
@@ -156,7 +159,11 @@ fn a_copy_whose_record_has_a_wrong_key_is_replaced_before_the_files_are_removed(
         objects.update_stored_version(at, VersionName::Null, operation, plant).await.unwrap();
         assert!(read(&test.store, PLAIN, "key", None).await.is_err());
 
-        test.minio.remove(basalt_minio::DriveId { set: 0, position: 0 }, PLAIN, "key", stray.id);
+        for (positions, id) in strays {
+            for position in positions {
+                test.minio.remove(basalt_minio::DriveId { set: 0, position }, PLAIN, "key", id);
+            }
+        }
         test.convert().await;
         assert!(read(&test.store, PLAIN, "key", None).await.unwrap().1 == content(9_000));
     });
