@@ -119,6 +119,15 @@ def is_omitted(change: Change) -> bool:
     return before is None and bool(is_checksum or is_listed or (change.name, after) == ("/ObjectSize", "0"))
 
 
+def is_omitted_expiry(change: Change) -> bool:
+    before, after = change.values
+    if change.name != "x-amz-expiration" or before is not None:
+        return False
+    rules = change.expected.get(f"GET /{change.subject()[0].split('/')[1]} {{'lifecycle': ''}}", {})
+    named = [name.removesuffix("/ID") for name, value in rules.items() if name.endswith("/ID") and f'rule-id="{value}"' in str(after)]
+    return any(rules.get(f"{rule}/Expiration/ExpiredObjectAllVersions") == "true" for rule in named)
+
+
 def is_zero_date(change: Change) -> bool:
     return change.name.endswith("/UserMetadata/expires") and change.values == ("Mon, 01 Jan 0001 00:00:00 GMT", None)
 
@@ -168,6 +177,7 @@ def is_folder_etag(change: Change) -> bool:
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
     "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, or a size of 0": is_omitted,
+    "older releases of MinIO do not predict the expiry by a rule with ExpiredObjectAllVersions": is_omitted_expiry,
     "MinIO lists the year 1 as the expires of an object that has none": is_zero_date,
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,

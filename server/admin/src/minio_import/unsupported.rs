@@ -20,6 +20,21 @@ const UNSUPPORTED: &str = "Basalt does not support it";
 const WITHOUT_RESPONSES: [&str; 9] =
     ["batch", "browser", "callhome", "drive", "heal", "ilm", "scanner", "storage_class", "subnet"];
 
+/// Keys of `api`, `identity_ldap` and `identity_openid` that old releases of MinIO stored, and later ones ignore.
+const RETIRED_KEYS: [&str; 11] = [
+    "expiry_workers",
+    "extend_list_cache_life",
+    "group_name_attribute",
+    "jwks_url",
+    "ready_deadline",
+    "replication_failed_workers",
+    "replication_workers",
+    "sts_expiry",
+    "username_format",
+    "username_search_base_dn",
+    "username_search_filter",
+];
+
 /// Variables without a stored setting that change responses or access, and the consequence.
 const VARIABLES: [(&str, &str); 11] = [
     ("API_SECURE_CIPHERS", "clients that need old TLS ciphers cannot connect"),
@@ -116,7 +131,7 @@ fn report_key(
         // Every value is carried over.
         "root_access" => {}
         _ if is_valid || is_off || is_without_effect => {}
-        _ if WITHOUT_RESPONSES.contains(&name) || key == "extend_list_cache_life" => {
+        _ if WITHOUT_RESPONSES.contains(&name) || RETIRED_KEYS.contains(&key) => {
             findings.leave(with_origin(&format!("setting {name} {key}"), variable), UNSUPPORTED);
         }
         _ if kind_of(source) == "setting" => {
