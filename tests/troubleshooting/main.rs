@@ -40,9 +40,13 @@ const INDIRECT_CALLS: &[IndirectCall] = &[
         &["server/cluster/src/health/state_log.rs:message"],
     ),
     ("server/src/config.rs:warn_of_parity", &["server/src/config.rs:crowded_node"]),
-    ("server/src/start.rs:prepare", &["server/config/src/confirmation.rs:enforce_checks"]),
+    (
+        "server/src/start.rs:check_likely_mistakes",
+        &["server/config/src/confirmation.rs:enforce_checks"],
+    ),
     // These pass on a `source::WARNING_LIST`, whose texts are found where they are added.
     ("server/src/config.rs:decide", &[]),
+    ("server/src/minio/check.rs:configure", &[]),
     ("server/src/start.rs:prepare", &[]),
     ("server/src/start.rs:prepare", &[]),
     ("server/transport/src/http_transport.rs", &[]),

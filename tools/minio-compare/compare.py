@@ -3,6 +3,7 @@
 
 import argparse
 import contextlib
+import hashlib
 import json
 import os
 import random
@@ -222,10 +223,23 @@ class Comparison:
         self.say(cluster.administer([*command, "status"]).strip())
         cluster.administer([*command, "start", "--limit", "1GiB"])
         self.require(self.await_conversion(), "the conversion finishes")
-        status = cluster.administer([*command, "status"]).strip()
-        self.say(status)
-        self.require("kept" not in status, "the conversion keeps no files")
+        self.say(cluster.administer([*command, "status"]).strip())
+        for line in cluster.administer([*command, "status", "--json"]).splitlines()[1:]:
+            kept = json.loads(line)["kept"]
+            self.require(self.was_damaged(f"/{kept['bucket']}/{kept['key']}"), f"conversion keeps only damaged keys: {kept}")
         self.compare("converted")
+
+    def was_damaged(self, path: str) -> bool:
+        """Whether MinIO itself served a plain version with other bytes than those of its ETag."""
+        client = self.cluster.servers()[0].client()
+        for case in self.cases:
+            for version in {version for written, version in case.history.written if written == path}:
+                before = case.expected.get(f"boto3 {path} { {'versionId': version} }", {})
+                body, etag = client.send("GET", path, {"versionId": version}).body, before.get("etag", "-")
+                is_md5 = "-" not in etag and not any("encryption" in name for name in before)
+                if is_md5 and before["body"] == sha256(body) and hashlib.md5(body).hexdigest() not in etag:
+                    return True
+        return False
 
     def await_conversion(self) -> bool:
         """Returns whether it finished, or else stalled."""

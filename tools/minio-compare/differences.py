@@ -149,6 +149,13 @@ def follows_from_gaps(change: Change) -> bool:
     return has_gaps and (is_of_part or (change.name, *change.values) == ("/ObjectParts/IsTruncated", "true", "false"))
 
 
+def is_of_source_part(change: Change) -> bool:
+    """Basalt knows such a copy by a checksum of parts beside an ETag without them."""
+    head = change.related(change.found, "HEAD", " with checksum")
+    is_copy = "-" in head.get(change.name, "") and "-" not in head.get("etag", "-")
+    return is_copy and "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and change.values[1] is None
+
+
 def is_extra_entry(change: Change) -> bool:
     """Basalt has MinIO's entries once each, and those prefixes below which MinIO's listing without a delimiter has a key."""
     if change.values == (ENDLESS, "200"):
@@ -182,6 +189,7 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
+    "MinIO sends all of a multipart object's copy with the checksum of the source's first part": is_of_source_part,
     "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
