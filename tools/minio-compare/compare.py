@@ -256,6 +256,8 @@ class Comparison:
     def complete_uploads(self) -> None:
         client = self.cluster.servers()[0].client()
         for upload in (upload for case in self.cases for upload in case.history.unfinished):
+            sizes = client.send("GET", upload.path, {"uploadId": upload.upload_id}).xml().findall("Part/Size")
+            self.require(sum(int(size.text or 0) for size in sizes) == len(upload.data), f"{upload.path} lists its parts' sizes")
             completed = upload.complete(client, {})
             self.require(client.send("GET", upload.path).body == upload.data, f"{upload.path} completes: {completed.body!r}")
 

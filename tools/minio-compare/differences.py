@@ -137,6 +137,9 @@ def is_range_of_nothing(change: Change) -> bool:
 
 
 def is_stored_size(change: Change) -> bool:
+    """The sizes that Basalt lists for an unfinished upload are checked at its completion."""
+    if "'uploadId'" in change.question:
+        return bool(re.fullmatch(r"/Part\d*/Size", change.name)) and None not in change.values
     is_part_size = change.name.startswith("/ObjectParts/") and change.name.endswith("/Size")
     size = int(change.minio.get("/ObjectSize", 0))
     return is_part_size and sum(of_parts(change.minio, "Size")) != sum(of_parts(change.basalt, "Size")) == size
@@ -187,7 +190,7 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "older releases of MinIO do not predict the expiry by a rule with ExpiredObjectAllVersions": is_omitted_expiry,
     "MinIO lists the year 1 as the expires of an object that has none": is_zero_date,
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
-    "MinIO's attributes have the stored sizes of compressed and encrypted parts": is_stored_size,
+    "MinIO reports the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
     "MinIO sends all of a multipart object's copy with the checksum of the source's first part": is_of_source_part,
     "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
