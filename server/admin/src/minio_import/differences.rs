@@ -27,11 +27,6 @@ pub(super) const KINDS: &[(&str, &str)] = &[
         "policy-element",
         "rewrite the policy without it, or check that Basalt's reading is the intended one",
     ),
-    // Objects
-
-    // Replication
-
-    // Pools and drives
 ];
 
 /// Something that clients, auditors or the receivers of events would notice after the takeover.

@@ -94,7 +94,7 @@ impl Display for Report {
         f.write_str(match (self.is_refused(), self.has_problems()) {
             (true, _) if self.refusals.is_empty() => {
                 "Result: Basalt can take over these drives once each difference is removed, or \
-                 accepted with --accept NAME."
+                 accepted with --accept and the name before its colon."
             }
             (true, _) => "Result: Basalt cannot take over these drives yet.",
             (false, true) => "Result: Basalt can take over these drives, with the problems above.",

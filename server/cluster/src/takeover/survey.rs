@@ -126,7 +126,11 @@ fn examine_directory(Drive { path, sharing, .. }: &Drive) -> io::Result<Found> {
     }
     let FileSystemShare { total_bytes, free_bytes } = FileSystemShare::of(path, *sharing)?;
     if free_bytes < FREE_BYTES_MIN {
-        let cause = format!("it has only {} MiB of free space", free_bytes >> 20);
+        let cause = format!(
+            "it has only {} MiB of free space, and the start needs {} MiB",
+            free_bytes >> 20,
+            FREE_BYTES_MIN >> 20
+        );
         return Ok(Found::unusable(cause, "delete objects through MinIO, or grow the file system"));
     }
     Ok(Found::Minio { drive: MinioDrive::of(&format), total_bytes, free_bytes })
