@@ -153,10 +153,12 @@ def follows_from_gaps(change: Change) -> bool:
 
 
 def is_of_source_part(change: Change) -> bool:
-    """Basalt knows such a copy by a checksum of parts beside an ETag without them."""
+    """Only a copy of a multipart object has a part's checksum beside an ETag without parts."""
     head = change.related(change.found, "HEAD", " with checksum")
-    is_copy = "-" in head.get(change.name, "") and "-" not in head.get("etag", "-")
-    return is_copy and "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and change.values[1] is None
+    if change.values[1] is not None or "-" in head.get("etag", "-"):
+        return False
+    is_of_read = "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and "-" in head.get(change.name, "")
+    return is_of_read or change.name.startswith("/ObjectParts/Part/Checksum")
 
 
 def is_extra_entry(change: Change) -> bool:
@@ -192,7 +194,7 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO reports the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
-    "MinIO sends all of a multipart object's copy with the checksum of the source's first part": is_of_source_part,
+    "MinIO gives the only part of a multipart object's copy the checksum of the source's first part": is_of_source_part,
     "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,

@@ -329,10 +329,14 @@ impl Requester {
 
     /// Whether it may list the topmost folders, as policies for home folders allow it.
     fn may_list_top(&self, bucket: &str) -> bool {
+        self.may_list_with(bucket, &self.facts_of_top_listing())
+    }
+
+    fn facts_of_top_listing(&self) -> ConditionValues {
         let mut facts = self.facts.clone();
         facts.set_text(Name::Prefix, "");
         facts.set_text(Name::Delimiter, "/");
-        self.may_list_with(bucket, &facts)
+        facts
     }
 
     fn may_list_with(&self, bucket: &str, facts: &ConditionValues) -> bool {
@@ -480,10 +484,19 @@ impl Authorizer {
             Err(failure) => return Err(failure),
         }
         let may = |need: &RequiredPermission| requester.judge(need, None).is_ok();
-        let reads = (!requester.follows_minio()
-            && may(&RequiredPermission::of_bucket(Action::ListBucket, bucket)))
-            || requester.may_list_top(bucket)
-            || may(&RequiredPermission::of_bucket(Action::GetBucketLocation, bucket));
+        let location = RequiredPermission::of_bucket(Action::GetBucketLocation, bucket);
+        let reads = requester.may_list_top(bucket)
+            || match requester.follows_minio() {
+                // MinIO decides this action with the prefix and delimiter of that listing too.
+                true => requester
+                    .with_facts(requester.facts_of_top_listing())
+                    .judge(&location, None)
+                    .is_ok(),
+                false => {
+                    may(&RequiredPermission::of_bucket(Action::ListBucket, bucket))
+                        || may(&location)
+                }
+            };
         let writes = may(&RequiredPermission::of_object(Action::PutObject, bucket, b""));
         requester.policies.clear();
         Ok(Access { reads, writes })

@@ -73,6 +73,23 @@ fn a_restricted_key_of_root_that_sees_no_bucket_may_not_list_them() {
 }
 
 #[test]
+fn a_condition_that_hides_the_top_listing_hides_the_bucket() {
+    for (operator, status) in [("StringNotEquals", 403), ("StringEquals", 200)] {
+        let (world, mut minio) = (World::new(1), Minio::new());
+        let rows = json!([["Allow", "s3:*", "data", { operator: { "s3:delimiter": ["/"] } }]]);
+        minio.iam("policies/own/policy.json", &document(&rows, false));
+        minio.user("dora", "own");
+        minio.import(&world);
+        world.adjust(&[("BASALT_COMPAT_MINIO_POLICIES", "on")]);
+        assert_eq!(
+            world.ask_as(("dora", SECRET), "GET", "/", &[], b"").status,
+            status,
+            "{operator}"
+        );
+    }
+}
+
+#[test]
 fn stored_tags_protect_an_object_from_copies_under_minios_rules() {
     let (world, minio) = (World::new(1), Minio::new());
     minio.import(&world);
