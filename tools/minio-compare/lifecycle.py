@@ -43,6 +43,9 @@ class Lifecycle:
         for number in range(self.random.randint(1, 4)):
             candidate = [*rules, self.rule(number)]
             document = element("LifecycleConfiguration", *candidate).encode()
+            # Only older releases accept these beside object lock, and the check then refuses the whole takeover.
+            if state == "locked" and (b"ExpiredObjectAllVersions" in document or b"DelMarkerExpiration" in document):
+                continue
             if client.send("PUT", f"/{self.bucket}", {"lifecycle": ""}, body=document).status == 200:
                 rules = candidate
         self.accepted_rules = len(rules)
