@@ -63,7 +63,7 @@ impl Context<'_> {
             );
         }
         add_targets(&mut bucket, metadata, findings);
-        super::lifecycle::compare(self, &bucket.settings, findings);
+        super::lifecycle::compare(&bucket.settings, findings);
         bucket
     }
 

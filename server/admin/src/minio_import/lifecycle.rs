@@ -4,20 +4,20 @@
 use basalt_s3::bucket::imported::ImportedBucket;
 use basalt_store::rules::lifecycle::{Expiration, Rule};
 
-use super::buckets::Context;
 use super::findings::Findings;
 
-pub(super) fn compare(context: &Context<'_>, bucket: &ImportedBucket, findings: &mut Findings) {
+pub(super) fn compare(bucket: &ImportedBucket, findings: &mut Findings) {
     let rules = || bucket.lifecycle_rules().filter(|rule| rule.is_enabled);
     for rule in rules() {
         let (filter, expires) =
             (&rule.filter, rule.expiration.is_some() || rule.noncurrent.is_some());
         let is_scanned =
             || rules().any(|it| starts_scan(it) && filter.prefix.starts_with(&it.filter.prefix));
-        let cause = if expires && filter.larger_than.is_some() && context.settings.compresses {
-            "MinIO compares their compressed size, and Basalt their original size"
-        } else if expires && filter.smaller_than.is_some() && context.setup.master_key.is_some() {
-            "MinIO compares their encrypted size, and Basalt their original size"
+        // No setting shows whether objects use SSE-C, or were compressed earlier.
+        let cause = if expires && filter.larger_than.is_some() {
+            "if they are compressed, MinIO compares their stored size, and Basalt their original size"
+        } else if expires && filter.smaller_than.is_some() {
+            "if they are encrypted, MinIO compares their stored size, and Basalt their original size"
         } else if rule.deleted_days.is_some() && !is_scanned() {
             "MinIO applies a lone DelMarkerExpiration only when a client lists their versions"
         } else {

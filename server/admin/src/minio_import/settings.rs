@@ -22,8 +22,6 @@ pub(super) struct PlannedSettings {
     /// The result together with the environment; `None` if the settings are refused.
     pub effective: Option<DynamicConfig>,
     pub providers: Providers,
-    /// Whether MinIO compresses new objects.
-    pub compresses: bool,
     /// The name and `queue_dir` of MinIO's webhooks.
     pub queues: Vec<(String, String)>,
 }
@@ -54,13 +52,12 @@ impl PlannedSettings {
         // An error here has been reported above.
         let providers =
             Providers::decide(&base.environment.over(stored.as_variables())).unwrap_or_default();
-        let enabled = || of_minio.iter().filter(|source| source.is_enabled());
-        let compresses = enabled().any(|source| source.name() == "compression");
-        let queues = enabled()
-            .filter(|source| source.subsystem().ends_with("_webhook"))
+        let queues = of_minio
+            .iter()
+            .filter(|source| source.is_enabled() && source.subsystem().ends_with("_webhook"))
             .filter_map(|it| Some((it.name().to_owned(), it.values().get("queue_dir")?.clone())))
             .collect();
-        Self { stored, effective, providers, compresses, queues }
+        Self { stored, effective, providers, queues }
     }
 
     pub(super) fn has_event_target(&self, name: &str) -> bool {

@@ -151,18 +151,14 @@ fn lifecycle_rules_that_may_delete_more() {
     let expiry = "<Expiration><Days>1</Days></Expiration>";
     let large = rule("<ObjectSizeGreaterThan>9</ObjectSizeGreaterThan>", expiry);
     let deleted = rule("", "<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>");
-    for (rules, compression, differs) in [
-        (large.clone(), "off", false),
-        (large.clone(), "on", true),
-        (deleted.clone(), "off", true),
-        (deleted + &large, "off", false),
-    ] {
+    let small = rule("<ObjectSizeLessThan>9</ObjectSizeLessThan>", expiry);
+    let scanned = deleted.clone() + &rule("", expiry);
+    for (rules, differs) in [(large, true), (small, true), (deleted, true), (scanned, false)] {
         let mut minio = Minio::new();
         let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
         minio.0.bucket_with("data", &[("LifecycleConfigXML", &document)]);
-        let setup = setup_with(&[("MINIO_COMPRESSION_ENABLE", compression)], "");
-        let found = open(minio.preflight_with(&World::new(1), setup));
-        assert_eq!(found == ["lifecycle/data"], differs, "{rules} {compression}");
+        let found = open(minio.preflight_with(&World::new(1), setup_with(&[], "")));
+        assert_eq!(found == ["lifecycle/data"], differs, "{rules}");
     }
 }
 
