@@ -61,6 +61,8 @@ class Comparison:
         self.cases = [Case(options.seed + index) for index in range(options.histories)]
         # The buckets, policies and users for which the check failed.
         self.named: set[str] = set()
+        # The versions that MinIO could not read and that the check named, by path and id.
+        self.unreadable: set[tuple[str, str]] = set()
         self.failed_checks = 0
         self.started = time.monotonic()
 
@@ -164,10 +166,21 @@ class Comparison:
             code, report = self.cluster.run_on_all(command, "check")
         found = json.loads(report)
         uploads = [problem["item"] for problem in found["problems"] if problem["item"].startswith("unfinished upload")]
-        problems = [problem for problem in found["problems"] if problem["item"] not in uploads]
+        problems = [it for it in found["problems"] if it["item"] not in uploads and not self.note_unreadable(it["item"])]
         self.drop_uploads(" ".join(uploads))
         self.require(code == (1 if found["problems"] else 0), "the check fails only for the problems that it names")
         self.require(not problems + found["refusals"], f"the check finds no problem: {(problems + found['refusals'])[:5]}")
+
+    def note_unreadable(self, item: str) -> bool:
+        """Returns whether the item is a version that MinIO has acknowledged but cannot read."""
+        name, _, version = item.removesuffix(")").partition(" (version ")
+        path, query = f"/{name}", {"versionId": version or "null"}
+        # MinIO sends the error XMinioObjectTampered with status 206.
+        reads = (case.expected.get(f"GET {path} {query} ", {}) for case in self.cases)
+        if not any(read.get("status") == "206" and "etag" not in read for read in reads):
+            return False
+        self.unreadable.add((path, query["versionId"]))
+        return True
 
     def drop_uploads(self, named: str) -> None:
         """The check can name an unfinished upload only by the hash of its bucket and key."""
@@ -176,7 +189,9 @@ class Comparison:
         self.say(f"the check does not name {sum(len(case.history.unfinished) for case in self.cases)} of the unfinished uploads")
 
     def is_named(self, difference: Difference) -> bool:
-        return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
+        path, query = difference.subject
+        is_unreadable = any((path, query.get("versionId", version)) == (named, version) for named, version in self.unreadable)
+        return is_unreadable or not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
 
     def compare(self, step: str, only_lifecycle: bool = False, with_access: bool = True) -> None:
         servers, count = self.cluster.servers(), 0
@@ -230,7 +245,9 @@ class Comparison:
         self.compare("converted")
 
     def was_damaged(self, path: str) -> bool:
-        """Whether MinIO itself served a plain version with other bytes than those of its ETag."""
+        """Whether MinIO itself could not read a version, or served a plain one with other bytes than those of its ETag."""
+        if any(path == named for named, _ in self.unreadable):
+            return True
         client = self.cluster.servers()[0].client()
         for case in self.cases:
             for version in {version for written, version in case.history.written if written == path}:

@@ -15,6 +15,8 @@ class Difference:
     question: str
     name: str
     text: str
+    # The path that the field describes, and the version if the question names one.
+    subject: tuple[str, Fields]
     # The fault of MinIO that explains it.
     known: str | None
 
@@ -27,7 +29,8 @@ def differences(expected: Answers, found: Answers) -> Iterator[Difference]:
         for name in names:
             if minio.get(name) != basalt.get(name):
                 text = f"{question}: {name} was {minio.get(name)!r}, is {basalt.get(name)!r}"
-                yield Difference(question, name, text, known_fault(Change(question, name, expected, found)))
+                change = Change(question, name, expected, found)
+                yield Difference(question, name, text, change.subject(), known_fault(change))
 
 
 @dataclass

@@ -86,18 +86,31 @@ impl Encoding {
             let index = if size > UNINDEXED_BYTES_MAX { part.index.clone() } else { Bytes::new() };
             Some(Part { number: part.number, size, stored_size: part.stored_size, index })
         };
-        let inconsistent = || damaged("the sizes of a version and of its parts do not match");
         let encoding = Self {
-            parts: parts.iter().map(part).collect::<Option<_>>().ok_or_else(inconsistent)?,
+            parts: parts.iter().map(part).collect::<Option<_>>().unwrap_or_default(),
             is_compressed,
             encryption,
             has_part_keys: is_encrypted && attributes.internal.contains_key("encrypted-multipart"),
             checksums: attributes.internal.get("crc").cloned().unwrap_or_default().into(),
             are_checksums_encrypted: is_encrypted,
         };
-        let is_consistent =
-            encoding.has_valid_sizes() && encoding.stored_size() == record.stored_size;
-        is_consistent.then_some(encoding).ok_or_else(inconsistent)
+        let is_consistent = !encoding.parts.is_empty()
+            && encoding.has_valid_sizes()
+            && encoding.stored_size() == record.stored_size;
+        Ok(if is_consistent { encoding } else { encoding.unreadable(record.stored_size) })
+    }
+
+    /// One part of `size` bytes for which nothing is stored, so that [`Self::check_sizes`] fails.
+    /// Clients can list and delete such a version, and read the other versions of its key.
+    fn unreadable(self, size: u64) -> Self {
+        let part = Part { number: 1, size: size.clamp(1, SIZE_MAX), ..Part::default() };
+        Self { parts: vec![part], is_compressed: false, ..self }
+    }
+
+    /// Fails if the version's data cannot be read, because its sizes contradict each other.
+    pub fn check_sizes(&self) -> Result<()> {
+        let reason = "the sizes of the version and of its parts do not match";
+        self.has_valid_sizes().then_some(()).ok_or_else(|| damaged(reason))
     }
 
     fn has_valid_sizes(&self) -> bool {
@@ -160,7 +173,8 @@ impl Encoding {
         key: Option<&[u8; 32]>,
         plain: Range<u64>,
     ) -> Result<(Range<u64>, Decoder)> {
-        if !self.has_valid_sizes() || plain.end > self.size() {
+        self.check_sizes()?;
+        if plain.end > self.size() {
             return Err(damaged(format!("the object has no bytes {plain:?}")));
         }
         let key = match self.encryption {

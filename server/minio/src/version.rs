@@ -210,7 +210,9 @@ impl Version {
     }
 
     /// Describes the attributes that cannot be decoded, and so are only in MinIO's files.
+    /// Fails if the data cannot be decoded either.
     pub fn losses(&self, keys: &Keys) -> Result<Vec<String>> {
+        self.encoding.check_sizes()?;
         let (attributes, mut losses) = (&self.record.attributes, Vec::new());
         for error in [retention(attributes).err(), legal_hold(attributes).err()].iter().flatten() {
             losses.push(format!("{error}, so the version gets a legal hold"));

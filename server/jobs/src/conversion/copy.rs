@@ -56,6 +56,7 @@ impl<'a> VersionCopy<'a> {
         mut fields: Fields,
     ) -> LocalBoxFuture<'a, Result<Copied>> {
         Box::pin(async move {
+            self.version.encoding.check_sizes()?;
             // Otherwise this copy replaces a faulty one.
             let may_resume = MinioStub::needs_files(&fields.extension);
             MinioStub::set(&mut fields.extension, self.stub().await?.as_ref());

@@ -198,6 +198,7 @@ impl Upload {
 
     fn add(&mut self, number: u32, record: Arc<Record>, location: Location) -> Result<()> {
         let mut part = Version::new(self.version.name.clone(), record, location)?;
+        part.encoding.check_sizes()?;
         part.encoding.are_checksums_encrypted = false;
         self.parts.push((number, part));
         Ok(())

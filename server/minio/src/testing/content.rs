@@ -36,6 +36,8 @@ pub struct Put {
     pub checksum: Option<Checksum>,
     pub is_compressed: bool,
     pub encryption: Option<Encryption>,
+    /// The data is stored unencrypted in spite of `encryption`, as after some copies by MinIO 2024-02.
+    pub stores_plaintext: bool,
     /// No shards are written. The test puts the stored bytes on its tier.
     pub tier: Option<TierObject>,
     pub pool: usize,
@@ -146,7 +148,10 @@ impl Content {
         let (mut parts, mut digests) = (Vec::new(), Vec::<[u8; 16]>::new());
         for (number, content) in &put.parts {
             let packed = if put.is_compressed { &compress(content)[..] } else { content };
-            let stored = protect(put.is_multipart.then_some(&number.to_le_bytes()), packed);
+            let stored = match put.stores_plaintext {
+                true => packed.to_vec(),
+                false => protect(put.is_multipart.then_some(&number.to_le_bytes()), packed),
+            };
             let digest: [u8; 16] = Md5::digest(content).into();
             let etag = protect(Some(b"SSE-etag"), &digest);
             let shown = etag.last_chunk().filter(|_| put.encryption != Some(Encryption::S3));

@@ -61,7 +61,8 @@ fn exercise(fixture: &Fixture, version: &Version) {
     let keys = fixture.deployment.keys();
     let key = version.object_key(keys).ok().flatten();
     let _ = (version.etag(keys), version.encoding.checksums(key.as_ref()));
-    assert_eq!(Encoding::from_bytes(version.encoding.to_bytes()).as_ref(), Ok(&version.encoding));
+    let usable = version.encoding.check_sizes().map(|()| version.encoding.clone());
+    assert_eq!(Encoding::from_bytes(version.encoding.to_bytes()).ok(), usable.ok());
     if let Ok(bytes) = read_all(&fixture.deployment, version) {
         assert_eq!(bytes.len() as u64, version.size);
     }

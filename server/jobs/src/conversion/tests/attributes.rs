@@ -93,6 +93,35 @@ fn a_lost_attribute_is_named_and_keeps_the_files_but_not_the_bytes_from_clients(
 }
 
 #[test]
+fn a_version_with_contradictory_sizes_does_not_affect_the_others_of_its_key() {
+    run(async |mut test| {
+        let customer = Some(Encryption::Customer(CUSTOMER_KEY));
+        let damaged = Put { encryption: customer, stores_plaintext: true, ..Put::new("short") };
+        let intact = name(&test.minio.put(VERSIONED, "key", &Put::new("intact").versioned()));
+        let version = name(&test.minio.put(VERSIONED, "key", &damaged.clone().versioned()));
+        test.minio.put(PLAIN, "alone", &damaged);
+        assert!(test.check(VERSIONED, "key").await.unwrap_err().contains("do not match"));
+        for is_converted in [false, true] {
+            if is_converted {
+                assert_eq!(test.try_to_convert().await.phase, Phase::Converted);
+            }
+            assert_eq!(read(&test.store, VERSIONED, "key", intact).await.unwrap().1, "intact");
+            for (bucket, key) in [(VERSIONED, "key"), (PLAIN, "alone")] {
+                assert_eq!(list_all(&test.store, bucket, None, 9).await.unwrap().len(), 1);
+                assert!(read(&test.store, bucket, key, None).await.unwrap_err().is_of_minio_data());
+            }
+        }
+        assert_eq!(test.kept().await, ["alone", "key"]);
+
+        let deletion = Deletion { version, ..Deletion::of("key".into()) };
+        test.store.objects().delete(VERSIONED, &deletion).await.unwrap();
+        test.try_to_convert().await;
+        assert_eq!(test.kept().await, ["alone"]);
+        assert_eq!(read(&test.store, VERSIONED, "key", None).await.unwrap().1, "intact");
+    });
+}
+
+#[test]
 fn a_restored_copy_is_read_without_its_tier_and_freed_after_its_expiry() {
     run(async |mut test| {
         let expiry_ms = (test.store.runtime().wall().0 / 1000 + 3600) * 1000;
