@@ -321,6 +321,8 @@ pub struct ObjectInfo {
     pub checksums: Vec<Checksum>,
     /// The parts that a composite checksum covers. MinIO's copies have them without an ETag of parts.
     pub checksum_parts: u32,
+    /// Of MinIO's copy of a multipart object with one part: that part's checksums.
+    pub only_part_checksums: Vec<Checksum>,
     pub protection: ObjectLockState,
     /// `None` if no legal hold was ever set.
     pub legal_hold: Option<bool>,

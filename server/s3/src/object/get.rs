@@ -289,7 +289,7 @@ impl RequestedAttributes {
             let whole = ObjectPart {
                 number: 1,
                 span: Span { start: 0, end: info.size },
-                checksums: Vec::new(),
+                checksums: info.only_part_checksums.clone(),
             };
             xml.element("ObjectParts", |xml| self.parts(info, &[whole], xml));
         }

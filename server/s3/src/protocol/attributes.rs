@@ -402,6 +402,7 @@ mod tests {
             tags: Vec::new(),
             checksums: Vec::new(),
             checksum_parts: 0,
+            only_part_checksums: Vec::new(),
         }
     }
     const ETAG: &str = "\"abababababababababababababababab\"";

@@ -194,14 +194,17 @@ pub fn encode_checksums_and_parts(checksums: Bytes, parts: &Bytes) -> Bytes {
     out.freeze()
 }
 
-/// Encoded checksums of an object without parts, then the number of parts that they cover.
-pub(crate) fn with_part_count(checksums: Bytes, count: u32) -> Bytes {
-    encode_checksums_and_parts(checksums, &Bytes::copy_from_slice(&count.to_le_bytes()))
+/// Encoded checksums of MinIO's copy of a multipart object, then the number of parts that a
+/// composite one covers, and the checksums of the source's part if it had only one.
+pub(crate) fn with_source_parts(checksums: Bytes, count: u32, only_part: &[Checksum]) -> Bytes {
+    let rest = [&count.to_le_bytes()[..], &encode_checksums(only_part)].concat();
+    encode_checksums_and_parts(checksums, &rest.into())
 }
 
-/// The inverse of [`with_part_count`].
-pub(crate) fn part_count_in(checksums: Bytes) -> Option<u32> {
-    parts_in(checksums)?.try_get_u32_le().ok()
+/// The inverse of [`with_source_parts`].
+pub(crate) fn source_parts_in(checksums: Bytes) -> Option<(u32, Vec<Checksum>)> {
+    let mut rest = parts_in(checksums)?;
+    Some((rest.try_get_u32_le().ok()?, decode_checksums(rest)?))
 }
 
 /// The part table behind the checksums; `None` if there is none.

@@ -15,7 +15,7 @@ use crate::encryption::envelope::Encryption;
 use crate::error::{Error, Result};
 use crate::format::metadata::{
     PAIR_OVERHEAD_BYTES, PAIRS_BYTES_MAX, encode_checksums, encode_metadata, with_hold,
-    with_missing_headers, with_part_count,
+    with_missing_headers, with_source_parts,
 };
 use crate::format::minio_stub::MinioStub;
 use crate::format::parts::{self, PartEntry};
@@ -120,11 +120,16 @@ fn checksum_of(sum: basalt_minio::Checksum) -> Checksum {
 /// The checksums as a record with this ETag stores them, without a part table.
 pub fn encoded_checksums(encoding: &Encoding, key: Option<&[u8; 32]>, etag: Etag) -> Bytes {
     let sums = encoding.checksums(key);
-    let count = sums.iter().map(|sum| sum.part_count).find(|count| *count > 0 && etag.parts == 0);
+    let count = sums.iter().map(|sum| sum.part_count).max().unwrap_or(0);
+    let of_only_part = sums.iter().filter_map(|sum| match &sum.parts[..] {
+        [only] => Some(checksum_of(basalt_minio::Checksum::whole(sum.kind, only.clone()))),
+        _ => None,
+    });
+    let only_part = Vec::from_iter(of_only_part);
     let encoded = encode_checksums(&Vec::from_iter(sums.into_iter().map(checksum_of)));
-    match count {
-        Some(count) => with_part_count(encoded, count),
-        None => encoded,
+    match etag.parts == 0 && (count > 0 || !only_part.is_empty()) {
+        true => with_source_parts(encoded, count, &only_part),
+        false => encoded,
     }
 }
 

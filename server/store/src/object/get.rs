@@ -13,7 +13,7 @@ use crate::api::{ObjectInfo, ObjectPart, StorageClass};
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::envelope::envelope_of;
-use crate::format::metadata::{decode_with_hold, part_count_in, parts_in, read_checksums};
+use crate::format::metadata::{decode_with_hold, parts_in, read_checksums, source_parts_in};
 use crate::format::minio_stub::MinioStub;
 use crate::format::parts;
 use crate::format::replication_status::VersionReplication;
@@ -327,8 +327,10 @@ impl Object {
         });
         let (mut checksums, mut checksum_parts) =
             (checksums.unwrap_or_default(), record.etag().parts);
-        if checksum_parts == 0 && checksums.iter().any(|sum| sum.composite) {
-            checksum_parts = part_count_in(record.checksums()).unwrap_or(0);
+        let mut only_part_checksums = Vec::new();
+        if checksum_parts == 0 && !checksums.is_empty() {
+            (checksum_parts, only_part_checksums) =
+                source_parts_in(record.checksums()).unwrap_or_default();
             // Release 0.2.0 stored no count. Without one, clients would compare the value with the body.
             checksums.retain(|sum| !sum.composite || checksum_parts > 0);
         }
@@ -349,6 +351,7 @@ impl Object {
             envelope,
             checksums,
             checksum_parts,
+            only_part_checksums,
         }
     }
 }

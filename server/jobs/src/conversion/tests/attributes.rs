@@ -56,6 +56,33 @@ fn a_checksum_that_a_copy_inherited_under_another_key_is_ignored() {
 }
 
 #[test]
+fn a_copy_of_an_object_with_one_part_keeps_the_checksum_of_that_part() {
+    run(async |mut test| {
+        // The CRC32 of "data".
+        let of_data = 0xadf3_f363_u32.to_be_bytes().to_vec();
+        let whole = Checksum::whole(ChecksumKind::Crc32, of_data.clone());
+        let full = Checksum { parts: vec![of_data.clone()], ..whole };
+        let composite = Checksum { is_composite: true, value: vec![1; 4], ..full.clone() };
+        let of_two = Checksum { parts: vec![vec![2; 4]; 2], ..composite.clone() };
+        let cases = [("full", full, 0), ("composite", composite, 1), ("two", of_two, 2)];
+        for (key, checksum, _) in cases.clone() {
+            test.minio.put(PLAIN, key, &Put { checksum: Some(checksum), ..Put::new("data") });
+        }
+        for is_converted in [false, true] {
+            if is_converted {
+                test.convert().await;
+            }
+            for (key, _, count) in &cases {
+                let info = read(&test.store, PLAIN, key, None).await.unwrap().0;
+                let of_part = info.only_part_checksums.first().map(|sum| &sum.value);
+                assert_eq!((info.checksum_parts, info.checksums.len()), (*count, 1), "{key}");
+                assert_eq!(of_part, (*count < 2).then_some(&of_data), "{key}");
+            }
+        }
+    });
+}
+
+#[test]
 fn a_lost_attribute_is_named_and_keeps_the_files_but_not_the_bytes_from_clients() {
     run(async |mut test| {
         let long = "x".repeat(70_000);

@@ -112,6 +112,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         tags: Vec::new(),
         checksums: Vec::new(),
         checksum_parts: 0,
+        only_part_checksums: Vec::new(),
         protection: ObjectLockState::default(),
         legal_hold: None,
         stamps: basalt_store::Stamps::default(),
