@@ -20,19 +20,13 @@ const UNSUPPORTED: &str = "Basalt does not support it";
 const WITHOUT_RESPONSES: [&str; 9] =
     ["batch", "browser", "callhome", "drive", "heal", "ilm", "scanner", "storage_class", "subnet"];
 
-/// Keys of `api`, `identity_ldap` and `identity_openid` that old releases of MinIO stored, and later ones ignore.
-const RETIRED_KEYS: [&str; 11] = [
+/// Keys of `api` that old releases of MinIO stored. They changed no response.
+const RETIRED_KEYS: [&str; 5] = [
     "expiry_workers",
     "extend_list_cache_life",
-    "group_name_attribute",
-    "jwks_url",
     "ready_deadline",
     "replication_failed_workers",
     "replication_workers",
-    "sts_expiry",
-    "username_format",
-    "username_search_base_dn",
-    "username_search_filter",
 ];
 
 /// Variables without a stored setting that change responses or access, and the consequence.
@@ -121,6 +115,10 @@ fn report_key(
     let is_off = setting.is_some_and(|it| it.usual == "off") && is_on(value) == Ok(false);
     let is_without_effect =
         setting.is_some_and(|it| matches!(it.effect, Effect::Nothing | Effect::Retired));
+    // Releases before 2021-09 stored this default, which is also Basalt's.
+    let is_unused_ldap = name == "identity_ldap"
+        && (!source.values().contains_key("server_addr")
+            || (key, &**value) == ("sts_expiry", "1h"));
     match key {
         "queue_dir" => findings
             .leave(format!("entries that MinIO queued in {value}"), "they are not delivered"),
@@ -131,7 +129,7 @@ fn report_key(
         // Every value is carried over.
         "root_access" => {}
         _ if is_valid || is_off || is_without_effect => {}
-        _ if WITHOUT_RESPONSES.contains(&name) || RETIRED_KEYS.contains(&key) => {
+        _ if WITHOUT_RESPONSES.contains(&name) || RETIRED_KEYS.contains(&key) || is_unused_ldap => {
             findings.leave(with_origin(&format!("setting {name} {key}"), variable), UNSUPPORTED);
         }
         _ if kind_of(source) == "setting" => {

@@ -144,6 +144,24 @@ fn a_takeover_keeps_root_and_unused_webhooks_off_and_drops_leading_slashes() {
 }
 
 #[test]
+fn keys_of_old_releases_differ_only_where_they_had_an_effect() {
+    let ldap = "identity_ldap server_addr=ldap.test:636 lookup_bind_dn=cn=a lookup_bind_password=b \
+                user_dn_search_base_dn=dc=c user_dn_search_filter=(uid=%s)";
+    for (line, expected) in [
+        ("api replication_workers=250".to_owned(), &[][..]),
+        ("identity_ldap sts_expiry=5m".to_owned(), &[]),
+        (format!("{ldap} sts_expiry=1h"), &[]),
+        (format!("{ldap} sts_expiry=5m"), &["setting/identity_ldap.sts_expiry"]),
+        (
+            "identity_openid jwks_url=https://id.test".to_owned(),
+            &["setting/identity_openid.jwks_url"],
+        ),
+    ] {
+        assert_eq!(differences(&[&line], &[]), expected, "{line}");
+    }
+}
+
+#[test]
 fn lifecycle_rules_that_may_delete_more() {
     let rule = |filter: &str, action: &str| {
         format!("<Rule><Status>Enabled</Status><Filter>{filter}</Filter>{action}</Rule>")

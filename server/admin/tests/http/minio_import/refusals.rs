@@ -94,6 +94,19 @@ fn bucket_settings() {
 }
 
 #[test]
+fn a_rule_that_expires_all_versions_beside_object_lock() {
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+                </ObjectLockConfiguration>";
+    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration>\
+                 <Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>\
+                 </Expiration></Rule></LifecycleConfiguration>";
+    assert_refused("lifecycle rules of bucket data", |minio| {
+        let settings = [VERSIONED, ("ObjectLockConfigXML", lock), ("LifecycleConfigXML", rules)];
+        minio.0.bucket_with("data", &settings);
+    });
+}
+
+#[test]
 fn bucket_settings_without_a_quorum_are_not_absent() {
     assert_refused("settings of bucket data", |minio| {
         for position in 1..4 {
