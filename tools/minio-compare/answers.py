@@ -212,5 +212,8 @@ def record(servers: list[Server], history: History) -> Answers:
     for path, version in sorted(set(history.written)):
         recorder.version(path, {"versionId": version}, split(path)[0] == history.buckets.get("locked"))
     for upload in history.unfinished:
-        recorder.document(upload.path, {"uploadId": upload.upload_id})
+        query = {"uploadId": upload.upload_id}
+        recorder.document(upload.path, query)
+        sizes = {f"/Part{index or ''}/Size": str(size) for index, size in enumerate(upload.sizes)}
+        recorder.answers[f"sent GET {upload.path} {query}"] = sizes
     return recorder.answers

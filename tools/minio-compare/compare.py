@@ -9,6 +9,7 @@ import os
 import random
 import re
 import shutil
+import subprocess
 import sys
 import tempfile
 import time
@@ -22,7 +23,7 @@ import policies
 from answers import Answers
 from client import sha256
 from cluster import LAYOUTS, Cluster
-from differences import Difference, differences
+from differences import Difference, differences, is_tampered
 from history import History
 
 from server import Server
@@ -51,6 +52,12 @@ def kind_of(difference: Difference) -> str:
     return f"{request}: {difference.text.rpartition(': ')[2] if difference.name == 'status' else difference.name.split()[-1]}"
 
 
+def release_of(minio: Path) -> str:
+    """The date of MinIO's release."""
+    output = subprocess.run([minio, "--version"], check=True, capture_output=True, text=True).stdout
+    return str(re.findall(r"\d{4}-\d\d-\d\d", output)[0])
+
+
 class Comparison:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.basalt = options, str(options.basalt.resolve())
@@ -61,8 +68,8 @@ class Comparison:
         self.cases = [Case(options.seed + index) for index in range(options.histories)]
         # The buckets, policies and users for which the check failed.
         self.named: set[str] = set()
-        # The versions that MinIO could not read and that the check named, by path and id.
-        self.unreadable: set[tuple[str, str]] = set()
+        # The paths with a version that MinIO could not read and that the check named.
+        self.unreadable: set[str] = set()
         self.failed_checks = 0
         self.started = time.monotonic()
 
@@ -114,7 +121,7 @@ class Comparison:
             moved.rename(offline)
 
     def fill(self) -> None:
-        cluster, late = self.cluster, self.options.operations // 4
+        cluster, late, release = self.cluster, self.options.operations // 4, release_of(self.options.minio)
         with self.fast_scanner():
             self.start_minio()
             for case in self.cases:
@@ -128,7 +135,7 @@ class Comparison:
             case.history.run(cluster.servers(), self.options.operations - late)
         # After a restart, MinIO loads no identity if one policy has NotAction.
         for case in self.each("recording decisions"):
-            case.expected = case.access.record(cluster.servers()[-1])
+            case.expected = case.access.record(cluster.servers()[-1]) | {"release": {"date": release}}
         with self.degraded_minio():
             for case in self.each("writing and recording"):
                 case.history.run(cluster.servers(), late)
@@ -161,7 +168,8 @@ class Comparison:
         self.say(f"the check exits with {code} and names {dict(Counter(difference['kind'] for difference in named))}")
         if named:
             self.require(code == 1, "the check fails when it names a difference")
-            self.named = {difference["subject"] for difference in named}
+            # The objects under lifecycle rules are too small to be compressed.
+            self.named = {it["subject"] for it in named if self.options.auto_encryption or "stored size" not in it["reason"]}
             self.cluster.environment["BASALT_ACCEPT"] = ",".join(f"{it['kind']}/{it['subject']}" for it in named)
             code, report = self.cluster.run_on_all(command, "check")
         found = json.loads(report)
@@ -175,11 +183,9 @@ class Comparison:
         """Returns whether the item is a version that MinIO has acknowledged but cannot read."""
         name, _, version = item.removesuffix(")").partition(" (version ")
         path, query = f"/{name}", {"versionId": version or "null"}
-        # MinIO sends the error XMinioObjectTampered with status 206.
-        reads = (case.expected.get(f"GET {path} {query} ", {}) for case in self.cases)
-        if not any(read.get("status") == "206" and "etag" not in read for read in reads):
+        if not any(is_tampered(case.expected.get(f"GET {path} {query} ", {})) for case in self.cases):
             return False
-        self.unreadable.add((path, query["versionId"]))
+        self.unreadable.add(path)
         return True
 
     def drop_uploads(self, named: str) -> None:
@@ -189,18 +195,16 @@ class Comparison:
         self.say(f"the check does not name {sum(len(case.history.unfinished) for case in self.cases)} of the unfinished uploads")
 
     def is_named(self, difference: Difference) -> bool:
-        path, query = difference.subject
-        is_unreadable = any((path, query.get("versionId", version)) == (named, version) for named, version in self.unreadable)
-        return is_unreadable or not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
+        return not self.named.isdisjoint(re.findall(r"[\w.-]+", difference.question))
 
-    def compare(self, step: str, only_lifecycle: bool = False, with_access: bool = True) -> None:
+    def compare(self, step: str, only_lifecycle: bool = False, with_users: bool = True) -> None:
         servers, count = self.cluster.servers(), 0
         excused: Counter[str] = Counter()
         wrong: dict[str, list[str]] = {}
         for case in self.each(step):
             found = case.lifecycle.record(servers[0]) if only_lifecycle else case.record_objects(servers)
-            if with_access and not only_lifecycle:
-                found |= case.access.record(servers[-1])
+            if not only_lifecycle:
+                found |= case.access.record(servers[-1], with_users)
             self.save(case, step, found)
             count += len(found)
             for difference in differences(case.expected, found):
@@ -221,7 +225,7 @@ class Comparison:
         self.require("written-meanwhile" in cluster.administer([self.basalt, "minio", "revert"]), "revert lists the write")
         cluster.await_exit()
         with self.degraded_minio():
-            self.compare("reverted", with_access=False)
+            self.compare("reverted", with_users=all(case.access.survives_restart() for case in self.cases))
         cluster.stop()
         self.start_basalt()
 
@@ -239,15 +243,15 @@ class Comparison:
         cluster.administer([*command, "start", "--limit", "1GiB"])
         self.require(self.await_conversion(), "the conversion finishes")
         self.say(cluster.administer([*command, "status"]).strip())
-        for line in cluster.administer([*command, "status", "--json"]).splitlines()[1:]:
-            kept = json.loads(line)["kept"]
-            self.require(self.was_damaged(f"/{kept['bucket']}/{kept['key']}"), f"conversion keeps only damaged keys: {kept}")
+        lines = cluster.administer([*command, "status", "--json"]).splitlines()[1:]
+        kept = {f"/{it['bucket']}/{it['key']}": it["reason"] for it in (json.loads(line)["kept"] for line in lines)}
+        self.require(self.unreadable <= kept.keys(), f"conversion keeps the files of {self.unreadable}")
+        for path in kept.keys() - self.unreadable:
+            self.require(self.was_damaged(path), f"conversion keeps only damaged keys: {path}: {kept[path]}")
         self.compare("converted")
 
     def was_damaged(self, path: str) -> bool:
-        """Whether MinIO itself could not read a version, or served a plain one with other bytes than those of its ETag."""
-        if any(path == named for named, _ in self.unreadable):
-            return True
+        """Whether MinIO itself served a plain version with other bytes than those of its ETag."""
         client = self.cluster.servers()[0].client()
         for case in self.cases:
             for version in {version for written, version in case.history.written if written == path}:

@@ -15,8 +15,6 @@ class Difference:
     question: str
     name: str
     text: str
-    # The path that the field describes, and the version if the question names one.
-    subject: tuple[str, Fields]
     # The fault of MinIO that explains it.
     known: str | None
 
@@ -29,8 +27,7 @@ def differences(expected: Answers, found: Answers) -> Iterator[Difference]:
         for name in names:
             if minio.get(name) != basalt.get(name):
                 text = f"{question}: {name} was {minio.get(name)!r}, is {basalt.get(name)!r}"
-                change = Change(question, name, expected, found)
-                yield Difference(question, name, text, change.subject(), known_fault(change))
+                yield Difference(question, name, text, known_fault(Change(question, name, expected, found)))
 
 
 @dataclass
@@ -106,12 +103,33 @@ def is_unreadable(change: Change) -> bool:
         return True
     read = change.related(change.expected, "boto3")
     has_failed = read.get("status", "").startswith(("5", BROKEN)) or (read.get("status") == "200" and "etag" not in read)
-    # MinIO cannot unseal the key of a copy that inherited an SSE-KMS context.
-    has_failed |= read.get("status") == "400" and change.related(change.expected, "HEAD", " with checksum").get("status") == "200"
     if change.name != "status":
         return has_failed
     status = change.basalt["status"]
     return has_failed and (status.startswith("2") or (status.startswith("5") and not change.minio["status"].startswith("2")))
+
+
+def is_tampered(read: Fields) -> bool:
+    """MinIO sends the error XMinioObjectTampered with status 206."""
+    return read.get("status") == "206" and "etag" not in read
+
+
+def is_of_tampered(change: Change) -> bool:
+    """Basalt describes such a version, and returns 503 for its data. MinIO lists no size for it."""
+    if not is_tampered(change.related(change.expected, "GET", " ")):
+        return False
+    if change.question.startswith("LIST"):
+        return change.name.endswith("/Size")
+    return is_tampered(change.minio) and change.values == ("206", "200" if change.question.startswith("HEAD") else "503")
+
+
+def is_sealed(change: Change) -> bool:
+    """MinIO refuses reads of a copy that inherited an SSE-KMS context. Basalt sends what MinIO's HEAD describes."""
+    if change.name != "status" or change.values not in [("400", "200"), ("400", "206"), ("400", "416")]:
+        return False
+    head, read = change.related(change.expected, "HEAD", " with checksum"), change.related(change.found, "boto3")
+    is_described = head.get("status") == "200" and all(head.get(name) == read.get(name) for name in ["content-length", "etag"])
+    return is_described and change.related(change.expected, "boto3").get("status") == "400"
 
 
 def is_omitted(change: Change) -> bool:
@@ -124,7 +142,7 @@ def is_omitted(change: Change) -> bool:
 
 def is_omitted_expiry(change: Change) -> bool:
     before, after = change.values
-    if change.name != "x-amz-expiration" or before is not None:
+    if change.name != "x-amz-expiration" or before is not None or change.expected["release"]["date"] >= "2024-12":
         return False
     rules = change.expected.get(f"GET /{change.subject()[0].split('/')[1]} {{'lifecycle': ''}}", {})
     named = [name.removesuffix("/ID") for name, value in rules.items() if name.endswith("/ID") and f'rule-id="{value}"' in str(after)]
@@ -140,9 +158,8 @@ def is_range_of_nothing(change: Change) -> bool:
 
 
 def is_stored_size(change: Change) -> bool:
-    """The sizes that Basalt lists for an unfinished upload are checked at its completion."""
     if "'uploadId'" in change.question:
-        return bool(re.fullmatch(r"/Part\d*/Size", change.name)) and None not in change.values
+        return change.values[1] is not None and change.values[1] == change.expected[f"sent {change.question}"].get(change.name)
     is_part_size = change.name.startswith("/ObjectParts/") and change.name.endswith("/Size")
     size = int(change.minio.get("/ObjectSize", 0))
     return is_part_size and sum(of_parts(change.minio, "Size")) != sum(of_parts(change.basalt, "Size")) == size
@@ -160,8 +177,7 @@ def is_of_source_part(change: Change) -> bool:
     head = change.related(change.found, "HEAD", " with checksum")
     if change.values[1] is not None or "-" in head.get("etag", "-"):
         return False
-    is_of_read = "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and "-" in head.get(change.name, "")
-    return is_of_read or change.name.startswith("/ObjectParts/Part/Checksum")
+    return "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and "-" in head.get(change.name, "")
 
 
 def is_extra_entry(change: Change) -> bool:
@@ -191,13 +207,15 @@ def is_folder_etag(change: Change) -> bool:
 # docs/reference/minio-takeover.md has the same list.
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
+    "MinIO reports that a version which it wrote was tampered with": is_of_tampered,
+    "MinIO cannot unseal the key of a version that it wrote": is_sealed,
     "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, or a size of 0": is_omitted,
     "older releases of MinIO do not predict the expiry by a rule with ExpiredObjectAllVersions": is_omitted_expiry,
     "MinIO lists the year 1 as the expires of an object that has none": is_zero_date,
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO reports the stored sizes of compressed and encrypted parts": is_stored_size,
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
-    "MinIO gives the only part of a multipart object's copy the checksum of the source's first part": is_of_source_part,
+    "MinIO sends part 1 of a multipart object's copy with the checksum of the source's first part": is_of_source_part,
     "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,

@@ -55,6 +55,7 @@ class Upload:
     path: str
     upload_id: str
     parts: list[str] = field(default_factory=list)
+    sizes: list[int] = field(default_factory=list)
     data: bytes = b""
 
     def complete(self, client: Client, headers: Fields) -> Response:
@@ -286,6 +287,7 @@ class History:
             query = {"uploadId": upload.upload_id, "partNumber": str(number)}
             etag = accepted(client.send("PUT", path, query, headers, data)).headers["etag"]
             upload.parts.append(f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{element}</Part>")
+            upload.sizes.append(len(data))
             upload.data += data
         return upload
 

@@ -19,6 +19,8 @@ Document = dict[str, Any]
 
 SECRET = "secret-of-all"
 REQUESTS = 260
+# In the order of `Access.callers`.
+CALLER_WEIGHTS = [1, 8, 4, 4, 4, 3]
 SESSION_POLICY_BYTES = 2000
 NO_VERSION = "00000000-0000-4000-8000-000000000000"
 TAGS = {"private/report": ("class", "secret"), "public/photo": ("class", "open")}
@@ -246,14 +248,19 @@ class Access:
             probes.append(Probe("POST", "", {"delete": ""}, {}, f"<Delete><Object><Key>{absent}</Key></Object></Delete>"))
         return rng.choice(probes)
 
-    def callers(self, server: Server) -> dict[str, tuple[Client, Fields]]:
-        """Each with its headers, by the names of its policies. A takeover ends sessions, so each call begins one."""
+    def survives_restart(self) -> bool:
+        """After a restart, MinIO loads no identity if the policy of one has NotAction."""
+        return not any("NotAction" in json.dumps(document) for name, document in self.documents.items() if name not in self.buckets)
+
+    def callers(self, server: Server, with_users: bool) -> dict[str, tuple[Client, Fields]]:
+        """Each with its headers, by the names of its policies. Each call begins a session."""
+        callers: dict[str, tuple[Client, Fields]] = {"root": (server.client(), {}), "stranger": (server.client("", ""), {})}
+        if not with_users:
+            return callers
         session = minio.credentials.AssumeRoleProvider(
             sts_endpoint=server.url, access_key=self.one, secret_key=SECRET, policy=json.dumps(self.documents[f"{self.name}-session"]), region=REGION, http_client=server.pool
         ).retrieve()
-        return {
-            "root": (server.client(), {}),
-            "stranger": (server.client("", ""), {}),
+        return callers | {
             self.one: (server.client(self.one, SECRET), {}),
             f"{self.two} {self.name}-group": (server.client(self.two, SECRET), {}),
             f"{self.key} {self.two} {self.name}-group": (server.client(self.key, SECRET), {}),
@@ -263,19 +270,23 @@ class Access:
             ),
         }
 
-    def record(self, server: Server) -> Answers:
-        rng, callers = random.Random(f"requests {self.seed}"), self.callers(server)
+    def record(self, server: Server, with_users: bool = True) -> Answers:
+        rng, callers = random.Random(f"requests {self.seed}"), self.callers(server, with_users)
         answers: Answers = {}
         for name, (client, token) in callers.items():
             response = client.send("GET", "/", {}, token)
             listed = [bucket for bucket in self.buckets if f"<Name>{bucket}<".encode() in response.body]
             answers[f"ListBuckets as {name}"] = decision("GET", response) | {"buckets": " ".join(listed)}
-        for name in rng.choices(list(callers), [1, 8, 4, 4, 4, 3], k=REQUESTS):
-            (client, token), bucket = callers[name], rng.choice(self.buckets)
+        names = list(callers)
+        for index in rng.choices(range(len(CALLER_WEIGHTS)), CALLER_WEIGHTS, k=REQUESTS):
+            bucket = rng.choice(self.buckets)
             probe = self.bucket_probe(rng) if rng.random() < 0.3 else self.object_probe(rng, bucket)
             choices = [("referer", "https://example.test/"), ("user-agent", "agent"), ("x-forwarded-proto", "http")]
             headers = probe.headers | dict(choice for choice in choices if rng.random() < 0.3)
-            path = f"/{bucket}/{probe.key}" if probe.key else f"/{bucket}"
+            if index >= len(names):
+                continue
+            name, path = names[index], f"/{bucket}/{probe.key}" if probe.key else f"/{bucket}"
+            client, token = callers[name]
             response = client.send(probe.method, path, probe.query, headers | token, probe.body.encode())
             if response.status >= 300 and probe.key and (probe.body or probe.method == "GET"):
                 # MinIO drops the connection without notice after it has refused an object's GET, or left a body unread.

@@ -164,6 +164,9 @@ OF_MINIO_AS_TARGET: Reasons = {
     "MinIO stores no website redirect": lambda it: it.name == "x-amz-website-redirect-location" and it.values[1] is None,
     "MinIO returns Expires only as an HTTP date": is_other_expiry,
     "MinIO stores no full-object checksum for an empty multipart upload": lambda it: (
-        it.name.startswith("x-amz-checksum-crc") and it.values[1] is None and it.source["Size"] == "0" and "-" in it.source["ETag"]
+        it.name.startswith("x-amz-checksum-crc")
+        and (it.values[1], it.source["Size"]) == (None, "0")
+        and "-" in it.source["ETag"]
+        and "-" not in str(it.values[0])
     ),
 }

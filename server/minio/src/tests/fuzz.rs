@@ -98,7 +98,8 @@ fn minio_xl_meta() {
     }
     for seed in &seeds {
         files.write(META, seed.clone());
-        assert_eq!(fixture.lookup().unwrap().versions.len(), 1);
+        let versions = fixture.lookup().unwrap().versions;
+        assert_eq!((versions.len(), versions[0].encoding.check_sizes()), (1, Ok(())));
     }
     mutate("minio_xl_meta", &seeds, |mut bytes| {
         // A right checksum lets the change reach the decoders behind it.
