@@ -99,6 +99,11 @@ class Recorder:
             self.answers[question] = {"status": str(error.response["ResponseMetadata"]["HTTPStatusCode"])}
         except MinioException as error:
             self.answers[question] = {"status": str(getattr(error, "status_code", None) or error.response.status)}
+        except AttributeError as error:
+            # botocore cannot parse a server error that has a checksum header.
+            if "StreamingChecksumBody" not in str(error):
+                raise
+            self.answers[question] = {"status": "500"}
         except BotoCoreError:
             self.answers[question] = {"status": BROKEN}
 

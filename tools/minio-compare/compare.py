@@ -251,14 +251,15 @@ class Comparison:
         self.compare("converted")
 
     def was_damaged(self, path: str) -> bool:
-        """Whether MinIO itself served a plain version with other bytes than those of its ETag."""
+        """Whether MinIO itself failed to read a version, or served a plain one with other bytes than those of its ETag."""
         client = self.cluster.servers()[0].client()
         for case in self.cases:
             for version in {version for written, version in case.history.written if written == path}:
                 before = case.expected.get(f"boto3 {path} { {'versionId': version} }", {})
                 body, etag = client.send("GET", path, {"versionId": version}).body, before.get("etag", "-")
                 is_md5 = "-" not in etag and not any("encryption" in name for name in before)
-                if is_md5 and before["body"] == sha256(body) and hashlib.md5(body).hexdigest() not in etag:
+                is_wrong = is_md5 and before["body"] == sha256(body) and hashlib.md5(body).hexdigest() not in etag
+                if is_wrong or before.get("status") == "500":
                     return True
         return False
 

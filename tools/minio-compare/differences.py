@@ -83,16 +83,16 @@ def entries(listing: Fields) -> list[str]:
     return listing.get("order of keys", "").split("|")[1:]
 
 
-def flat_listing(change: Change) -> Fields:
-    """MinIO's listing of the same kind with all keys on one page."""
-    return change.expected[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", change.question)]
+def flat_listing(answers: Answers, question: str) -> Fields:
+    """The listing of the same kind with all keys on one page."""
+    return answers[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", question)]
 
 
 def expected_entries(change: Change) -> list[str]:
     """The entries of the flat listing that have the question's prefix and no delimiter after it."""
     query = parse(change.question)[2]
     prefix, delimiter = query["prefix"], query["delimiter"]
-    below = (entry for entry in dict.fromkeys(entries(flat_listing(change))) if entry.startswith(prefix))
+    below = (entry for entry in dict.fromkeys(entries(flat_listing(change.expected, change.question))) if entry.startswith(prefix))
     return [entry for entry in below if not delimiter or delimiter not in entry.rpartition(" ")[0][len(prefix) :]]
 
 
@@ -115,7 +115,9 @@ def is_tampered(read: Fields) -> bool:
 
 
 def is_of_tampered(change: Change) -> bool:
-    """Basalt describes such a version, and returns 503 for its data. MinIO lists no size for it."""
+    """Basalt describes such a version, and returns 503 for its data. MinIO lists no size for it, or fails the listing."""
+    if change.question.startswith("LIST") and change.minio.get("code") == "XMinioObjectTampered":
+        return change.values == ("206", "200")
     if not is_tampered(change.related(change.expected, "GET", " ")):
         return False
     if change.question.startswith("LIST"):
@@ -137,16 +139,52 @@ def is_omitted(change: Change) -> bool:
     before, after = change.values
     is_checksum = re.search(r"^x-amz-checksum-|/Checksum\w+$", change.name)
     is_listed = re.search("/UserMetadata/(X-Amz-Server-Side-Encryption-(Aws-Kms-Key-Id|Context)|expires)$", change.name)
-    return before is None and bool(is_checksum or is_listed or (change.name, after) == ("/ObjectSize", "0"))
+    is_marker = change.name == "x-amz-delete-marker" and "'tagging'" in change.question
+    return before is None and bool(is_checksum or is_listed or is_marker or (change.name, after) == ("/ObjectSize", "0"))
+
+
+def rule_of_older_release(change: Change, prediction: str | None) -> Fields:
+    """The members of the lifecycle rule that an x-amz-expiration names. Empty for the later releases."""
+    if change.name != "x-amz-expiration" or change.expected["release"]["date"] >= "2024-12":
+        return {}
+    rules = change.expected.get(f"GET /{change.subject()[0].split('/')[1]} {{'lifecycle': ''}}", {})
+    starts = [name.removesuffix("ID") for name, value in rules.items() if name.endswith("/ID") and f'rule-id="{value}"' in str(prediction)]
+    return {name.removeprefix(start): value for start in starts for name, value in rules.items() if name.startswith(start)}
 
 
 def is_omitted_expiry(change: Change) -> bool:
     before, after = change.values
-    if change.name != "x-amz-expiration" or before is not None or change.expected["release"]["date"] >= "2024-12":
+    return before is None and rule_of_older_release(change, after).get("Expiration/ExpiredObjectAllVersions") == "true"
+
+
+def is_expiry_by_one_tag(change: Change) -> bool:
+    rule = rule_of_older_release(change, change.values[0])
+    wanted = {(rule.get(f"Filter/And/{tag}/Key"), rule.get(f"Filter/And/{tag}/Value")) for tag in ["Tag", "Tag1"]}
+    tags = change.related(change.expected, "GET", tagging="")
+    present = {(tags.get(f"/TagSet/{tag}/Key"), tags.get(f"/TagSet/{tag}/Value")) for tag in ["Tag", "Tag1"]}
+    return "Filter/And/Tag1/Key" in rule and len(wanted & present) == 1
+
+
+def is_of_damaged_copy(change: Change) -> bool:
+    """MinIO lists such a version as empty, and serves its compressed bytes. Basalt lists the size that both serve."""
+    path, query = change.subject()
+    head = change.related(change.expected, "HEAD", " with checksum")
+    if "x-amz-server-side-encryption-customer-algorithm" not in head or change.expected["release"]["date"] >= "2024-12":
         return False
-    rules = change.expected.get(f"GET /{change.subject()[0].split('/')[1]} {{'lifecycle': ''}}", {})
-    named = [name.removesuffix("/ID") for name, value in rules.items() if name.endswith("/ID") and f'rule-id="{value}"' in str(after)]
-    return any(rules.get(f"{rule}/Expiration/ExpiredObjectAllVersions") == "true" for rule in named)
+    _, bucket, key = path.split("/", 2)
+    listing = change.expected[f"LIST {bucket} { {'versions': '', 'prefix': '', 'delimiter': '', 'max-keys': '1000'} }"]
+    if change.name.endswith("/Size"):
+        return change.values == ("0", head["content-length"])
+    is_listed_empty = listing.get(f"Version {key} {query.get('versionId')} /Size") == "0" != head["content-length"]
+    return change.name == "wrong checksum" and is_listed_empty
+
+
+def is_part_of_damaged_copy(change: Change) -> bool:
+    """MinIO serves the compressed bytes of such a version, with the part sizes of the original."""
+    first = change.related(change.expected, "GET", " ", partNumber="1")
+    size = change.related(change.expected, "HEAD", " with checksum").get("content-length")
+    is_all_in_first = first.get("content-length") == size and int(first.get("x-amz-mp-parts-count", 1)) > 1
+    return "'partNumber'" in change.question and is_all_in_first and change.expected["release"]["date"] < "2024"
 
 
 def is_zero_date(change: Change) -> bool:
@@ -177,7 +215,8 @@ def is_of_source_part(change: Change) -> bool:
     head = change.related(change.found, "HEAD", " with checksum")
     if change.values[1] is not None or "-" in head.get("etag", "-"):
         return False
-    return "'partNumber'" in change.question and change.name.startswith("x-amz-checksum-") and "-" in head.get(change.name, "")
+    names = [name for name in change.minio if name.startswith("x-amz-checksum-") and "-" in head.get(name, "")]
+    return "'partNumber'" in change.question and bool(names) and change.name in [*names, "wrong checksum"]
 
 
 def is_extra_entry(change: Change) -> bool:
@@ -189,7 +228,8 @@ def is_extra_entry(change: Change) -> bool:
         return list(dict.fromkeys(before)) == after
     if change.name != "order of prefixes":
         return False
-    keys = entries(flat_listing(change))
+    is_listed = flat_listing(change.expected, change.question).get("code") != "XMinioObjectTampered"
+    keys = entries(flat_listing(change.expected if is_listed else change.found, change.question))
     wanted = [prefix for prefix in dict.fromkeys(prefixes(change.minio)) if any(key.startswith(prefix) for key in keys)]
     return prefixes(change.basalt) == wanted
 
@@ -209,8 +249,11 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
     "MinIO reports that a version which it wrote was tampered with": is_of_tampered,
     "MinIO cannot unseal the key of a version that it wrote": is_sealed,
-    "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, or a size of 0": is_omitted,
+    "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, a size of 0, or that it refuses tags for a delete marker": is_omitted,
     "older releases of MinIO do not predict the expiry by a rule with ExpiredObjectAllVersions": is_omitted_expiry,
+    "older releases of MinIO apply a rule with several tags to an object that has one of them": is_expiry_by_one_tag,
+    "MinIO 2024-02 can damage a compressed SSE-C object by a copy onto itself": is_of_damaged_copy,
+    "MinIO 2023-08 can damage a compressed multipart object by a copy onto itself": is_part_of_damaged_copy,
     "MinIO lists the year 1 as the expires of an object that has none": is_zero_date,
     "MinIO answers a suffix range of an empty object with an invalid Content-Range": is_range_of_nothing,
     "MinIO reports the stored sizes of compressed and encrypted parts": is_stored_size,

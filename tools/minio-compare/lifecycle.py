@@ -89,9 +89,11 @@ class Lifecycle:
         recorder = Recorder([server])
         recorder.listing(self.bucket, {"versions": ""})
         recorder.document(f"/{self.bucket}", {"lifecycle": ""})
-        for key in KEYS:
-            if version := recorder.read("HEAD", f"/{self.bucket}/{key}", {}, {}).headers.get("x-amz-version-id"):
-                recorder.read("HEAD", f"/{self.bucket}/{key}", {"versionId": version}, {})
+        for path in (f"/{self.bucket}/{key}" for key in KEYS):
+            recorder.document(path, {"tagging": ""})
+            if version := recorder.read("HEAD", path, {}, {}).headers.get("x-amz-version-id"):
+                recorder.read("HEAD", path, {"versionId": version}, {})
+                recorder.document(path, {"versionId": version, "tagging": ""})
         return recorder.answers
 
 
