@@ -199,7 +199,9 @@ impl Scanner<'_> {
         self.found.borrow_mut().counts.stale_keys += u64::from(object.has_stale_files);
         for version in &object.versions {
             if let Err(reason) = self.check(version) {
-                self.problem(Finding::new(name_of(&path, version), reason));
+                let remedy = "delete this version, and restore it from a backup if you need it";
+                let remedy = version.encoding.check_sizes().is_err().then_some(remedy);
+                self.problem(Finding { remedy, ..Finding::new(name_of(&path, version), reason) });
             }
         }
         if !object.versions.is_empty() {

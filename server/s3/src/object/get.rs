@@ -484,6 +484,9 @@ impl<'a> ReadParameters<'a> {
         } else if is_whole && (self.part.is_none() || info.checksum_parts == info.etag.parts) {
             set_checksums(answer, &info.checksums, info.checksum_parts);
             set_checksum_type(answer, &info.checksums);
+        } else if is_whole && !info.only_part_checksums.is_empty() {
+            set_checksums(answer, &info.only_part_checksums, 0);
+            set_checksum_type(answer, &info.checksums);
         }
     }
 
