@@ -247,10 +247,10 @@ class Comparison:
         kept = {f"/{it['bucket']}/{it['key']}": it["reason"] for it in (json.loads(line)["kept"] for line in lines)}
         self.require(self.unreadable <= kept.keys(), f"conversion keeps the files of {self.unreadable}")
         for path in kept.keys() - self.unreadable:
-            self.require(self.was_damaged(path), f"conversion keeps only damaged keys: {path}: {kept[path]}")
+            self.require(self.was_damaged(path, kept[path]), f"conversion keeps only damaged keys: {path}: {kept[path]}")
         self.compare("converted")
 
-    def was_damaged(self, path: str) -> bool:
+    def was_damaged(self, path: str, reason: str) -> bool:
         """Whether MinIO itself failed to read a version, or served a plain one with other bytes than those of its ETag."""
         client = self.cluster.servers()[0].client()
         for case in self.cases:
@@ -259,7 +259,7 @@ class Comparison:
                 body, etag = client.send("GET", path, {"versionId": version}).body, before.get("etag", "-")
                 is_md5 = "-" not in etag and not any("encryption" in name for name in before)
                 is_wrong = is_md5 and before["body"] == sha256(body) and hashlib.md5(body).hexdigest() not in etag
-                if is_wrong or before.get("status") == "500":
+                if is_wrong or (before.get("status") == "500" and "compressed part does not have its recorded size" in reason):
                     return True
         return False
 

@@ -114,14 +114,29 @@ def is_tampered(read: Fields) -> bool:
     return read.get("status") == "206" and "etag" not in read
 
 
+def lists_all_that_was_read(change: Change) -> bool:
+    """Whether Basalt's listing has each key or version in its scope for which MinIO answered a HEAD."""
+    _, bucket, query = parse(change.question)
+    prefix, delimiter = query.get("prefix", ""), query.get("delimiter", "")
+    for question, head in change.expected.items():
+        if question.startswith(f"HEAD /{bucket}/") and question.endswith(" with checksum") and head["status"] in ("200", "206"):
+            _, path, asked = parse(question)
+            key = path.split("/", 2)[2].lstrip("/")
+            is_in_scope = key.startswith(prefix) and not (delimiter and delimiter in key[len(prefix) :])
+            is_listed = f"{key} {asked.get('versionId', '')}" in entries(change.basalt)
+            if is_in_scope and bool(asked) == ("versions" in query) and not is_listed:
+                return False
+    return True
+
+
 def is_of_tampered(change: Change) -> bool:
     """Basalt describes such a version, and returns 503 for its data. MinIO lists no size for it, or fails the listing."""
     if change.question.startswith("LIST") and change.minio.get("code") == "XMinioObjectTampered":
-        return change.values == ("206", "200")
+        return change.values == ("206", "200") and lists_all_that_was_read(change)
     if not is_tampered(change.related(change.expected, "GET", " ")):
         return False
     if change.question.startswith("LIST"):
-        return change.name.endswith("/Size")
+        return change.name.endswith("/Size") and change.values[0] in (None, "0")
     return is_tampered(change.minio) and change.values == ("206", "200" if change.question.startswith("HEAD") else "503")
 
 
@@ -131,7 +146,9 @@ def is_sealed(change: Change) -> bool:
         return False
     head, read = change.related(change.expected, "HEAD", " with checksum"), change.related(change.found, "boto3")
     is_described = head.get("status") == "200" and all(head.get(name) == read.get(name) for name in ["content-length", "etag"])
-    return is_described and change.related(change.expected, "boto3").get("status") == "400"
+    is_past_the_end = "'partNumber'" in change.question or change.question.rpartition(" ")[2].startswith(f"{head.get('content-length')}-")
+    may_succeed = change.values[1] != "416" or is_past_the_end or head.get("content-length") == "0"
+    return is_described and may_succeed and change.related(change.expected, "boto3").get("status") == "400"
 
 
 def is_omitted(change: Change) -> bool:
@@ -140,6 +157,7 @@ def is_omitted(change: Change) -> bool:
     is_checksum = re.search(r"^x-amz-checksum-|/Checksum\w+$", change.name)
     is_listed = re.search("/UserMetadata/(X-Amz-Server-Side-Encryption-(Aws-Kms-Key-Id|Context)|expires)$", change.name)
     is_marker = change.name == "x-amz-delete-marker" and "'tagging'" in change.question
+    is_marker &= after == change.related(change.expected, "HEAD", " ").get(change.name)
     return before is None and bool(is_checksum or is_listed or is_marker or (change.name, after) == ("/ObjectSize", "0"))
 
 
@@ -162,7 +180,7 @@ def is_expiry_by_one_tag(change: Change) -> bool:
     wanted = {(rule.get(f"Filter/And/{tag}/Key"), rule.get(f"Filter/And/{tag}/Value")) for tag in ["Tag", "Tag1"]}
     tags = change.related(change.expected, "GET", tagging="")
     present = {(tags.get(f"/TagSet/{tag}/Key"), tags.get(f"/TagSet/{tag}/Value")) for tag in ["Tag", "Tag1"]}
-    return "Filter/And/Tag1/Key" in rule and len(wanted & present) == 1
+    return "Filter/And/Tag1/Key" in rule and len(wanted & present) == 1 and f'rule-id="{rule["ID"]}"' not in str(change.values[1])
 
 
 def is_of_damaged_copy(change: Change) -> bool:
@@ -176,15 +194,19 @@ def is_of_damaged_copy(change: Change) -> bool:
     if change.name.endswith("/Size"):
         return change.values == ("0", head["content-length"])
     is_listed_empty = listing.get(f"Version {key} {query.get('versionId')} /Size") == "0" != head["content-length"]
-    return change.name == "wrong checksum" and is_listed_empty
+    return (change.name, *change.values) == ("wrong checksum", None, "true") and is_listed_empty
 
 
 def is_part_of_damaged_copy(change: Change) -> bool:
     """MinIO serves the compressed bytes of such a version, with the part sizes of the original."""
     first = change.related(change.expected, "GET", " ", partNumber="1")
     size = change.related(change.expected, "HEAD", " with checksum").get("content-length")
-    is_all_in_first = first.get("content-length") == size and int(first.get("x-amz-mp-parts-count", 1)) > 1
-    return "'partNumber'" in change.question and is_all_in_first and change.expected["release"]["date"] < "2024"
+    if "'partNumber'" not in change.question or first.get("content-length") != size or change.expected["release"]["date"] >= "2024":
+        return False
+    numbers = range(1, int(first.get("x-amz-mp-parts-count", 1)) + 1)
+    sizes = [int(change.related(change.found, "GET", " ", partNumber=str(number)).get("content-length", -1)) for number in numbers]
+    is_divided = min(sizes) >= 0 and str(sum(sizes)) == size != str(sizes[0])
+    return is_divided and change.name in ("status", "body", "content-length", "content-range") and change.basalt["status"] == "206"
 
 
 def is_zero_date(change: Change) -> bool:
@@ -216,7 +238,8 @@ def is_of_source_part(change: Change) -> bool:
     if change.values[1] is not None or "-" in head.get("etag", "-"):
         return False
     names = [name for name in change.minio if name.startswith("x-amz-checksum-") and "-" in head.get(name, "")]
-    return "'partNumber'" in change.question and bool(names) and change.name in [*names, "wrong checksum"]
+    is_wrong = "wrong checksum" in change.minio and bool(names)
+    return "'partNumber'" in change.question and is_wrong and change.name in [*names, "wrong checksum"]
 
 
 def is_extra_entry(change: Change) -> bool:
