@@ -142,7 +142,7 @@ def is_of_tampered(change: Change) -> bool:
 
 def is_sealed(change: Change) -> bool:
     """MinIO refuses reads of a copy that inherited an SSE-KMS context. Basalt sends what MinIO's HEAD describes."""
-    if change.name != "status" or change.values not in [("400", "200"), ("400", "206"), ("400", "416")]:
+    if change.name != "status" or change.minio["status"] != "400" or change.basalt["status"] not in ["200", "206", "416"]:
         return False
     head, read = change.related(change.expected, "HEAD", " with checksum"), change.related(change.found, "boto3")
     is_described = head.get("status") == "200" and all(head.get(name) == read.get(name) for name in ["content-length", "etag"])
