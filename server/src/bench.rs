@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use basalt_bench::pattern::Pattern;
 use basalt_bench::s3::{Access, Credentials, Trust};
 use basalt_bench::{Cluster, Failure, Plan, Report, units};
 use basalt_config::environment::Environment;
@@ -27,7 +28,8 @@ progress. For HTTPS, the system's CAs and those in CAs/ under --certs-dir are tr
 
 Examples:
   basalt bench http://127.0.0.1:9000
-  basalt bench --only s3 --sizes 64KiB,1MiB --json http://node1:9000 http://node2:9000";
+  basalt bench --only s3 --sizes 64KiB,1MiB --json http://node1:9000 http://node2:9000
+  basalt bench --only parquet,epochs,checkpoint --data-size 10GiB http://node1:9000";
 
 #[derive(Args, Debug)]
 #[command(after_help = NOTES)]
@@ -36,30 +38,48 @@ pub struct Bench {
     /// on all nodes
     #[arg(value_name = "URL", required = true)]
     urls: Vec<String>,
-    /// Measure only these parts
+    /// Measure only these parts [default: drives,network,s3]
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<Part>,
     /// Object sizes for PUT and GET
     #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = units::parse_size)]
     #[arg(default_value = "4KiB,256KiB,10MiB")]
     sizes: Vec<u64>,
+    /// Data that each of parquet, epochs and checkpoint writes and reads
+    #[arg(long, value_name = "SIZE", default_value = "2GiB", value_parser = units::parse_data_size)]
+    data_size: u64,
     /// Concurrent S3 requests, over all URLs
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = value_parser!(u16).range(1..=4096))]
     connections: u16,
-    /// Length of each measurement
+    /// Length of each measurement of drives, network and s3
     #[arg(long, value_name = "TIME", default_value = "8s", value_parser = duration)]
     duration: Duration,
     /// Measure nothing, and delete the test buckets of all other runs, including running ones
-    #[arg(long, conflicts_with_all = ["only", "sizes", "connections", "duration"])]
+    #[arg(long, conflicts_with_all = ["only", "sizes", "data_size", "connections", "duration"])]
     clean: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Part {
+    /// Throughput and latency of each drive
     Drives,
+    /// Throughput between the nodes and to this client
     Network,
+    /// PUT and GET of each of --sizes
     S3,
+    /// Footers and 1 MiB ranges of multipart objects
+    Parquet,
+    /// Three shuffled epochs over samples of 110 KiB
+    Epochs,
+    /// Saving and loading a sharded checkpoint
+    Checkpoint,
 }
+
+const PATTERNS: [(Part, Pattern); 3] = [
+    (Part::Parquet, Pattern::Parquet),
+    (Part::Epochs, Pattern::Epochs),
+    (Part::Checkpoint, Pattern::Checkpoint),
+];
 
 pub fn run(
     bench: &Bench,
@@ -77,10 +97,13 @@ pub fn run(
         });
     }
     let includes = |part| bench.only.is_empty() || bench.only.contains(&part);
+    let patterns = PATTERNS.into_iter().filter(|(part, _)| bench.only.contains(part));
     let plan = Plan {
         probes_drives: includes(Part::Drives),
         probes_network: includes(Part::Network),
         sizes: if includes(Part::S3) { bench.sizes.clone() } else { Vec::new() },
+        patterns: patterns.map(|(_, pattern)| pattern).collect(),
+        data_bytes: bench.data_size,
         connections: bench.connections.into(),
         duration: bench.duration,
     };

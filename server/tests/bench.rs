@@ -116,6 +116,7 @@ fn one_url_measures_the_whole_cluster_and_leaves_it_as_it_was() {
         }
     }
     assert_eq!(report["workloads"].as_array().unwrap().len(), 4);
+    assert_eq!(report.get("patterns"), None);
     for workload in report["workloads"].as_array().unwrap() {
         assert!(is_positive(&workload["latencyMs"]["p99"]), "{workload}");
         assert!(is_positive(&workload["limits"][0]["share"]), "{workload}");
@@ -130,6 +131,36 @@ fn one_url_measures_the_whole_cluster_and_leaves_it_as_it_was() {
     let (report, _) = bench(&cluster, &["--only=drives"], &ROOT, 1);
     assert!(report["drives"][&addresses[1]]["result"].is_object(), "{report}");
     assert!(report["drives"][&addresses[2]]["error"].to_string().contains("no response"));
+}
+
+#[test]
+fn patterns_report_first_and_repeated_reads_apart_and_leave_nothing() {
+    let cluster = start(1, "http", &[]);
+    let flags = ["--only=parquet,epochs,checkpoint", "--data-size=17MiB"];
+    let (report, progress) = bench(&cluster, &flags, &user("writer"), 0);
+    assert!(progress.starts_with("[1/15] Parquet upload"), "{progress}");
+    assert!(progress.contains("[15/15] Deleting"), "{progress}");
+    let fields = ["pattern", "operation", "read", "requests", "objectBytes"];
+    let passes = report["patterns"].as_array().unwrap();
+    let found = Vec::from_iter(passes.iter().map(|pass| fields.map(|field| &pass[field])));
+    let expected = json!([
+        ["parquet", "upload", null, 1, 17 << 20],
+        ["parquet", "footer", "first", 1, 64 << 10],
+        ["parquet", "range", "first", 16, 1 << 20],
+        ["parquet", "footer", "repeated", 16, 64 << 10],
+        ["parquet", "range", "repeated", 16, 1 << 20],
+        ["epochs", "put", null, 158, 110 << 10],
+        ["epochs", "get", "first", 158, 110 << 10],
+        ["epochs", "get", "repeated", 158, 110 << 10],
+        ["epochs", "get", "repeated", 158, 110 << 10],
+        ["checkpoint", "upload", null, 4, 17 << 18],
+        ["checkpoint", "get", "first", 4, 17 << 18],
+        ["checkpoint", "get", "repeated", 4, 17 << 18],
+    ]);
+    assert_eq!(json!(found), expected);
+    assert!(passes.iter().all(|pass| is_positive(&pass["bytesPerSecond"])), "{report}");
+    assert_eq!(report["workloads"], json!([]));
+    assert!(buckets(&cluster).is_empty());
 }
 
 #[test]
@@ -166,6 +197,7 @@ fn interrupted_and_killed_runs_are_cleaned_up_and_running_ones_are_not() {
     cluster.client(0).get(&format!("/{bucket}/mine"));
     cluster.client(0).call("DELETE", &format!("/{bucket}/mine"), b"");
     cluster.client(0).put(&format!("/{bucket}/basalt-bench/4096/0"), b"left behind");
+    cluster.client(0).call("POST", &format!("/{bucket}/basalt-bench/0/0?uploads="), b"");
     bench(&cluster, &["--only=network"], &ROOT, 0);
     assert!(buckets(&cluster).is_empty());
 }
@@ -180,6 +212,7 @@ fn bad_input_and_a_stopped_server_are_explained() {
     cluster.stop(0);
     for (flag, credentials, code, expected) in [
         ("--sizes=2GiB", &ROOT[..], 2, "from 1B to 1GiB"),
+        ("--data-size=1MiB", &ROOT, 2, "from 16MiB to 1TiB"),
         ("--duration=5", &ROOT, 2, "such as 30s"),
         ("--connections=0", &ROOT, 2, "4096"),
         (&cluster.addresses[0].to_string(), &ROOT, 2, "is not the URL of a server"),

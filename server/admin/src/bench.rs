@@ -164,6 +164,7 @@ fn plan(query: &Query) -> Result<Plan, S3Error> {
             invalid(format!("The parameter connections must be between 1 and {CONNECTIONS_MAX}."))
         })?,
         duration: duration(query)?,
+        ..Plan::default()
     })
 }
 

@@ -8,22 +8,30 @@ use anyhow::{Context, Result, ensure};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use crate::bucket::{self, Owner};
+use crate::bucket::{self, KEY_PREFIX, Owner};
 use crate::cluster::Cluster;
 use crate::failure::{Abort, Failure};
+use crate::pattern::{DATA_BYTES_MIN, DataSet, Pattern};
 use crate::probe::{self, Probe, network};
 use crate::progress::{Output, Progress};
-use crate::report::{Method, Report};
+use crate::report::{MeasuredPass, Method, Report};
 use crate::workload::{self, Generator};
 use crate::{limit, units};
 
+/// Nodes report CPU time in steps of 10 ms, which is too coarse for a shorter pass.
+const CPU_MEASURABLE_SECONDS: f64 = 0.5;
+
+#[derive(Default)]
 pub struct Plan {
     pub probes_drives: bool,
     pub probes_network: bool,
     /// Object sizes in bytes; empty for no S3 workloads.
     pub sizes: Vec<u64>,
+    pub patterns: Vec<Pattern>,
+    /// The size of each pattern's data set.
+    pub data_bytes: u64,
     pub connections: usize,
-    /// Of each step.
+    /// Of each step, except the passes of a pattern.
     pub duration: Duration,
 }
 
@@ -79,7 +87,9 @@ pub(crate) fn measure(
         plan.probes_network && !runner.is_node,
         plan.probes_network && has_peers,
     ];
-    let steps = probes.into_iter().map(usize::from).sum::<usize>() + 3 * plan.sizes.len();
+    let s3_steps = 3 * plan.sizes.len()
+        + plan.patterns.iter().map(|pattern| pattern.passes().len() + 1).sum::<usize>();
+    let steps = probes.into_iter().map(usize::from).sum::<usize>() + s3_steps;
     let progress = Progress::new(runner.output, steps);
     let owner = Owner::this_run().map_err(|error| Failure {
         what: "cannot identify this process".to_owned(),
@@ -89,7 +99,7 @@ pub(crate) fn measure(
     let mut run = Run { cluster: &cluster, plan, runner, owner, progress, report };
     run.delete_leftovers(&others);
     run.probe(has_peers).map_err(|error| Failure::of_admin("a probe failed", &error))?;
-    if plan.sizes.is_empty() { Ok(()) } else { run.measure_s3() }
+    if s3_steps == 0 { Ok(()) } else { run.measure_s3() }
 }
 
 /// Deletes the buckets of all other runs, whether or not they have ended. Returns their number.
@@ -177,34 +187,76 @@ impl Run<'_> {
     }
 
     fn run_workloads(&mut self) -> Result<()> {
-        let Self { cluster, plan, runner, owner, progress, report } = self;
-        bucket::check(cluster, owner)?;
+        let Self { cluster, plan, .. } = *self;
+        bucket::check(cluster, &self.owner)?;
+        let is_interrupted = Arc::clone(&self.runner.is_interrupted);
         let generator = Generator {
             cluster,
-            bucket: owner.bucket(),
+            bucket: self.owner.bucket(),
             connections: plan.connections,
             duration: plan.duration,
-            has_probes: report.cluster.is_some(),
-            is_interrupted: &runner.is_interrupted,
+            has_probes: self.report.cluster.is_some(),
+            is_interrupted: &is_interrupted,
         };
         for &size in &plan.sizes {
-            let mut keys = workload::key_count(size, plan.connections, report.cluster.as_ref())
-                .with_context(|| units::size(size))?;
-            for method in [Method::Put, Method::Get] {
-                let title = format!("{} {}", method.name(), units::size(size));
-                let measured =
-                    progress.step(&title, |started| generator.run(method, size, keys, started));
-                let (mut workload, mut cpu) = measured.context(title)?;
-                cpu.client.take_if(|_| runner.is_node);
-                // GET reads only the keys that PUT has reached.
-                keys = keys.min(workload.requests);
-                workload.limits = limit::of(&workload, &cpu, report);
-                report.workloads.push(workload);
-            }
-            progress
-                .step("Deleting the test objects", |_| bucket::delete_objects(cluster, owner))?;
+            self.run_size(&generator, size)?;
+            self.delete_objects()?;
+        }
+        for &pattern in &plan.patterns {
+            self.run_pattern(&generator, pattern)?;
+            self.delete_objects()?;
         }
         Ok(())
+    }
+
+    fn run_size(&mut self, generator: &Generator<'_>, size: u64) -> Result<()> {
+        let Self { plan, runner, progress, report, .. } = self;
+        let mut keys = workload::key_count(size, plan.connections, report.cluster.as_ref())
+            .with_context(|| units::size(size))?;
+        for method in [Method::Put, Method::Get] {
+            let title = format!("{} {}", method.name(), units::size(size));
+            let measured =
+                progress.step(&title, |started| generator.run(method, size, keys, started));
+            let (mut workload, mut cpu) = measured.context(title)?;
+            cpu.client.take_if(|_| runner.is_node);
+            // GET reads only the keys that PUT has reached.
+            keys = keys.min(workload.requests);
+            workload.limits = limit::of(&workload, &cpu, report);
+            report.workloads.push(workload);
+        }
+        Ok(())
+    }
+
+    fn run_pattern(&mut self, generator: &Generator<'_>, pattern: Pattern) -> Result<()> {
+        let Self { plan, progress, report, .. } = self;
+        let data_bytes = plan.data_bytes.min(workload::allowed_bytes(report.cluster.as_ref()));
+        ensure!(DATA_BYTES_MIN <= data_bytes, Abort::NoSpaceForPattern);
+        if data_bytes < plan.data_bytes {
+            report.notes.push(format!(
+                "{} was limited to {} MiB, a tenth of the free space.",
+                pattern.passes()[0].title,
+                data_bytes >> 20
+            ));
+        }
+        let shape = pattern.shape(data_bytes, plan.connections);
+        let data = DataSet::new(&generator.bucket, KEY_PREFIX, shape);
+        for &pass in pattern.passes() {
+            let measured =
+                progress.step(pass.title, |started| generator.run_pass(&data, pass, started));
+            let (mut workload, cpu) = measured.context(pass.title)?;
+            if workload.seconds < CPU_MEASURABLE_SECONDS {
+                workload.server_cpu_seconds = None;
+            } else {
+                workload.limits = limit::of(&workload, &cpu, report);
+            }
+            report.patterns.push(MeasuredPass { pattern, objects: shape.objects, pass, workload });
+        }
+        Ok(())
+    }
+
+    fn delete_objects(&mut self) -> Result<()> {
+        let Self { cluster, owner, progress, .. } = self;
+        progress.step("Deleting the test objects", |_| bucket::delete_objects(cluster, owner))
     }
 
     fn note_caveats(&mut self) {

@@ -20,6 +20,8 @@ pub(crate) enum Abort {
     Versioned,
     #[error("one object for each connection would take more than a tenth of the free space")]
     NoSpace,
+    #[error("the smallest data set would take more than a tenth of the free space")]
+    NoSpaceForPattern,
     #[error(
         "an erasure set has no write quorum, so the test bucket could not be deleted afterwards"
     )]
@@ -48,12 +50,12 @@ impl Failure {
 }
 
 fn remedy(error: &anyhow::Error) -> &'static str {
-    const USE_LESS: &str = "free some space, or lower --sizes or --connections";
     if let Some(abort) = error.downcast_ref() {
         return match abort {
             Abort::Interrupted => "run the command again; the test objects have been deleted",
             Abort::Versioned => "use --only drives,network",
-            Abort::NoSpace => USE_LESS,
+            Abort::NoSpace => "free some space, or lower --sizes or --connections",
+            Abort::NoSpaceForPattern => "free some space",
             Abort::NoQuorum => "bring the offline drives back; `mc admin info` lists them",
         };
     }
@@ -69,7 +71,7 @@ fn remedy(error: &anyhow::Error) -> &'static str {
         Some((403, _)) => {
             "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or, if they are not set, BASALT_ROOT_USER and BASALT_ROOT_PASSWORD"
         }
-        Some((507, _)) => USE_LESS,
+        Some((507, _)) => "free some space, or lower --sizes, --data-size or --connections",
         Some((500.., _)) => "check the cluster with `mc admin info`, or lower --connections",
         _ => {
             "check that the server is running and that the URL has the scheme and port of its S3 API; \

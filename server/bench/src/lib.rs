@@ -2,8 +2,8 @@
 //!
 //! [`run`] is the command. It asks the nodes to [`probe`] their drives and network, sends S3
 //! requests, and compares the two in a [`Report`]. `cargo xtask` shares the [`s3`] client, the
-//! [`load`] generator, [`Objects`] and the drive probe, so this crate depends on no other crate of
-//! the project.
+//! [`load`] generator, [`Objects`], each access [`pattern`] and the drive probe, so this crate depends
+//! on no other crate of the project.
 //!
 //! All I/O here blocks. A server must call this crate on a thread that is not a core.
 #![expect(
@@ -18,6 +18,7 @@ mod failure;
 pub mod hosted;
 mod limit;
 pub mod load;
+pub mod pattern;
 pub mod probe;
 mod progress;
 mod report;

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::cluster::Layout;
 use crate::limit::Limit;
 use crate::load::Latencies;
+use crate::pattern::{Pass, Pattern};
 use crate::probe::drive::Speed;
 use crate::probe::network::Link;
 use crate::probe::{Outcome, Outcomes};
@@ -25,6 +26,8 @@ pub struct Report {
     pub(crate) node_network: Outcomes<Outcomes<Link>>,
     pub(crate) client_network: Outcomes<Link>,
     pub(crate) workloads: Vec<Workload>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) patterns: Vec<MeasuredPass>,
     pub(crate) notes: Vec<String>,
 }
 
@@ -62,6 +65,19 @@ pub(crate) struct Workload {
     pub(crate) limits: Vec<Limit>,
 }
 
+/// One pass of an access pattern. Its workload counts operations as requests, and their size as
+/// that of an object.
+#[derive(Serialize, Debug)]
+pub(crate) struct MeasuredPass {
+    pub(crate) pattern: Pattern,
+    /// In the data set.
+    pub(crate) objects: u64,
+    #[serde(flatten)]
+    pub(crate) pass: Pass,
+    #[serde(flatten)]
+    pub(crate) workload: Workload,
+}
+
 #[derive(Serialize, Debug)]
 pub(crate) struct Latency {
     p50: f64,
@@ -84,7 +100,10 @@ impl Report {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.drives.is_empty() && self.client_network.is_empty() && self.workloads.is_empty()
+        self.drives.is_empty()
+            && self.client_network.is_empty()
+            && self.workloads.is_empty()
+            && self.patterns.is_empty()
     }
 
     pub(crate) fn has_all_probes(&self, probed_network: bool) -> bool {

@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::failure::Abort;
 use crate::limit::CpuTimes;
 use crate::load;
+use crate::pattern::{DataSet, Pass};
 use crate::probe::cpu::Sample;
 use crate::probe::{Outcome, Outcomes, Probe};
 use crate::report::{Latency, Method, Workload};
@@ -54,14 +55,18 @@ pub(crate) struct Generator<'a> {
     pub(crate) is_interrupted: &'a AtomicBool,
 }
 
+/// The object data that fills a tenth of the free space, if that is known.
+pub(crate) fn allowed_bytes(layout: Option<&Layout>) -> u64 {
+    layout.map_or(u64::MAX, |layout| (layout.free_bytes as f64 / layout.expansion()) as u64 / 10)
+}
+
 /// The number of keys for objects of one size: at least one for each connection.
 pub(crate) fn key_count(
     object_bytes: u64,
     connections: usize,
     layout: Option<&Layout>,
 ) -> Result<u64> {
-    let allowed_bytes = layout
-        .map_or(u64::MAX, |layout| (layout.free_bytes as f64 / layout.expansion()) as u64 / 10);
+    let allowed_bytes = allowed_bytes(layout);
     ensure!(object_bytes * connections as u64 <= allowed_bytes, Abort::NoSpace);
     Ok((allowed_bytes.min(STORED_BYTES_MAX) / object_bytes).min(KEYS_MAX).max(connections as u64))
 }
@@ -78,6 +83,40 @@ impl Generator<'_> {
         let objects =
             Objects { bucket: &self.bucket, prefix: KEY_PREFIX, bytes: object_bytes, keys };
         let body = (method == Method::Put).then(|| load::random_bytes(object_bytes as usize));
+        self.measure(method, object_bytes, self.duration, &|client| {
+            let number = started.fetch_add(1, Ordering::Relaxed);
+            match &body {
+                Some(body) => objects.put(client, number, Payload::Unsigned(body)).map(Some),
+                None => objects.get(client, fastrand::u64(..keys)).map(Some),
+            }
+        })
+    }
+
+    /// Performs every operation of the pass once, however long that takes.
+    pub(crate) fn run_pass(
+        &self,
+        data: &DataSet<'_>,
+        pass: Pass,
+        started: &AtomicU64,
+    ) -> Result<(Workload, CpuTimes)> {
+        let order = data.shape.order(pass, fastrand::u64(..));
+        let method = if pass.read.is_some() { Method::Get } else { Method::Put };
+        self.measure(method, data.shape.bytes(pass.operation), Duration::MAX, &|client| {
+            let next = order.get(started.fetch_add(1, Ordering::Relaxed) as usize);
+            let may_continue = || self.check_interruption();
+            next.map(|&number| data.perform(client, pass.operation, number, &may_continue))
+                .transpose()
+        })
+    }
+
+    /// `operation` returns its number of retries, or `None` if no work is left.
+    fn measure(
+        &self,
+        method: Method,
+        object_bytes: u64,
+        window: Duration,
+        operation: &(dyn Fn(&mut Client) -> Result<Option<u32>> + Sync),
+    ) -> Result<(Workload, CpuTimes)> {
         let mut clients = self.cluster.clients(self.connections);
         // Handshakes are not part of the measurement.
         load::run(&mut clients, Duration::ZERO, &|client, _, _| {
@@ -85,13 +124,9 @@ impl Generator<'_> {
         })?;
         let retries = AtomicU64::new(0);
         let (nodes_before, client_before) = (self.sample_nodes()?, self.sample_client()?);
-        let load = load::run(&mut clients, self.duration, &|client, _, _| {
-            ensure!(!self.is_interrupted.load(Ordering::Relaxed), Abort::Interrupted);
-            let number = started.fetch_add(1, Ordering::Relaxed);
-            let retried = match &body {
-                Some(body) => objects.put(client, number, Payload::Unsigned(body))?,
-                None => objects.get(client, fastrand::u64(..keys))?,
-            };
+        let load = load::run(&mut clients, window, &|client, _, _| {
+            self.check_interruption()?;
+            let Some(retried) = operation(client)? else { return Ok(None) };
             retries.fetch_add(retried.into(), Ordering::Relaxed);
             Ok(Some(1))
         })?;
@@ -117,6 +152,11 @@ impl Generator<'_> {
             limits: Vec::new(),
         };
         Ok((workload, CpuTimes { client, nodes }))
+    }
+
+    fn check_interruption(&self) -> Result<()> {
+        ensure!(!self.is_interrupted.load(Ordering::Relaxed), Abort::Interrupted);
+        Ok(())
     }
 
     fn sample_nodes(&self) -> Result<Outcomes<Sample>> {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Latency, Layout, Report, Speed, Workload, results};
+use super::{Latency, Layout, MeasuredPass, Report, Speed, Workload, results};
 use crate::probe::network;
 use crate::units::{number, size};
 
@@ -16,6 +16,7 @@ impl fmt::Display for Report {
             self.drive_table(),
             self.network_table(),
             self.workload_table(),
+            self.pattern_table(),
             self.limit_table(),
             self.errors().iter().map(|error| format!("Not measured: {error}\n")).collect(),
             self.notes.iter().map(|note| format!("{note}\n")).collect(),
@@ -74,8 +75,6 @@ impl Report {
     fn workload_table(&self) -> String {
         let rows = self.workloads.iter().map(|workload| {
             let Latency { p50, p90, p99, p999, .. } = workload.latency_ms;
-            let cpu_us =
-                workload.server_cpu_seconds.map(|all| all * 1e6 / workload.requests as f64);
             [
                 title(workload),
                 number(workload.requests_per_second),
@@ -84,7 +83,7 @@ impl Report {
                 number(p90),
                 number(p99),
                 number(p999),
-                optional(cpu_us),
+                cpu_us(workload),
                 workload.retries.to_string(),
             ]
         });
@@ -105,13 +104,44 @@ impl Report {
         )
     }
 
+    fn pattern_table(&self) -> String {
+        let rows = self.patterns.iter().map(|MeasuredPass { pass, workload, .. }| {
+            [
+                pass.title.to_owned(),
+                workload.requests.to_string(),
+                number(workload.seconds),
+                number(workload.requests_per_second),
+                mib(Some(workload.bytes_per_second)),
+                number(workload.latency_ms.p50),
+                number(workload.latency_ms.p99),
+                cpu_us(workload),
+                workload.retries.to_string(),
+            ]
+        });
+        let heads = [
+            "Pass",
+            "Operations",
+            "Seconds",
+            "Per second",
+            "MiB/s",
+            "p50 ms",
+            "p99 ms",
+            "CPU us",
+            "Retries",
+        ];
+        table(heads, 1, rows)
+    }
+
     fn limit_table(&self) -> String {
         let limits = || {
-            self.workloads.iter().filter_map(|workload| Some((workload, workload.limits.first()?)))
+            let by_size = self.workloads.iter().map(|workload| (title(workload), workload));
+            let passes = self.patterns.iter().map(|one| (one.pass.title.to_owned(), &one.workload));
+            let all = by_size.chain(passes);
+            all.filter_map(|(title, workload)| Some((title, workload.limits.first()?)))
         };
-        let rows = limits().map(|(workload, limit)| {
+        let rows = limits().map(|(title, limit)| {
             let mark = if limit.share < SATURATED { " *" } else { "" };
-            [title(workload), format!("{limit}{mark}"), format!("{:.0} %", limit.share * 100.0)]
+            [title, format!("{limit}{mark}"), format!("{:.0} %", limit.share * 100.0)]
         });
         let mut text = table(["Workload", "Limit", "Share reached"], 2, rows);
         if limits().any(|(_, limit)| limit.share < SATURATED) {
@@ -128,6 +158,10 @@ fn summary(Layout { nodes, drives, data_shards, parity_shards, .. }: &Layout) ->
 
 fn title(workload: &Workload) -> String {
     format!("{} {}", workload.method.name(), size(workload.object_bytes))
+}
+
+fn cpu_us(workload: &Workload) -> String {
+    optional(workload.server_cpu_seconds.map(|all| all * 1e6 / workload.requests as f64))
 }
 
 fn mib(bytes: Option<f64>) -> String {

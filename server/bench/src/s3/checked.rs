@@ -1,5 +1,6 @@
 //! Requests that must succeed: retries after status 503, and turns error responses into errors.
 
+use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::Duration;
@@ -59,6 +60,40 @@ impl Client {
             body_bytes == length,
             "{} sent {body_bytes} bytes instead of {length}",
             self.address()
+        );
+        Ok(retries)
+    }
+
+    /// Writes an object as a multipart upload, and returns the number of retries. A failure leaves
+    /// the upload incomplete, until its bucket is deleted.
+    pub fn upload<'a>(
+        &mut self,
+        bucket: &str,
+        key: &str,
+        parts: impl Iterator<Item = Result<&'a [u8]>>,
+    ) -> Result<u32> {
+        let mut retries = 0;
+        let mut send = |method, query: &[(&str, &str)], body: &[u8]| -> Result<Answer> {
+            let request = Request::new(method, bucket, key).query(query).body(body);
+            let (answer, retried) = self.send_checked(&request, usize::MAX)?;
+            retries += retried;
+            Ok(answer)
+        };
+        let created = send("POST", &[("uploads", "")], &[])?;
+        let id = text_of(&created.body, "UploadId").pop().context("a new upload has no ID")?;
+        let mut list = String::from("<CompleteMultipartUpload>");
+        for (number, part) in (1_u32..).zip(parts) {
+            let number = number.to_string();
+            let query = [("partNumber", number.as_str()), ("uploadId", id.as_str())];
+            let Answer { etag, .. } = send("PUT", &query, part?)?;
+            write!(list, "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")?;
+        }
+        list += "</CompleteMultipartUpload>";
+        let completed = send("POST", &[("uploadId", &id)], list.as_bytes())?;
+        // A completion can fail after its status 200 has been sent.
+        ensure!(
+            text_of(&completed.body, "Code").is_empty(),
+            Rejection::new(self.address(), completed)
         );
         Ok(retries)
     }
