@@ -2,6 +2,7 @@
 //!
 //! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
+mod cgroup;
 mod cluster;
 mod compare;
 mod conversion;
@@ -15,6 +16,7 @@ mod load;
 mod memory;
 mod messages;
 mod overwrites;
+mod patterns;
 mod profile;
 mod program;
 mod rebuild;
@@ -68,7 +70,8 @@ pub(crate) struct Options {
     seconds: Option<Duration>,
     /// Keys in the bucket that is listed [default: 3000]; with --healing: objects that the node
     /// misses [default: 10000, short: 2000]; with --conversion: small objects [default: 20000,
-    /// short: 2000]
+    /// short: 2000]; with --patterns: samples [default: 100000, short: 100] and keys of the large
+    /// index [default: 250000, short: 300]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
     /// Instead, measure requests, memory and a restart at each of these object counts on four
@@ -118,6 +121,17 @@ pub(crate) struct Options {
     /// Instead of sizes, compare the workloads of --work, such as TLS and lost drives
     #[arg(long, conflicts_with_all = ["own_servers", "crowd", "memory"])]
     scenarios: bool,
+    /// Instead, compare the workloads of analytics and training jobs [default: all parts]
+    #[arg(long, value_name = "PART", value_delimiter = ',', num_args = 0.., group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "work", "crowd"])]
+    patterns: Option<Vec<patterns::Part>>,
+    /// With --patterns: run each server in a cgroup with this much memory, page cache included
+    #[arg(long, value_name = "SIZE", requires = "patterns")]
+    #[arg(value_parser = basalt_bench::units::parse_data_size)]
+    memory_limit: Option<u64>,
+    /// With --memory-limit: create the cgroups in this one [default: that of this process]
+    #[arg(long, value_name = "DIRECTORY", requires = "memory_limit")]
+    cgroup: Option<PathBuf>,
     /// Instead, measure how fast a replacement drive heals
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile"])]
@@ -184,6 +198,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { slow_clients: true, .. } => slow_clients::run,
         Options { overwrites: true, .. } => overwrites::run,
         Options { nodes: true, .. } => cluster::run,
+        Options { patterns: Some(_), .. } => patterns::run,
         Options { rebuild: true, .. } => rebuild::run,
         Options { healing: true, .. } => healing::run,
         Options { conversion: true, .. } => conversion::run,

@@ -22,6 +22,7 @@ mod tree;
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -149,6 +150,18 @@ impl Subject {
             Err(error) => println!("FAIL {} is installed: {error:#}", client.name),
         }
         Self { client, installed }
+    }
+}
+
+/// Installs DuckDB if need be, and returns a function that makes the command of its benchmark.
+pub(crate) fn duckdb_benchmark() -> Result<impl Fn() -> Command> {
+    match catalogue::script("tables", "duckdb", "bench_duckdb.py").install()? {
+        Installed::Ready(Program { path, arguments, .. }) => Ok(move || {
+            let mut command = Command::new(&path);
+            command.args(&arguments);
+            command
+        }),
+        Installed::Absent(reason) => anyhow::bail!("DuckDB is needed, but {reason}"),
     }
 }
 

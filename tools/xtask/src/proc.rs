@@ -1,6 +1,8 @@
 //! Process and machine statistics from Linux. CPU is in seconds, sizes in bytes.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 
@@ -32,10 +34,28 @@ pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
 
 /// What a process has written to block devices.
 pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
+    io_bytes(pid, "write_bytes: ")
+}
+
+/// What a process has read from block devices.
+pub(crate) fn read_bytes(pid: u32) -> Result<u64> {
+    io_bytes(pid, "read_bytes: ")
+}
+
+/// The reads of all processes on the block device that holds `path`, before the kernel merged them.
+pub(crate) fn volume_reads(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let (major, minor) = (libc::major(device), libc::minor(device));
+    let text = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    // The first two fields count completed and merged reads.
+    text.split_whitespace().take(2).map(|field| field.parse::<u64>().ok()).sum()
+}
+
+fn io_bytes(pid: u32, field: &str) -> Result<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/io"))?;
     Ok(text
         .lines()
-        .find_map(|line| line.strip_prefix("write_bytes: "))
+        .find_map(|line| line.strip_prefix(field))
         .context("no I/O accounting")?
         .parse()?)
 }

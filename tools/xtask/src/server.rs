@@ -127,14 +127,7 @@ impl Launch {
     }
 
     pub(crate) fn start(&self) -> Result<Server> {
-        let mut command = match &self.within[..] {
-            [] => Command::new(&self.program),
-            [program, arguments @ ..] => {
-                let mut command = Command::new(program);
-                command.args(arguments).arg(&self.program);
-                command
-            }
-        };
+        let mut command = command_within(&self.within, &self.program);
         command.args(["server", "--address", &self.address.to_string()]);
         if let Some(authority) = &self.authority {
             command.arg("--certs-dir").arg(&authority.server_folder);
@@ -151,6 +144,14 @@ impl Launch {
             .stderr(Stdio::piped());
         Server::spawn(&mut command, self.root(), Some(&self.folder.join("server.log")))
     }
+}
+
+/// Starts `program` through `launcher`, unless that is empty.
+pub(crate) fn command_within(launcher: &[String], program: &Path) -> Command {
+    let [first, arguments @ ..] = launcher else { return Command::new(program) };
+    let mut command = Command::new(first);
+    command.args(arguments).arg(program);
+    command
 }
 
 /// The server program: the one named, or `basalt` built from this repository.

@@ -6,7 +6,7 @@
 
 mod chart;
 mod results;
-mod servers;
+pub(super) mod servers;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -24,7 +24,7 @@ use super::{Options, flush};
 use crate::server::Layout;
 use crate::verdict::Verdict;
 use results::{Results, Turn};
-use servers::Running;
+use servers::{Confinement, Running};
 
 /// The scenarios in the order of the tables. Degraded erasure sets take turns with a healthy one.
 const GROUPS: [&[Work]; 10] = [
@@ -44,7 +44,7 @@ const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
 const WINDOW: Duration = Duration::from_secs(6);
 const SMOKE_WINDOW: Duration = Duration::from_millis(1500);
 /// Before its turn, a server allocates the memory again that it released while it was idle.
-const WARM_UP: Duration = Duration::from_millis(300);
+pub(super) const WARM_UP: Duration = Duration::from_millis(300);
 
 struct Comparison<'a> {
     options: &'a Options,
@@ -54,13 +54,19 @@ struct Comparison<'a> {
     window: Duration,
 }
 
-pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+/// The number of rounds, and the length of a turn.
+pub(super) fn schedule(options: &Options) -> Result<(u32, Duration)> {
     let (rounds, window) = if options.short { (1, SMOKE_WINDOW) } else { (3, WINDOW) };
     let (rounds, window) = (options.rounds.unwrap_or(rounds), options.seconds.unwrap_or(window));
     ensure!(
         options.short || WINDOW <= window,
         "a turn lasts at least {WINDOW:?}; add --short for a smoke test"
     );
+    Ok((rounds, window))
+}
+
+pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    let (rounds, window) = schedule(options)?;
     if options.record {
         // A missing marker should fail before the measurements.
         results::pages()?;
@@ -128,7 +134,8 @@ impl Comparison<'_> {
                 let server = match servers.entry((setup, index)) {
                     Entry::Occupied(entry) => Ok(entry.into_mut()),
                     Entry::Vacant(entry) => {
-                        Running::start(program, &folder, setup, layout).map(|new| entry.insert(new))
+                        Running::start(program, &folder, setup, layout, &Confinement::default())
+                            .map(|new| entry.insert(new))
                     }
                 };
                 server.and_then(|server| server.prepare(workload)).context(program.name.clone())?;

@@ -271,10 +271,10 @@ impl Workload {
     }
 }
 
-fn repeat(target: &Target, mut send: impl FnMut() -> Result<u64>) -> Result<u64> {
+pub(super) fn repeat<T>(target: &Target, mut send: impl FnMut() -> Result<T>) -> Result<T> {
     for _ in 0..target.repeats {
         match send() {
-            Ok(amount) => return Ok(amount),
+            Ok(result) => return Ok(result),
             Err(error) => println!("  a request is repeated: {error:#}"),
         }
     }

@@ -18,13 +18,22 @@ use crate::bench::user;
 use crate::bench::work::{BUCKET, Setup, Workload};
 use crate::chaos::sum_of;
 use crate::s3::{Client, Credentials, Request};
-use crate::server::{Layout, free_address};
+use crate::server::{Layout, command_within, free_address};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
 const SEAWEEDFS_REPEATS: u32 = 10;
 
-pub(super) struct Running {
+/// Limits the memory of a server.
+#[derive(Default)]
+pub(in crate::bench) struct Confinement {
+    /// A command that executes the server's command line, which is appended to it.
+    pub(in crate::bench) launcher: Vec<String>,
+    /// `BASALT_MEMORY`.
+    pub(in crate::bench) budget: Option<&'static str>,
+}
+
+pub(in crate::bench) struct Running {
     server: Server,
     /// The sizes whose objects have been written.
     filled: BTreeSet<u64>,
@@ -38,24 +47,29 @@ enum Server {
 }
 
 impl Running {
-    pub(super) fn start(
+    pub(in crate::bench) fn start(
         program: &Program,
         folder: &Path,
         setup: Setup,
         layout: Layout,
+        confinement: &Confinement,
     ) -> Result<Self> {
         fs::create_dir_all(folder)?;
         let (path, folder) = (&program.path, &fs::canonicalize(folder)?);
         let server = match program.kind {
-            Kind::ErasureCoded => Server::ErasureCoded(erasure_coded(path, folder, setup, layout)?),
-            Kind::SeaweedFs => Server::SeaweedFs(seaweedfs(path, folder)?),
+            Kind::ErasureCoded => {
+                Server::ErasureCoded(erasure_coded(path, folder, setup, layout, confinement)?)
+            }
+            Kind::SeaweedFs => {
+                Server::SeaweedFs(seaweedfs(command_within(&confinement.launcher, path), folder)?)
+            }
             Kind::Nginx => Server::Nginx(nginx(path, folder)?, folder.join("files").join(BUCKET)),
         };
         Ok(Self { server, filled: BTreeSet::new() })
     }
 
     /// Writes the objects that the workload reads, and puts the server into the state of its case.
-    pub(super) fn prepare(&mut self, workload: &Workload) -> Result<()> {
+    pub(in crate::bench) fn prepare(&mut self, workload: &Workload) -> Result<()> {
         let case = workload.case;
         let is_missing = !case.writes() && self.filled.insert(case.bytes);
         match &mut self.server {
@@ -64,10 +78,8 @@ impl Running {
                 if let Setup::Lost(count) = case.setup {
                     nodes.lose_drives(count)?;
                 }
-                if nodes.is_basalt && case.scenario.is_none() && !case.is_just_written {
-                    // Basalt reads small objects from memory until a checkpoint, which a stop writes.
-                    nodes.fleet.stop([0])?;
-                    nodes.resume(START_LIMIT)?;
+                if case.scenario.is_none() && !case.is_just_written {
+                    self.restart_if_basalt()?;
                 }
             }
             Server::SeaweedFs(process) if is_missing => workload.fill(&process.target)?,
@@ -82,7 +94,22 @@ impl Running {
         Ok(())
     }
 
-    pub(super) fn target(&self) -> &Target {
+    pub(in crate::bench) fn is_basalt(&self) -> bool {
+        matches!(self.server, Server::ErasureCoded(Deployment { is_basalt: true, .. }))
+    }
+
+    /// Basalt reads small objects from memory until a checkpoint, which a stop writes.
+    pub(in crate::bench) fn restart_if_basalt(&mut self) -> Result<()> {
+        match &mut self.server {
+            Server::ErasureCoded(nodes) if nodes.is_basalt => {
+                nodes.fleet.stop([0])?;
+                nodes.resume(START_LIMIT)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(in crate::bench) fn target(&self) -> &Target {
         match &self.server {
             Server::ErasureCoded(nodes) => &nodes.target,
             Server::SeaweedFs(process) | Server::Nginx(process, _) => &process.target,
@@ -106,9 +133,14 @@ fn erasure_coded(
     folder: &Path,
     setup: Setup,
     layout: Layout,
+    Confinement { launcher, budget }: &Confinement,
 ) -> Result<Deployment> {
     let count = if setup == Setup::Nodes { 4 } else { 1 };
     let mut fleet = deployment::plan(program, folder, count, layout)?;
+    for launch in &mut fleet.launches {
+        launch.within.clone_from(launcher);
+        launch.environment.extend(budget.map(|budget| ("BASALT_MEMORY", budget.to_owned())));
+    }
     match setup {
         Setup::Tls => fleet.launches[0] = fleet.launches[0].clone().secured()?,
         Setup::Lost(lost) => ensure!(lost <= layout.parity, "{layout} cannot lose {lost} drives"),
@@ -120,7 +152,7 @@ fn erasure_coded(
 }
 
 /// Master, volume server, filer and S3 gateway in one process, with the default of one copy.
-fn seaweedfs(program: &Path, folder: &Path) -> Result<Process> {
+fn seaweedfs(mut command: Command, folder: &Path) -> Result<Process> {
     let admin = Credentials { access: "admin".to_owned(), secret: "adminsecret".to_owned() };
     let identity = |Credentials { access, secret }: &Credentials, actions: &[&str]| {
         let keys = json!({"accessKey": access, "secretKey": secret});
@@ -129,7 +161,7 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Process> {
     let identities =
         [identity(&admin, &["Admin"]), identity(&user::credentials(), &["Read", "Write"])];
     fs::write(folder.join("s3.json"), json!({ "identities": identities }).to_string())?;
-    let (address, mut command) = (free_address()?, Command::new(program));
+    let address = free_address()?;
     command.args(["-logtostderr", "server", "-dir=.", "-s3", "-s3.config=s3.json"]);
     command.args(["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]);
     command.args(["-master.peers=none", "-volume.max=100", "-s3.port.iceberg=0"]);
