@@ -181,16 +181,17 @@ impl SetVotes {
     pub(crate) fn decide(&self) -> Result<Decision> {
         self.exclude_unseen_writes()?;
         let mut decision = Decision::default();
-        let open = self.open();
-        for group in self.groups() {
+        let (open, groups) = (self.open(), self.groups());
+        let by_id = groups.chunk_by(|one, other| one[0].1.id == other[0].1.id);
+        for (group, of_id) in by_id.flat_map(|of_id| of_id.iter().map(move |one| (one, of_id))) {
             if decision.counted.last().is_some_and(|later| later.id == group[0].1.id) {
                 continue;
             }
-            let (record, is_certain) = prevailing(&group, open);
+            let (record, is_certain) = prevailing(group, open);
             let read_quorum = self.read_quorum(record);
             if group.len() >= read_quorum && is_certain {
                 decision.is_degraded |= self.votes.iter().enumerate().any(|(position, vote)| {
-                    !matches!(vote, Vote::Pending) && !has_position(&group, position)
+                    !matches!(vote, Vote::Pending) && !has_position(group, position)
                 });
                 decision.counted.push(record.clone());
                 continue;
@@ -201,11 +202,11 @@ impl SetVotes {
                 return Err(self.unavailable());
             }
             let healing = self.votes.iter().enumerate().filter(|(position, vote)| {
-                vote.may_be_incomplete() && !has_position(&group, *position)
+                vote.may_be_incomplete() && !has_position(group, *position)
             });
             let possible = group.len() + self.lost() + healing.count();
             self.exclude(possible, read_quorum.max(self.majority()))?;
-            let positions = self.holders(&group);
+            let positions = self.holders(group, of_id);
             let possible = possible + positions.len() - group.len();
             decision.remains.push(Remains {
                 record: record.clone(),
@@ -217,16 +218,19 @@ impl SetVotes {
     }
 
     /// The drives with the group's shards. An interrupted copy of a version onto itself leaves them
-    /// under two different times.
-    fn holders(&self, group: &Group) -> Vec<usize> {
+    /// under two different times. `of_id` are all groups of its version; one with a quorum is not in doubt.
+    fn holders(&self, group: &Group, of_id: &[Group]) -> Vec<usize> {
         let write = group[0].1;
-        let has_shards = |other: &Arc<Record>| {
+        let has_shards = |other: &&Group| {
+            let record = other[0].1;
             !write.is_marker
-                && !other.is_marker
-                && (other.id, other.data_directory) == (write.id, write.data_directory)
+                && !record.is_marker
+                && record.data_directory == write.data_directory
+                && other.len() < self.read_quorum(record)
         };
         let holds = |position: &usize| {
-            has_position(group, *position) || self.votes[*position].records().iter().any(has_shards)
+            let mut others = of_id.iter().filter(has_shards);
+            has_position(group, *position) || others.any(|other| has_position(other, *position))
         };
         (0..self.votes.len()).filter(holds).collect()
     }

@@ -80,7 +80,10 @@ impl Converter {
         let found = found?;
         self.queue_pending_deletes(bucket, key, &found).await?;
         if !awaits_import(&self.store.minio().read_log(&bucket.name, key).await?) {
-            self.store.objects().correct_minio_order(bucket, key, &found.versions).await?;
+            // With a doubt, only a minority of the drives may be left to vote on the order.
+            if found.doubt.is_none() {
+                self.store.objects().correct_minio_order(bucket, key, &found.versions).await?;
+            }
             return Ok(Usage::default());
         }
         let replication = self.store.replication_queue().rules_for_key(bucket, key).await?;

@@ -54,6 +54,17 @@ fn shards_of_one_version_under_several_times_are_all_doubtful() {
 }
 
 #[test]
+fn a_copy_onto_itself_that_reached_one_drive_leaves_no_doubt() {
+    let mut fixture = Fixture::one_set(16);
+    for positions in [0..16, 0..1] {
+        let (parity, data_directory) = (Some(4), Some([7; 16]));
+        fixture.put_on(positions, Put { parity, data_directory, ..Put::new("data") });
+    }
+    let object = fixture.lookup().unwrap();
+    assert_eq!((object.versions.len(), object.doubt, object.has_stale_files), (1, None, true));
+}
+
+#[test]
 fn the_later_null_version_wins_if_it_counts() {
     for (drives, served) in [(1, "old"), (2, "new"), (3, "new")] {
         let mut fixture = Fixture::one_set(4);
