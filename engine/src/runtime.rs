@@ -1,28 +1,24 @@
-//! The production runtime: glommio executors, an io_uring ring of our own for each drive, sockets,
-//! signals. glommio is used here and below `runtime/`, and nowhere else.
+//! The production runtime: an executor and a reactor for each core, a thread with an io_uring ring
+//! for each drive, sockets, signals.
 //!
-//! - [`cores`] starts one pinned executor per core and ends them.
-//! - [`doorbell`] wakes a core for external events: ring completions, messages from other cores,
-//!   the watchdog. [`event_loop`] holds the state of a core and handles those events.
+//! - [`cores`] starts one pinned thread per core and ends them.
+//! - [`tasks`] runs a core's tasks on glommio's executor. Only these two modules use glommio.
+//! - [`event_loop`] holds the state of a core. Between tasks it polls the [`reactor`], which waits
+//!   for sockets, timers and the core's [`doorbell`].
 //! - [`ring`] and [`storage`] are drive I/O, each drive's on a thread of its own; other blocking
 //!   calls get separate threads, or those of a [`thread_pool`].
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
-//! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] works
-//!   around the one known defect of glommio that could stop a core; [`shrinking`] releases memory.
+//! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] notices a
+//!   core that is stuck; [`shrinking`] releases memory.
 //!
-//! Facts about glommio 0.9.0 that everything here relies on:
-//! - Its executor may park although tasks are runnable; see [`watchdog`].
-//! - It polls sockets and timers only when no task is runnable, or when its preempt timer fires
-//!   (100 ms). A task that computes for long and yields by waking itself therefore starves I/O.
-//!   `Clock::sleep(Duration::ZERO)` is the way to yield: it lets I/O in.
-//! - A panic that leaves a task ends the executor, so every task runs under `catch_unwind`; and it
-//!   neither spawns nor ends tasks as one expects. See [`tasks`].
-//! - A task may have at most 32 767 wakers at a time.
-//!
-//! The fork glommio-ng 0.12 cannot replace it. The fork leaks a timer at each repeated poll (see the
-//! test in [`timer`]), scans all timers in each turn of its reactor, and cannot cancel timers once
-//! it has created 2^32 of them.
+//! glommio's own reactor is not used, because each of its sleeps costs about nine `io_uring_enter`
+//! calls and a `membarrier`, which interrupts every running core. This relies on these facts about
+//! glommio 0.9.0:
+//! - It runs the tasks of a queue in the order in which they were woken.
+//! - It enters its reactor only when no task is runnable or its preempt timer fires. The event loop
+//!   is always runnable and the timer never fires, so a running executor makes no system call.
+//! - Only its reactor delivers wake-ups from other threads, so tasks get wakers of our own.
 
 mod affinity;
 pub mod balancer;
@@ -36,6 +32,7 @@ mod idle_point;
 pub mod limits;
 pub mod net;
 mod random;
+mod reactor;
 mod ring;
 mod shrinking;
 pub mod signals;
@@ -43,6 +40,7 @@ pub mod storage;
 mod tasks;
 pub mod thread_pool;
 mod timer;
+mod uring;
 mod watchdog;
 
 use std::future::Future;
@@ -83,13 +81,7 @@ impl GlommioRuntime {
 
 impl Clock for GlommioRuntime {
     fn now(&self) -> Moment {
-        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: `time` is a valid place for the answer.
-        let code = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
-        assert_eq!(code, 0, "every Linux has a monotonic clock");
-        let seconds = u64::try_from(time.tv_sec).expect("the clock starts at zero");
-        let nanos = u64::try_from(time.tv_nsec).expect("a part of a second");
-        Moment(seconds * 1_000_000_000 + nanos)
+        timer::now()
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the clock behind the seam")]
@@ -100,7 +92,7 @@ impl Clock for GlommioRuntime {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
-        timer::sleep(duration)
+        self.core.reactor.timers.sleep(duration)
     }
 
     async fn idle_point(&self) {
@@ -119,7 +111,7 @@ impl Random for GlommioRuntime {
 
 impl Spawn for GlommioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.core.spawn(task);
+        self.core.tasks.spawn(Box::pin(task));
     }
 
     fn contains_panics(&self) -> bool {

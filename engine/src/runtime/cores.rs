@@ -3,14 +3,10 @@
 //! Each core is a thread pinned to the CPUs that the caller chose for it, usually one. All of
 //! them make their rings, doorbells and arenas first; only when every one succeeded do they run, so
 //! a start either succeeds as a whole or leaves nothing behind.
-//!
-//! glommio's preempt timer stays at its default and no task queue has a latency goal: both make its
-//! lost wake-up (see [`super::watchdog`]) more likely.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -21,13 +17,19 @@ use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
 use super::affinity::{CoreId, allowed_processors, pin_to};
 use super::doorbell::Doorbell;
-use super::event_loop::{Core, DoorbellReader};
+use super::event_loop::Core;
 use super::limits::{self, Refusal};
+use super::reactor::Reactor;
 use super::tasks::panic_text;
 use super::{GlommioRuntime, shrinking, watchdog};
+use crate::seam::Spawn;
 
 /// glommio's own memory for file I/O, which we do not use; its least.
 const IO_MEMORY_BYTES: usize = 64 << 10;
+/// The size of glommio's own three rings, which only ever hold its timers.
+const UNUSED_RING_ENTRIES: usize = 8;
+/// A preempt timer that never fires, so that glommio stays out of its reactor.
+const NEVER_PREEMPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -37,15 +39,21 @@ pub struct Options {
     pub arena_bytes: u64,
     /// The CPUs of each core. If it is empty, the cores take the allowed CPUs in turn.
     pub(super) affinity: Vec<BTreeSet<usize>>,
-    /// Only tests set it: glommio's default is the right one.
-    pub(super) preempt_timer: Option<Duration>,
+    /// Only the watchdog's test changes it.
+    pub(super) preempt_timer: Duration,
     /// Only tests switch it off.
     pub(super) watchdog: bool,
 }
 
 impl Options {
     pub fn new(cores: u16, arena_bytes: u64) -> Self {
-        Self { cores, arena_bytes, affinity: Vec::new(), preempt_timer: None, watchdog: true }
+        Self {
+            cores,
+            arena_bytes,
+            affinity: Vec::new(),
+            preempt_timer: NEVER_PREEMPT,
+            watchdog: true,
+        }
     }
 
     #[must_use]
@@ -178,8 +186,8 @@ impl StartingCore {
 }
 
 impl CorePlacement {
-    /// The life of a core. Panics of tasks do not come here; one of the executor or of our own
-    /// tasks does, and ends the core.
+    /// The life of a core. Panics of tasks do not come here; one of the executor or of the
+    /// event loop does, and ends the core.
     fn run<F, Fut>(&self, executor: LocalExecutor, own: Core, main: F)
     where
         F: Fn(GlommioRuntime) -> Fut + 'static,
@@ -205,13 +213,15 @@ fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core
     pin_to(&place.cpus).map_err(failed("pinning its thread"))?;
     // Only a hint for listeners and compute threads, so any one of several will do.
     let cpu = *place.cpus.first().expect("the kernel rejects an empty affinity");
-    let mut builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(IO_MEMORY_BYTES);
-    if let Some(timer) = options.preempt_timer {
-        builder = builder.preempt_timer(timer);
-    }
-    let executor =
-        builder.make().map_err(io::Error::from).map_err(failed("creating its executor"))?;
-    let own = Core::new(core, cpu, doorbell, options.arena_bytes)
+    let executor = LocalExecutorBuilder::new(Placement::Unbound)
+        .io_memory(IO_MEMORY_BYTES)
+        .ring_depth(UNUSED_RING_ENTRIES)
+        .preempt_timer(options.preempt_timer)
+        .make()
+        .map_err(io::Error::from)
+        .map_err(failed("creating its executor"))?;
+    let reactor = Reactor::new(Arc::clone(&doorbell)).map_err(failed("creating its ring"))?;
+    let own = Core::new(core, cpu, doorbell, reactor, options.arena_bytes)
         .map_err(failed("allocating its memory"))?;
     Ok((executor, own))
 }
@@ -223,26 +233,18 @@ fn start_error(core: CoreId, what: &'static str, source: io::Error) -> StartErro
 
 async fn run<F, Fut>(own: Core, main: F) -> Result<(), String>
 where
-    F: Fn(GlommioRuntime) -> Fut,
-    Fut: Future<Output = ()>,
+    F: Fn(GlommioRuntime) -> Fut + 'static,
+    Fut: Future<Output = ()> + 'static,
 {
-    let core = Rc::new(own);
-    let reader = DoorbellReader::open(&core)
-        .map_err(|error| format!("its eventfd cannot be read: {error}"))?;
-    let runtime = GlommioRuntime::new(Rc::clone(&core));
-    core.spawn(shrinking::shrink(core.arena.clone()));
-    let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());
-    let ended = main.await.map_err(|panic| panic_text(&*panic).to_owned());
-    reader.close().await;
-    ended
-}
-
-/// Shows the watchdog that the core is at work, at every poll of `task`.
-async fn beating<T>(core: &Core, task: impl Future<Output = T>) -> T {
-    let mut task = pin!(task);
-    poll_fn(|context| {
-        core.doorbell.beat();
-        task.as_mut().poll(context)
-    })
-    .await
+    let runtime = GlommioRuntime::new(Rc::new(own));
+    runtime.spawn(shrinking::shrink(runtime.clone()));
+    let outcome = Rc::new(Cell::new(Ok(())));
+    let (report, for_main) = (Rc::clone(&outcome), runtime.clone());
+    runtime.spawn(async move {
+        let ended = AssertUnwindSafe(async { main(for_main.clone()).await }).catch_unwind().await;
+        report.set(ended.map_err(|panic| panic_text(&*panic).to_owned()));
+        for_main.core.tasks.close();
+    });
+    runtime.core.run().await;
+    outcome.replace(Ok(()))
 }

@@ -1,21 +1,24 @@
 //! Wakes a core from other threads.
 //!
-//! Each core has an eventfd, its doorbell, on which the executor keeps one read pending. The
-//! watchdog writes to it, as does any thread that queues work for the core: a drive completion, a
-//! message, a returned buffer or a signal. The reading task ([`super::event_loop`]) then polls
-//! every source.
+//! Any thread that queues work for a core rings its doorbell: for a drive completion, a message, a
+//! woken task, a returned buffer or a signal. The core ([`super::event_loop`]) then polls every
+//! source. It acknowledges *before* polling, so work queued after the poll rings again.
 //!
-//! A thread sets `rung` first and writes only if it was clear, so a burst costs one write. The core
-//! clears `rung` *before* polling, so work queued after the poll wakes it again.
+//! The doorbell is one atomic state and an eventfd that the core's reactor watches. The core goes
+//! to sleep only by changing the state from [`AWAKE`] to [`ASLEEP`], and the thread that changes it
+//! from there to [`RUNG`] writes to the eventfd. So no ring is lost, a sleep costs at most one
+//! write, and ringing a busy core costs no system call.
 
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
 
-use glommio::io::BufferedFile;
+const AWAKE: u8 = 0;
+const ASLEEP: u8 = 1;
+const RUNG: u8 = 2;
 
 /// In the place of a thread's number.
 const NOT_YET: libc::pid_t = 0;
@@ -28,11 +31,9 @@ struct PollCounter(AtomicU64);
 /// The part of a core that other threads may touch.
 pub(super) struct Doorbell {
     bell: OwnedFd,
-    rung: AtomicBool,
-    /// Moves when a task of the core is polled.
+    state: AtomicU8,
+    /// Advances when the core polls a task or its reactor.
     beats: PollCounter,
-    /// The watchdog rang and the core has not answered yet.
-    asked: AtomicBool,
     /// The thread of the core while its executor runs, [`NOT_YET`] before and [`ENDED`] after.
     thread: AtomicI32,
 }
@@ -41,36 +42,36 @@ impl Doorbell {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             bell: eventfd()?,
-            rung: AtomicBool::new(false),
+            state: AtomicU8::new(AWAKE),
             beats: PollCounter(AtomicU64::new(0)),
-            asked: AtomicBool::new(false),
             thread: AtomicI32::new(NOT_YET),
         })
     }
 
     /// Makes the core look, soon. What it is to find must be in place before the call.
     pub(super) fn ring(&self) {
-        if !self.rung.swap(true, Ordering::SeqCst) {
+        if self.state.swap(RUNG, Ordering::SeqCst) == ASLEEP {
             add_to_eventfd(&self.bell, 1);
         }
     }
 
-    /// Called by the core before it polls its event sources.
-    pub(super) fn acknowledge(&self) {
-        self.rung.swap(false, Ordering::SeqCst);
-        self.asked.store(false, Ordering::SeqCst);
+    /// Announces that the core will sleep. Returns false if it must not, because it was rung.
+    pub(super) fn begin_sleep(&self) -> bool {
+        self.state.compare_exchange(AWAKE, ASLEEP, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
-    /// Completes the core's pending read, even if the doorbell was already rung.
-    pub(super) fn force_ring(&self) {
-        add_to_eventfd(&self.bell, 1);
+    /// Ends a sleep, if there was one. Returns whether the core was rung since the last call.
+    pub(super) fn acknowledge(&self) -> bool {
+        self.state.swap(AWAKE, Ordering::SeqCst) == RUNG
     }
 
-    /// A duplicate of the eventfd, for the core's executor to read.
-    pub(super) fn open_reader(&self) -> io::Result<BufferedFile> {
-        let own = self.bell.try_clone()?;
-        // SAFETY: the descriptor was just duplicated; the file becomes its only owner.
-        Ok(unsafe { BufferedFile::from_raw_fd(own.into_raw_fd()) })
+    pub(super) fn is_asleep(&self) -> bool {
+        self.state.load(Ordering::SeqCst) == ASLEEP
+    }
+
+    /// The eventfd. It is never read, so it must be watched edge-triggered.
+    pub(super) fn descriptor(&self) -> RawFd {
+        self.bell.as_raw_fd()
     }
 
     /// One store: the core is the only writer.
@@ -81,17 +82,6 @@ impl Doorbell {
 
     pub(super) fn beats(&self) -> u64 {
         self.beats.0.load(Ordering::Relaxed)
-    }
-
-    /// Asks the core to answer; see [`Self::is_asked`].
-    pub(super) fn ask(&self) {
-        self.asked.store(true, Ordering::SeqCst);
-        self.ring();
-    }
-
-    /// Whether the last [`Self::ask`] is still without an answer.
-    pub(super) fn is_asked(&self) -> bool {
-        self.asked.load(Ordering::SeqCst)
     }
 
     /// Called on the thread of the core, when its executor is about to run.
@@ -164,5 +154,29 @@ pub(super) fn add_to_eventfd(fd: &OwnedFd, count: u64) {
         }
         let error = io::Error::last_os_error();
         assert_eq!(error.kind(), io::ErrorKind::Interrupted, "an eventfd takes a write: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn only_the_first_ring_of_a_sleep_costs_a_write() {
+        let doorbell = Doorbell::new().unwrap();
+        doorbell.ring();
+        assert!(!doorbell.begin_sleep(), "the ring would be lost");
+        assert!(doorbell.acknowledge());
+        assert!(doorbell.begin_sleep());
+        (0..3).for_each(|_| doorbell.ring());
+        assert!(doorbell.acknowledge());
+        assert!(!doorbell.acknowledge());
+
+        let mut writes = [0; 8];
+        File::from(doorbell.bell).read_exact(&mut writes).unwrap();
+        assert_eq!(writes.iter().sum::<u8>(), 1);
     }
 }

@@ -1,23 +1,30 @@
-//! The state of one core, and the task that polls its event sources whenever its doorbell rings.
+//! The state of one core, and the loop that polls for events between its tasks.
+//!
+//! The loop is a task that is always runnable, so it takes one turn after each pass over the
+//! executor's queue. It lets runnable tasks finish before it takes in new work, for at most
+//! [`POLL_INTERVAL`]. When no task is runnable, it sleeps in the reactor.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-
-use futures_util::future::{join, select};
-use glommio::io::BufferedFile;
+use std::time::Duration;
 
 use super::affinity::CoreId;
 use super::doorbell::{Doorbell, DoorbellWaiters};
 use super::idle_point::IdlePoints;
 use super::random::Generator;
+use super::reactor::Reactor;
 use super::ring::Rings;
 use super::tasks::{Tasks, panic_text};
+use super::timer;
 use crate::buffer::Arena;
+use crate::seam::Moment;
+
+/// How long tasks that keep each other runnable may delay sockets, timers and messages.
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// A source of work that the core drains when its doorbell rings.
 pub(super) trait Inbox {
@@ -35,10 +42,9 @@ pub(super) struct Core {
     pub(super) idle_points: IdlePoints,
     pub(super) arena: Arena,
     pub(super) random: Generator,
-    pub(super) tasks: Tasks,
+    pub(super) tasks: Rc<Tasks>,
+    pub(super) reactor: Rc<Reactor>,
     inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
-
-    stopping: Cell<bool>,
 }
 
 impl Core {
@@ -47,6 +53,7 @@ impl Core {
         id: CoreId,
         cpu: usize,
         doorbell: Arc<Doorbell>,
+        reactor: Rc<Reactor>,
         arena_bytes: u64,
     ) -> io::Result<Self> {
         let home = Arc::clone(&doorbell);
@@ -56,35 +63,55 @@ impl Core {
             id,
             cpu,
             waiters: DoorbellWaiters::new(Arc::clone(&doorbell)),
+            tasks: Tasks::new(id, Arc::clone(&doorbell)),
             doorbell,
+            reactor,
             rings: Rings::default(),
             idle_points: IdlePoints::default(),
             arena,
             random: Generator::from_kernel()?,
-            tasks: Tasks::default(),
             inboxes: RefCell::default(),
-
-            stopping: Cell::new(false),
         })
     }
 
-    /// Runs `future` as a separate task. A core that is shutting down drops it instead.
-    pub(super) fn spawn(self: &Rc<Self>, future: impl Future<Output = ()> + 'static) {
-        let Some((task, slot)) = self.tasks.add(future) else { return };
-        let core = Rc::clone(self);
-        let shell = poll_fn(move |context| {
-            if task.set_waker(context.waker()) {
-                context.waker().wake_by_ref(); // The first poll is inside `spawn`.
-                return Poll::Pending;
+    /// Runs until the core's tasks are closed, and then waits for the drive operations in flight.
+    pub(super) async fn run(&self) {
+        let mut poll_due = Moment::default();
+        poll_fn(|context| {
+            if self.tasks.is_closed() {
+                return Poll::Ready(());
             }
-            core.doorbell.beat();
-            if task.poll(core.id, context).is_pending() {
-                return Poll::Pending;
+            self.turn(&mut poll_due);
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        // Inboxes may hold the core itself.
+        self.inboxes.take();
+        // Dropped sockets stay open until their watches are cancelled.
+        self.reactor.poll(false);
+        self.rings.close(&self.doorbell);
+    }
+
+    fn turn(&self, poll_due: &mut Moment) {
+        self.rings.wake_threads();
+        let is_busy = self.tasks.any_runnable();
+        if is_busy {
+            let now = timer::now();
+            if now < *poll_due && !self.idle_points.is_overdue(now) {
+                return;
             }
-            core.tasks.remove(slot);
-            Poll::Ready(())
-        });
-        glommio::spawn_local(shell).detach();
+        }
+        let has_rung = self.reactor.poll(!is_busy && !self.idle_points.is_awaited());
+        self.doorbell.beat();
+        if has_rung {
+            self.answer();
+        }
+        let (now, is_idle) = (timer::now(), !has_rung && !self.tasks.any_runnable());
+        if is_idle || self.idle_points.is_overdue(now) {
+            self.idle_points.pass();
+        }
+        *poll_due = now.plus(POLL_INTERVAL);
     }
 
     pub(super) fn add_inbox(&self, inbox: Rc<dyn Inbox>) {
@@ -95,8 +122,7 @@ impl Core {
 
     /// Looks at everything that may have rung the bell.
     fn answer(&self) {
-        self.idle_points.note_answer();
-        self.doorbell.acknowledge();
+        self.tasks.take_remote_wakeups();
         self.rings.turn();
         self.arena.wake_waiting();
         self.waiters.wake_all();
@@ -122,57 +148,5 @@ impl Core {
             );
             true
         })
-    }
-}
-
-/// The task that waits for the bell.
-pub(super) struct DoorbellReader {
-    core: Rc<Core>,
-    bell: glommio::task::JoinHandle<()>,
-}
-
-impl DoorbellReader {
-    /// Must be called on the executor of `core`.
-    pub(super) fn open(core: &Rc<Core>) -> io::Result<Self> {
-        let file = core.doorbell.open_reader()?;
-        let at_bell = Rc::clone(core);
-        let bell = glommio::spawn_local(async move {
-            select(
-                pin!(answer_until_stopped(&at_bell, &file)),
-                pin!(join(
-                    at_bell.rings.keep_submitting(),
-                    at_bell.idle_points.keep_watching(&at_bell.doorbell)
-                )),
-            )
-            .await;
-            if let Err(error) = file.close().await {
-                tracing::warn!(%error, "closing a worker thread's eventfd failed");
-            }
-        });
-        Ok(Self { core: Rc::clone(core), bell: bell.detach() })
-    }
-
-    /// Drops the core's tasks, waits for its in-flight operations, and stops reading the doorbell.
-    pub(super) async fn close(self) {
-        self.core.tasks.close(self.core.id);
-        // Inboxes may hold the core itself, so they are dropped now.
-        self.core.inboxes.take();
-        self.core.rings.close().await;
-        self.core.stopping.set(true);
-        self.core.doorbell.force_ring();
-        self.bell.await;
-    }
-}
-
-async fn answer_until_stopped(core: &Core, bell: &BufferedFile) {
-    while !core.stopping.get() {
-        match bell.read_at(0, 8).await {
-            Ok(_) => core.answer(),
-            Err(error) => {
-                let error = io::Error::from(error);
-                let transient = matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN));
-                assert!(transient, "a core cannot read its doorbell: {error}");
-            }
-        }
     }
 }

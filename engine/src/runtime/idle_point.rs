@@ -5,15 +5,11 @@
 //! so the drives of an erasure set write the same requests at the same time.
 
 use std::cell::Cell;
-use std::future::poll_fn;
-use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::task::AtomicWaker;
-
-use super::doorbell::Doorbell;
-use super::timer::yield_now;
+use super::timer;
 use crate::progress::Progress;
+use crate::seam::Moment;
 
 /// The longest wait for an idle point on a core that is always busy.
 const WAIT_MAX: Duration = Duration::from_micros(500);
@@ -21,41 +17,28 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 #[derive(Default)]
 pub(super) struct IdlePoints {
     passed: Progress,
-    is_awaited: Cell<bool>,
-    watching: AtomicWaker,
-    /// How often the core has answered its bell: that is work too, and no beat.
-    answers: Cell<u64>,
+    /// Set while a task waits.
+    deadline: Cell<Option<Moment>>,
 }
 
 impl IdlePoints {
     pub(super) async fn next(&self) {
-        self.is_awaited.set(true);
-        self.watching.wake();
+        self.deadline.update(|deadline| deadline.or_else(|| Some(timer::now().plus(WAIT_MAX))));
         self.passed.wait(self.passed.reached() + 1).await.expect("idle points do not fail");
     }
 
-    pub(super) fn note_answer(&self) {
-        self.answers.update(|answers| answers + 1);
+    pub(super) fn is_awaited(&self) -> bool {
+        self.deadline.get().is_some()
     }
 
-    /// A task of its own, which never ends and does not beat.
-    #[expect(clippy::disallowed_methods, reason = "this is behind the seam")]
-    pub(super) async fn keep_watching(&self, doorbell: &Doorbell) {
-        loop {
-            poll_fn(|context| {
-                self.watching.register(context.waker());
-                if self.is_awaited.get() { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
-            let (began, work) = (Instant::now(), || (doorbell.beats(), self.answers.get()));
-            loop {
-                let before = work();
-                yield_now().await;
-                if work() == before || began.elapsed() >= WAIT_MAX {
-                    break;
-                }
-            }
-            self.is_awaited.set(false);
+    /// Whether the waiting tasks must resume even if the core is busy.
+    pub(super) fn is_overdue(&self, now: Moment) -> bool {
+        self.deadline.get().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Resumes the waiting tasks.
+    pub(super) fn pass(&self) {
+        if self.deadline.take().is_some() {
             self.passed.advance(self.passed.reached() + 1);
         }
     }

@@ -21,15 +21,15 @@ use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::future::{Future, poll_fn};
-use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use std::{io, thread};
 
 use super::blocking::on_thread;
-use super::doorbell::DoorbellWaiters;
+use super::doorbell::{Doorbell, DoorbellWaiters};
 use operation::{Slot, Step, length_u32};
 use submitter::{PendingWakeups, Submitter};
 
@@ -205,9 +205,9 @@ pub(super) struct Rings {
 }
 
 impl Rings {
-    /// Has to run for as long as operations are begun.
-    pub(super) async fn keep_submitting(&self) {
-        self.wakeups.keep_waking().await;
+    /// Wakes the sleeping threads of the drives that were given operations.
+    pub(super) fn wake_threads(&self) {
+        self.wakeups.wake();
     }
 
     /// Takes in what was answered to any of them.
@@ -224,14 +224,17 @@ impl Rings {
         }
     }
 
-    /// Waits for the operations in flight. Whatever is begun later fails.
-    pub(super) async fn close(&self) {
+    /// Blocks a core that has no tasks left until the operations in flight have ended. Whatever is
+    /// begun later fails.
+    pub(super) fn close(&self, doorbell: &Doorbell) {
         let rings: Vec<Rc<Ring>> = self.all.borrow().iter().filter_map(Weak::upgrade).collect();
         rings.iter().for_each(|ring| ring.close());
         let in_flight = || rings.iter().map(|ring| ring.in_flight()).sum::<usize>();
         let (mut left, mut silent) = (in_flight(), Duration::ZERO);
         while left > 0 && silent < RING_CLOSE_TIMEOUT {
-            glommio::timer::sleep(RING_CLOSE_POLL_INTERVAL).await;
+            self.wake_threads();
+            thread::sleep(RING_CLOSE_POLL_INTERVAL);
+            doorbell.beat();
             self.turn();
             let before = std::mem::replace(&mut left, in_flight());
             silent =

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use mimalloc as _;
 
-use crate::buffer::Arena;
+use super::GlommioRuntime;
+use crate::seam::Clock;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -15,10 +16,10 @@ unsafe extern "C" {
 }
 
 /// Runs for as long as the core does.
-pub(super) async fn shrink(arena: Arena) {
+pub(super) async fn shrink(runtime: GlommioRuntime) {
     loop {
-        glommio::timer::sleep(INTERVAL).await;
-        arena.shrink();
+        runtime.sleep(INTERVAL).await;
+        runtime.arena().shrink();
         mi_collect(false);
     }
 }

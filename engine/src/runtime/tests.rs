@@ -36,17 +36,8 @@ where
     F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = T> + 'static,
 {
-    on_one_core_with(&Options::new(1, 8 << 20), main)
-}
-
-fn on_one_core_with<T, F, Fut>(options: &Options, main: F) -> T
-where
-    T: Send + 'static,
-    F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
-    Fut: Future<Output = T> + 'static,
-{
     let (sender, receiver) = mpsc::channel();
-    let running = start(options, move |runtime| {
+    let running = start(&Options::new(1, 8 << 20), move |runtime| {
         let (main, sender) = (main.clone(), sender.clone());
         async move {
             let result = main(runtime).await;
@@ -150,17 +141,27 @@ fn cores_run_on_the_cpus_chosen_for_them() {
     running.expect("cores start").join().expect("the cores ended well");
 }
 
-/// The watchdog's questions are all that an idle core does.
 #[test]
 fn an_idle_core_uses_almost_no_processor_time() {
     let (elapsed, used) = on_one_core(|runtime| async move {
         runtime.sleep(Duration::from_millis(100)).await;
-        let (before, used_before) = (runtime.now(), thread_time());
+        let (before, used_before, sleeps_before) = (runtime.now(), thread_time(), thread_sleeps());
         runtime.sleep(Duration::from_secs(2)).await;
+        let sleeps = thread_sleeps() - sleeps_before;
+        assert!(sleeps < 5, "an idle core was woken {sleeps} times");
         (runtime.now().since(before), thread_time() - used_before)
     });
     println!("{used:?} of {elapsed:?}");
     assert!(used < elapsed / 100, "{used:?} of {elapsed:?}");
+}
+
+/// Voluntary context switches of the calling thread.
+fn thread_sleeps() -> libc::c_long {
+    // SAFETY: all zeros are a valid value of this C structure.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: `usage` is a valid place for the answer.
+    assert_eq!(unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) }, 0);
+    usage.ru_nvcsw
 }
 
 /// Processor time of the calling thread.
@@ -175,12 +176,10 @@ fn thread_time() -> Duration {
 /// Two tasks that never wait for anything else share the core with a third that waits for I/O.
 #[test]
 fn a_sleep_of_nothing_lets_io_in() {
-    // Starved I/O would leave the tasks spinning until this timer fires. That shows in CPU time,
-    // which unlike wall time does not depend on the machine's load.
-    let options =
-        Options { preempt_timer: Some(Duration::from_secs(2)), ..Options::new(1, 8 << 20) };
+    // Starved I/O would leave the tasks spinning. That shows in CPU time, which unlike wall time
+    // does not depend on the machine's load.
     let (_reserved, address) = reserve_port();
-    let (used, yields) = on_one_core_with(&options, move |runtime| async move {
+    let (used, yields) = on_one_core(move |runtime| async move {
         let stop = Rc::new(Cell::new(false));
         let yields = Rc::new(Cell::new(0));
         for _ in 0..2 {
@@ -212,6 +211,23 @@ fn a_sleep_of_nothing_lets_io_in() {
     });
     assert!(used < Duration::from_millis(500), "{used:?}");
     assert!(yields > 100, "{yields}");
+}
+
+/// The test would not end if any kind of event waited for the core to become idle.
+#[test]
+fn a_task_that_is_always_runnable_starves_no_events() {
+    let (_reserved, address) = reserve_port();
+    on_one_core(move |runtime| async move {
+        runtime.spawn(poll_fn(|context| {
+            context.waker().wake_by_ref();
+            std::task::Poll::Pending
+        }));
+        runtime.sleep(Duration::from_millis(1)).await;
+        runtime.idle_point().await;
+        assert_eq!(runtime.spawn_blocking(|| 7).await.expect("a thread"), 7);
+        let refused = net::TcpStream::connect(address, HANG_TIMEOUT).await.map(drop);
+        assert_eq!(refused.expect_err("refused").kind(), io::ErrorKind::ConnectionRefused);
+    });
 }
 
 /// The caller of `spawn` may have something borrowed that the task wants.

@@ -1,43 +1,97 @@
-//! Sleeping and yielding on glommio's timers.
+//! The monotonic clock, and the timers of one core.
+//!
+//! Timers cost no system call: the earliest deadline is the timeout of the reactor's sleep. A timer
+//! fires only after the reactor has polled for I/O. A sleep of zero therefore yields to I/O as well
+//! as to other tasks.
 
-use std::future::poll_fn;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use glommio::timer::Timer;
+use crate::seam::Moment;
 
-/// A sleep that is shorter is only a turn left to others.
-const SLEEP_MIN: Duration = Duration::from_nanos(300);
-
-/// Longer than any sleep that is meant; keeps sums of times from overflowing.
+/// Longer than any sleep that is meant; keeps the kernel's sums of times from overflowing.
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Yields to other tasks and I/O. A timer that is already due at its first poll does not suspend,
-/// so it is restarted until it is pending. The executor then polls I/O before the timer.
-pub(super) async fn yield_now() {
-    let mut delay = SLEEP_MIN;
-    let mut timer = Timer::new(delay);
-    let mut waited = false;
-    poll_fn(|context| {
-        while Pin::new(&mut timer).poll(context).is_ready() {
-            if waited {
-                return Poll::Ready(());
-            }
-            delay *= 2;
-            timer = Timer::new(delay);
-        }
-        waited = true;
-        Poll::Pending
-    })
-    .await;
+pub(super) fn now() -> Moment {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is a valid place for the answer.
+    let code = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
+    assert_eq!(code, 0, "every Linux has a monotonic clock");
+    let seconds = u64::try_from(time.tv_sec).expect("the clock starts at zero");
+    let nanos = u64::try_from(time.tv_nsec).expect("a part of a second");
+    Moment(seconds * 1_000_000_000 + nanos)
 }
 
-pub(super) async fn sleep(duration: Duration) {
-    if duration < SLEEP_MIN {
-        yield_now().await;
-    } else {
-        glommio::timer::sleep(duration.min(SLEEP_MAX)).await;
+/// A deadline, and a sequence number that makes it unique.
+type TimerId = (Moment, u64);
+
+#[derive(Default)]
+pub(super) struct Timers {
+    pending: RefCell<BTreeMap<TimerId, Waker>>,
+    started: Cell<u64>,
+}
+
+impl Timers {
+    /// The duration counts from the first poll, which always suspends.
+    pub(super) fn sleep(&self, duration: Duration) -> Sleep<'_> {
+        Sleep { timers: self, duration: duration.min(SLEEP_MAX), id: None }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        self.pending.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
+    }
+
+    /// Fires the timers that are due, earliest first.
+    pub(super) fn fire(&self, now: Moment) {
+        while let Some(waker) = self.take_due(now) {
+            waker.wake();
+        }
+    }
+
+    fn take_due(&self, now: Moment) -> Option<Waker> {
+        let mut pending = self.pending.borrow_mut();
+        pending.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+    }
+
+    fn start(&self, duration: Duration, waker: &Waker) -> TimerId {
+        self.started.update(|started| started + 1);
+        let id = (now().plus(duration), self.started.get());
+        self.pending.borrow_mut().insert(id, waker.clone());
+        id
+    }
+}
+
+pub(super) struct Sleep<'a> {
+    timers: &'a Timers,
+    duration: Duration,
+    /// Set by the first poll.
+    id: Option<TimerId>,
+}
+
+impl Future for Sleep<'_> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let timers = self.timers;
+        match self.id {
+            None => self.id = Some(timers.start(self.duration, context.waker())),
+            Some(id) => match timers.pending.borrow_mut().get_mut(&id) {
+                Some(waker) => waker.clone_from(context.waker()),
+                None => return Poll::Ready(()),
+            },
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Sleep<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.id {
+            self.timers.pending.borrow_mut().remove(&id);
+        }
     }
 }
 
@@ -45,10 +99,11 @@ pub(super) async fn sleep(duration: Duration) {
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::task::{Context, Wake, Waker};
+    use std::task::Wake;
+
+    use futures_util::FutureExt;
 
     use super::*;
-    use crate::runtime::tests::on_one_core;
 
     struct Woken(AtomicBool);
 
@@ -58,20 +113,33 @@ mod tests {
         }
     }
 
-    /// A timeout is polled whenever its connection makes progress. glommio-ng 0.12 fails this test:
-    /// it registers a timer at each poll and cancels only the last.
+    /// A timeout is polled whenever its connection makes progress.
     #[test]
     fn a_dropped_sleep_leaves_no_timer_however_often_it_was_polled() {
-        on_one_core(|_| async {
-            let woken = Arc::new(Woken(AtomicBool::new(false)));
-            let waker = Waker::from(Arc::clone(&woken));
-            let mut sleeping = Box::pin(sleep(SLEEP_MAX));
-            for _ in 0..1000 {
-                assert!(sleeping.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-            }
-            drop((sleeping, waker));
-            assert!(!woken.0.load(Ordering::Relaxed));
-            assert_eq!(Arc::strong_count(&woken), 1, "timers still hold the waker");
-        });
+        let (timers, woken) = (Timers::default(), Arc::new(Woken(AtomicBool::new(false))));
+        let waker = Waker::from(Arc::clone(&woken));
+        let mut sleeping = timers.sleep(Duration::MAX);
+        for _ in 0..1000 {
+            assert!(sleeping.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+        }
+        drop((sleeping, waker));
+        assert!(!woken.0.load(Ordering::Relaxed));
+        assert_eq!(Arc::strong_count(&woken), 1, "timers still hold the waker");
+    }
+
+    #[test]
+    fn a_timer_wakes_its_latest_waker_at_its_deadline() {
+        let (timers, woken) = (Timers::default(), Arc::new(Woken(AtomicBool::new(false))));
+        let waker = Waker::from(Arc::clone(&woken));
+        let (mut late, mut early) = (timers.sleep(Duration::MAX), timers.sleep(Duration::ZERO));
+        assert!((&mut late).now_or_never().is_none() && (&mut early).now_or_never().is_none());
+        assert!(early.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+
+        let deadline = timers.next_deadline().unwrap();
+        timers.fire(Moment(deadline.0 - 1));
+        assert!(!woken.0.load(Ordering::Relaxed));
+        timers.fire(deadline);
+        assert!(woken.0.load(Ordering::Relaxed));
+        assert!(early.now_or_never().is_some() && late.now_or_never().is_none());
     }
 }

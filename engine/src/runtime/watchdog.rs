@@ -1,25 +1,14 @@
-//! The watchdog that wakes a core parked with runnable tasks, which works around a defect in
-//! glommio 0.9.0.
+//! The watchdog, which notices a core that neither works nor sleeps in its reactor.
 //!
-//! The defect: the preempt timer may fire between being armed and the check for runnable tasks. The
-//! executor then runs nothing, concludes that it is idle, and parks. With the default timer this
-//! needs a 100 ms pause between two instructions (a throttled cgroup, a paused machine). That is
-//! rare, but the core then sleeps until its next ring event. A waker does not help, because the
-//! task is already scheduled, and a timer task is stranded too. Any completion in the executor's
-//! ring does help.
+//! Every [`TICK`], one thread checks that each core is asleep or has polled something (a *beat*)
+//! since the last check. It never wakes an idle core. A core that fails the check gets a signal,
+//! and after a second a warning in the log. Usually it lacks CPU time or one task blocks it, and
+//! the signal has no effect.
 //!
-//! The workaround: every [`TICK`], one thread checks that each core has polled a task (a *beat*)
-//! since the last check, and rings the doorbell of any core that has not. Tasks run in the order
-//! they became runnable, so a response proves that none is stranded, and the core is left alone. A
-//! response does not count as a beat. No response by the next check means that the defect hit the
-//! wake-up too, that it hit before the executor first read its doorbell, or that a task is
-//! computing for a long time. In the first two cases no read is pending on the doorbell, so the
-//! watchdog also signals the thread at every check until it responds. The signal interrupts the
-//! executor's wait (io_uring_enter is never restarted) and does not disturb a computing thread.
-//!
-//! Cost: in an idle process, every core is woken once per [`IDLE_TICK`]. This is needed because the
-//! defect can strand a task on a previously idle core before any beat. Stranded work waits at most
-//! 40 ms on an active core and 200 ms on an idle one, plus 20 ms for each recurrence.
+//! The signal is for a defect of glommio 0.9.0. If its own ring gets a completion just before it
+//! looks for runnable tasks, it runs nothing, concludes that it is idle, and parks. Neither a waker
+//! nor the doorbell reaches it there, but a signal does: io_uring_enter is never restarted. The only
+//! known source of such a completion is the preempt timer, which never fires in production.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +18,9 @@ use super::affinity::CoreId;
 use super::doorbell::Doorbell;
 
 const TICK: Duration = Duration::from_millis(20);
-/// Also the silence after which a core counts as idle.
+/// The interval while all cores sleep.
 const IDLE_TICK: Duration = Duration::from_millis(200);
-/// Looks without an answer after which the log says so.
+/// Failed checks in a row after which the log says so.
 const STUCK_AFTER_CHECKS: u32 = 50;
 /// Nobody else uses it, and without our doing it is ignored.
 const INTERRUPT: libc::c_int = libc::SIGURG;
@@ -46,7 +35,7 @@ pub(super) fn watch(doorbells: Vec<(CoreId, Arc<Doorbell>)>) -> io::Result<()> {
             thread::sleep(pause);
             let mut in_use = false;
             for core in &mut watched {
-                in_use |= core.check(pause);
+                in_use |= core.check();
             }
             pause = if in_use { TICK } else { IDLE_TICK };
         }
@@ -59,50 +48,30 @@ struct WatchedCore {
     core: CoreId,
     doorbell: Arc<Doorbell>,
     beats: u64,
-    silent: Duration,
-    since_asked: Duration,
-    checks_unanswered: u32,
+    checks_failed: u32,
 }
 
 impl WatchedCore {
     fn new((core, doorbell): (CoreId, Arc<Doorbell>)) -> Self {
-        let zero = Duration::ZERO;
-        Self { core, doorbell, beats: 0, silent: zero, since_asked: zero, checks_unanswered: 0 }
+        Self { core, doorbell, beats: 0, checks_failed: 0 }
     }
 
-    /// One look, `paused` after the last; true while the core is in use or does not answer.
-    fn check(&mut self, paused: Duration) -> bool {
+    /// Returns true unless the core has slept since the last check.
+    fn check(&mut self) -> bool {
         let Some(thread) = self.doorbell.thread() else { return false };
-        let beats = self.doorbell.beats();
-        if beats != self.beats {
-            self.beats = beats;
-            self.silent = Duration::ZERO;
-            self.checks_unanswered = 0;
-            return true;
+        let (is_asleep, beats) = (self.doorbell.is_asleep(), self.doorbell.beats());
+        let has_worked = std::mem::replace(&mut self.beats, beats) != beats;
+        if has_worked || is_asleep {
+            self.checks_failed = 0;
+            return has_worked;
         }
-        let fell_silent = self.silent.is_zero();
-        self.silent += paused;
-        self.since_asked += paused;
-        if self.doorbell.is_asked() {
-            self.force_wake(thread);
-            return true;
-        }
-        self.checks_unanswered = 0;
-        if fell_silent || self.since_asked >= IDLE_TICK {
-            self.doorbell.ask();
-            self.since_asked = Duration::ZERO;
-        }
-        self.silent < IDLE_TICK
-    }
-
-    fn force_wake(&mut self, thread: libc::pid_t) {
-        self.doorbell.ring();
         interrupt(thread);
-        self.checks_unanswered = self.checks_unanswered.saturating_add(1);
-        if self.checks_unanswered == STUCK_AFTER_CHECKS {
+        self.checks_failed = self.checks_failed.saturating_add(1);
+        if self.checks_failed == STUCK_AFTER_CHECKS {
             let core = self.core.0;
             tracing::warn!(core, "a worker thread has not polled its tasks for one second");
         }
+        true
     }
 }
 
@@ -164,7 +133,7 @@ mod tests {
     }
 
     fn short_bursts(watchdog: bool) {
-        let preempt_timer = Some(Duration::from_micros(10));
+        let preempt_timer = Duration::from_micros(10);
         let options = Options { preempt_timer, watchdog, ..Options::new(1, 1 << 20) };
         let running = start(&options, |runtime| async move {
             for _ in 0..60 {

@@ -1,4 +1,4 @@
-//! The system calls on sockets that neither glommio nor socket2 offers. None of them blocks.
+//! The system calls on sockets that socket2 does not offer. None of them blocks.
 
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;

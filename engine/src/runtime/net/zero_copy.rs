@@ -21,7 +21,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
-use glommio::net::TcpStream as GlommioStream;
 
 use super::syscalls;
 use crate::buffer::SharedBuffer;
@@ -113,8 +112,8 @@ pub(super) struct Sender(Rc<Socket>);
 
 impl Sender {
     /// `None` if the kernel does not support zero-copy sends.
-    pub(super) fn new(stream: &Rc<RefCell<GlommioStream>>) -> Option<Self> {
-        let descriptor = stream.borrow().as_raw_fd();
+    pub(super) fn new(stream: &Rc<socket2::Socket>) -> Option<Self> {
+        let descriptor = stream.as_raw_fd();
         syscalls::allow_zero_copy(descriptor).ok()?;
         Some(Self(Rc::new(Socket {
             _stream: Rc::clone(stream),
@@ -179,7 +178,7 @@ fn length(slices: &[IoSlice<'_>]) -> usize {
 
 struct Socket {
     /// Keeps the descriptor open.
-    _stream: Rc<RefCell<GlommioStream>>,
+    _stream: Rc<socket2::Socket>,
     descriptor: RawFd,
     in_flight: RefCell<InFlight>,
     /// Whether it is in [`CoreState::busy`].

@@ -12,29 +12,22 @@
 
 use std::cell::RefCell;
 use std::fs::File;
-use std::future::poll_fn;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
-use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
-use futures_util::task::AtomicWaker;
 use io_uring::types::Fd;
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
 use super::super::doorbell::{Doorbell, add_to_eventfd, eventfd};
+use super::super::uring::{NO_MEMORY_PAUSE, new_ring};
 
 /// Operations of a drive that its thread and the kernel have at a time.
 pub(super) const AT_ONCE_MAX: usize = 256;
-/// Completions that fit the ring: one for each operation, and those of the bell.
-const COMPLETION_ENTRIES: u32 = 1024;
 /// In the place of an operation's number.
 const BELL: u64 = u64::MAX;
-/// Pause after the kernel had no memory for a submission.
-const NO_MEMORY_PAUSE: Duration = Duration::from_millis(1);
 
 /// What a core and the submitter of one of its drives share.
 struct Shared {
@@ -63,7 +56,6 @@ impl Submitter {
         self.shared.entries.push(entry).expect("no more than fit");
         if self.shared.is_to_be_woken() {
             wakeups.threads.borrow_mut().push(Arc::clone(&self.shared));
-            wakeups.waking.wake();
         }
     }
 
@@ -90,22 +82,11 @@ impl Shared {
 #[derive(Default)]
 pub(super) struct PendingWakeups {
     threads: RefCell<Vec<Arc<Shared>>>,
-    waking: AtomicWaker,
 }
 
 impl PendingWakeups {
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.threads.borrow_mut().drain(..).for_each(|thread| add_to_eventfd(&thread.bell, 1));
-    }
-
-    /// A task of its own, which never ends.
-    pub(super) async fn keep_waking(&self) {
-        poll_fn(|context| {
-            self.waking.register(context.waker());
-            self.wake();
-            Poll::Pending
-        })
-        .await
     }
 }
 
@@ -128,27 +109,8 @@ pub(super) fn make(home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThrea
         home,
     });
     let submitter_thread =
-        SubmitterThread { shared: Arc::clone(&shared), kernel: build()?, listening: false };
+        SubmitterThread { shared: Arc::clone(&shared), kernel: new_ring()?, listening: false };
     Ok((Submitter { shared }, submitter_thread))
-}
-
-/// The best ring that this kernel makes: completions are collected when we enter the kernel
-/// (6.1), or at least without interrupting the thread (5.19), or in any way.
-fn build() -> io::Result<IoUring> {
-    let mut deferred = IoUring::builder();
-    deferred.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
-    let mut cooperative = IoUring::builder();
-    cooperative.setup_coop_taskrun().setup_taskrun_flag();
-    let entries = u32::try_from(AT_ONCE_MAX).expect("a small constant");
-    let mut error = None;
-    for builder in [&mut deferred, &mut cooperative, &mut IoUring::builder()] {
-        match builder.dontfork().setup_cqsize(COMPLETION_ENTRIES).build(entries) {
-            Ok(ring) => return Ok(ring),
-            Err(refused) if refused.raw_os_error() == Some(libc::EINVAL) => error = Some(refused),
-            Err(refused) => return Err(refused),
-        }
-    }
-    Err(error.expect("three were tried"))
 }
 
 impl SubmitterThread {

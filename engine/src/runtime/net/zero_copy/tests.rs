@@ -9,7 +9,7 @@ use std::process::Command;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join;
-use socket2::{Domain, SockRef, Type};
+use socket2::{Domain, Type};
 
 use super::*;
 use crate::buffer::{Arena, Buffer};
@@ -59,8 +59,8 @@ impl Fixture {
         let address = listener.local_addr().unwrap().as_socket().unwrap();
         let mut writer = TcpStream::connect(address, HANG_TIMEOUT).await.unwrap();
         assert!(writer.zero_copy.is_none(), "loopback connections copy");
-        writer.zero_copy = Sender::new(&writer.stream);
-        writer.borrowed(|socket| SockRef::from(&socket).set_send_buffer_size(1 << 20)).unwrap();
+        writer.zero_copy = Sender::new(&writer.socket);
+        writer.socket.set_send_buffer_size(1 << 20).unwrap();
         let (reader, _) = listener.accept().unwrap();
         reader.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         (writer, reader.into())
