@@ -4,16 +4,12 @@
 //! to mimalloc.
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::backtrace::Backtrace;
 use std::cell::Cell;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
 
 use mimalloc::MiMalloc;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-static STACKS: OnceLock<Sender<Backtrace>> = OnceLock::new();
 
 thread_local! {
     static IS_COUNTED: Cell<bool> = const { Cell::new(true) };
@@ -31,29 +27,15 @@ pub(crate) fn leave_out_this_thread() {
     IS_COUNTED.set(false);
 }
 
-/// From now on, every counted allocation sends its call stack. This slows the program down.
-#[allow(dead_code, reason = "not every program that includes this file needs it")]
-pub(crate) fn record_stacks() -> Receiver<Backtrace> {
-    let (sender, receiver) = mpsc::channel();
-    STACKS.set(sender).expect("there is one recording");
-    receiver
-}
-
 fn count() {
     // A thread that ends may have given up its locals.
     if IS_COUNTED.try_with(Cell::get).unwrap_or(true) {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        if let Some(stacks) = STACKS.get() {
-            IS_COUNTED.set(false);
-            // The recording ends when its receiver is dropped.
-            let _ = stacks.send(Backtrace::force_capture());
-            IS_COUNTED.set(true);
-        }
     }
 }
 
 // SAFETY: every method hands its arguments to mimalloc unchanged and returns what that answers; counting
-// does not unwind, and skips its own allocations.
+// neither unwinds nor allocates.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
