@@ -3,6 +3,7 @@
 //! A client outlives the node: when the process dies under a request, its outcome is unknown.
 
 mod bodies;
+mod copies;
 mod listings;
 mod shared;
 mod uploads;
@@ -90,6 +91,7 @@ impl Client {
             weights.multipart,
             weights.bucket,
             weights.versions,
+            weights.copy_in_place,
         ];
         let mut drawn = self.prng.below(table.iter().sum());
         let mut choice = 0;
@@ -107,7 +109,8 @@ impl Client {
             5 => self.list(bucket).await,
             6 => self.multipart(bucket, key).await,
             7 => self.change_bucket().await,
-            _ => self.operate_on_versions().await,
+            8 => self.operate_on_versions().await,
+            _ => self.copy_in_place(bucket, key).await,
         }
     }
 

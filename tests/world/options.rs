@@ -184,6 +184,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         multipart: weight(1),
         bucket: weight(1),
         versions: 2 * weight(2),
+        copy_in_place: 2,
     };
     Workload {
         clients: 1 + prng.index(5),

@@ -74,6 +74,7 @@ pub use last_error::LastError;
 pub use list::Lister;
 pub use membership::{MapRenewal, SetMembership};
 pub use object::Objects;
+pub use object::copy_in_place::InPlaceCopy;
 pub use object::replica::Authority;
 pub use payload::PayloadIo;
 pub use payload::body::ObjectBody;

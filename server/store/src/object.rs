@@ -18,6 +18,7 @@ use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
 
 mod commit;
+pub(crate) mod copy_in_place;
 pub(crate) mod delete;
 pub mod extension;
 mod force_delete;

@@ -85,6 +85,7 @@ pub struct Weights {
     pub multipart: u64,
     pub bucket: u64,
     pub versions: u64,
+    pub copy_in_place: u64,
 }
 
 #[derive(Default)]

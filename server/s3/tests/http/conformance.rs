@@ -3,6 +3,7 @@
 
 mod checksums;
 mod copies;
+mod copies_in_place;
 mod details;
 mod errors;
 mod headers;

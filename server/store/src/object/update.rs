@@ -156,7 +156,7 @@ impl WritableKey {
 
     /// A payload that travels with its record travels again, as a payload of its own: the copies of
     /// the former one go with the former record.
-    async fn travelling(
+    pub(super) async fn travelling(
         &self,
         key: &Key,
         copy: Option<Bytes>,
