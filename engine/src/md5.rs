@@ -5,9 +5,9 @@
 //! [`Streams`] belongs to one core. Bytes are pushed without being hashed and stay where they are.
 //! A caller that needs a hash calls [`Streams::turn`], which fills the other lanes with the streams
 //! that have the most pending bytes: a step costs the same whether one lane is filled or all.
-//! Callers should therefore hash as late as possible.
+//! Callers should therefore hash as late as possible. [`SharedLanes`] does the same across cores.
 //!
-//! A stream can give the SHA-256 of its bytes too, from the same pass over them.
+//! A stream can give the SHA-256 of its bytes too, from the same pass over them, or only that.
 //!
 //! Algorithm: RFC 1321; side by side as in Intel's multi-buffer papers and isa-l_crypto.
 
@@ -16,6 +16,7 @@ mod lanes;
 #[cfg(target_arch = "aarch64")]
 mod neon;
 mod sha256;
+mod shared;
 mod steps;
 
 use std::array;
@@ -25,6 +26,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use lanes::{Kernel, LANES_MAX};
+pub use shared::SharedLanes;
 use steps::{BLOCK, START, State};
 
 /// Bytes of each lane that one turn hashes: one or two milliseconds, however many lanes are filled.
@@ -35,7 +37,8 @@ const WARM_BYTES: usize = 16 << 10;
 /// The final hashes of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashes {
-    pub md5: [u8; 16],
+    /// Unless it was skipped.
+    pub md5: Option<[u8; 16]>,
     /// Where it was asked for.
     pub sha256: Option<[u8; 32]>,
 }
@@ -74,6 +77,7 @@ impl DetachedStream {
 #[derive(Clone)]
 struct Stream {
     state: State,
+    wants_md5: bool,
     sha256: Option<sha256::State>,
     length: u64,
     /// The start of a block that the next bytes complete.
@@ -109,6 +113,13 @@ impl Streams {
         let stream = self.stream(id);
         assert_eq!(stream.length, 0, "it is asked before the first byte");
         stream.sha256 = Some(sha256::START);
+    }
+
+    /// Has a stream give only the SHA-256 that it was asked for.
+    pub fn skip_md5(&mut self, id: StreamId) {
+        let stream = self.stream(id);
+        assert!(stream.sha256.is_some(), "a stream has at least one hash");
+        stream.wants_md5 = false;
     }
 
     /// Forgets a stream that nobody wants the hash of any more.
@@ -210,7 +221,11 @@ impl Streams {
             (states[at], inputs[at]) = (stream.state, &lane.blocks[..bytes]);
             sha256.extend(stream.sha256);
         }
-        compress(self.kernel, &mut states, &mut sha256, &inputs[..lanes.len()]);
+        let inputs = &inputs[..lanes.len()];
+        match lanes.iter().any(|lane| self.stream(StreamId(lane.stream)).wants_md5) {
+            true => compress(self.kernel, &mut states, &mut sha256, inputs),
+            false => compress_sha256(&mut sha256, inputs),
+        }
         for (at, lane) in lanes.iter().enumerate() {
             let stream = self.stream(StreamId(lane.stream));
             (stream.state, stream.sha256) = (states[at], sha256.get(at).copied());
@@ -243,20 +258,26 @@ fn compress(
         (([pair], []), &[one, two]) => {
             [md5[0], md5[1]] = sha256::with_md5([md5[0], md5[1]], pair, [one, two])
         }
-        ((pairs, odd), _) => {
+        _ => {
             for start in (0..inputs[0].len()).step_by(WARM_BYTES) {
                 let end = inputs[0].len().min(start + WARM_BYTES);
                 let warm: SmallVec<[_; LANES_MAX]> =
                     inputs.iter().map(|input| &input[start..end]).collect();
                 kernel.run(md5, &warm);
-                for (pair, inputs) in pairs.iter_mut().zip(warm.as_chunks().0) {
-                    sha256::run(pair, *inputs);
-                }
-                if let [state] = odd {
-                    sha256::run(array::from_mut(state), [warm[2 * pairs.len()]]);
-                }
+                compress_sha256(sha256, &warm);
             }
         }
+    }
+}
+
+/// Advances each state by the input of the same index.
+fn compress_sha256(states: &mut [sha256::State], inputs: &[&[u8]]) {
+    let (pairs, odd) = states.as_chunks_mut::<2>();
+    for (pair, inputs) in pairs.iter_mut().zip(inputs.as_chunks().0) {
+        sha256::run(pair, *inputs);
+    }
+    if let [state] = odd {
+        sha256::run(array::from_mut(state), [inputs[2 * pairs.len()]]);
     }
 }
 
@@ -264,6 +285,7 @@ impl Stream {
     fn new() -> Self {
         Self {
             state: START,
+            wants_md5: true,
             sha256: None,
             length: 0,
             partial: [0; BLOCK],
@@ -335,7 +357,8 @@ impl Stream {
             sha256::run(array::from_mut(&mut state), [end]);
             array::from_fn(|at| state[at / 4].to_be_bytes()[at % 4])
         });
-        Hashes { md5: array::from_fn(|at| md5[at / 4].to_le_bytes()[at % 4]), sha256 }
+        let md5 = self.wants_md5.then(|| array::from_fn(|at| md5[at / 4].to_le_bytes()[at % 4]));
+        Hashes { md5, sha256 }
     }
 }
 

@@ -116,12 +116,29 @@ pub enum PayloadForm {
 /// Encoded length of a [`Layout`].
 pub const LAYOUT_BYTES: usize = PAYLOAD_BYTES;
 
-/// The MD5 of an object, or of its parts' MD5s with their count, as S3 shows it.
+/// The MD5 of an object, or of its parts' ETags with their count, as S3 shows it. Encryption and
+/// `--no-compat` can put other bytes in the place of the MD5.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Etag {
     pub md5: [u8; 16],
     /// 0: a single PUT.
     pub parts: u32,
+}
+
+impl Etag {
+    /// The bits that give the version and variant of a UUID, and their values in a random one.
+    const UUID_MASK: u128 = 0xf << 76 | 3 << 62;
+    const UUID_V4: u128 = 4 << 76 | 2 << 62;
+
+    /// The ETag of a body whose MD5 is skipped. As in MinIO, it is a random UUID.
+    pub fn random(bits: u128) -> Self {
+        Self { md5: (bits & !Self::UUID_MASK | Self::UUID_V4).to_be_bytes(), parts: 0 }
+    }
+
+    /// Whether it has the form of [`Self::random`], as one MD5 in 64 has too.
+    pub fn may_be_random(self) -> bool {
+        self.parts == 0 && u128::from_be_bytes(self.md5) & Self::UUID_MASK == Self::UUID_V4
+    }
 }
 
 impl std::fmt::Display for Etag {

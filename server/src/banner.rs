@@ -285,6 +285,7 @@ mod tests {
             certificates: None,
             authorities: Default::default(),
             takes_version_2: true,
+            skips_md5: false,
             public_metrics: false,
             domains: Default::default(),
             trusted_proxies: Default::default(),

@@ -112,6 +112,9 @@ pub struct Server {
     /// Accept drives on unsafe file systems (tmpfs, overlay, NFS, FUSE); for trials only
     #[arg(long)]
     pub allow_buffered: bool,
+    /// Skip the MD5 of uploads without Content-MD5, and give them a random ETag
+    #[arg(long)]
+    pub no_compat: bool,
     /// Start despite a check for a likely mistake; the error message names the check
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
     pub confirm: Vec<StartupCheck>,
@@ -189,8 +192,6 @@ const WITHOUT_EFFECT: [&str; 14] = [
     "send-buf-size",
     "shutdown-timeout",
 ];
-/// Those of them that take no value.
-const WITHOUT_EFFECT_SWITCHES: [&str; 1] = ["no-compat"];
 
 impl Cli {
     /// Reads the command line. Errors of it, and `--help`, are clap's to print.
@@ -228,9 +229,7 @@ fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
 pub(crate) fn command() -> clap::Command {
     let hidden = |name: &'static str| clap::Arg::new(name).long(name).hide(true);
     let with_hidden = |command: clap::Command| {
-        command
-            .args(WITHOUT_EFFECT.map(|name| hidden(name).num_args(1).value_name("VALUE")))
-            .args(WITHOUT_EFFECT_SWITCHES.map(|name| hidden(name).action(clap::ArgAction::SetTrue)))
+        command.args(WITHOUT_EFFECT.map(|name| hidden(name).num_args(1).value_name("VALUE")))
     };
     Cli::command()
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
@@ -241,7 +240,7 @@ fn without_effect(matches: &ArgMatches) -> Vec<&'static str> {
     let given = |name: &&'static str| {
         matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine)
     };
-    WITHOUT_EFFECT.into_iter().chain(WITHOUT_EFFECT_SWITCHES).filter(given).collect()
+    WITHOUT_EFFECT.into_iter().filter(given).collect()
 }
 
 fn server_notes() -> String {
@@ -318,7 +317,8 @@ mod tests {
     #[test]
     fn flags_without_effect_are_noticed() {
         let (given, _) = server(&["server", "--memlimit", "4GiB", "--no-compat", "/data"]);
-        assert_eq!(given.without_effect, ["memlimit", "no-compat"]);
+        assert_eq!(given.without_effect, ["memlimit"]);
+        assert!(given.no_compat);
         assert_eq!(given.drives, ["/data"]);
         assert!(server(&["server", "/data"]).0.without_effect.is_empty());
     }

@@ -50,6 +50,7 @@ pub struct Settings {
     pub console: Option<ConsoleEndpoint>,
     /// Requests may be signed by version 2 too.
     pub takes_version_2: bool,
+    pub skips_md5: bool,
     /// `None`: the first start makes some. Given where there are several nodes.
     pub credentials: Option<Credentials>,
     pub sealing: WrappingKeyConfig,
@@ -97,6 +98,7 @@ pub struct ServerConfig {
     pub certificates: Option<Certificates>,
     pub authorities: TrustRoots,
     pub takes_version_2: bool,
+    pub skips_md5: bool,
     pub public_metrics: bool,
     pub domains: Domains,
     pub trusted_proxies: TrustedProxies,
@@ -195,6 +197,7 @@ impl Settings {
             credentials: found.credentials,
             sealing,
             takes_version_2: switch(environment, "SIGNATURE_V2", true)?,
+            skips_md5: server.no_compat,
             allow_buffered: switch(environment, "ALLOW_BUFFERED", false)? || server.allow_buffered,
             public_metrics: public_metrics(environment)?,
             domains: domains(environment)?,

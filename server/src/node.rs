@@ -46,6 +46,7 @@ use basalt_config::error::CommandError;
 use basalt_config::memory::directory_cache_bytes;
 use basalt_engine::Error;
 use basalt_engine::level::FeatureLevel;
+use basalt_engine::md5::SharedLanes;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::signals::Signals;
@@ -207,6 +208,7 @@ pub fn run(
     let inlets = inlets.map(|((((envelopes, stop), words), looks), (clients, peers))| {
         Some(CoreReceivers { envelopes, stop, words, looks, clients, peers })
     });
+    let processors = usize::from(crate::machine::default_cores()).saturating_sub(spared.len());
     let shared = Arc::new(Shared {
         owners,
         silences: StallDetector::default(),
@@ -225,6 +227,7 @@ pub fn run(
         ending: ending.clone(),
         takeover: takeover.clone(),
         probes: services::probes(&config),
+        md5_lanes: Arc::new(SharedLanes::new(processors)),
         config,
         plan,
     });
@@ -259,6 +262,7 @@ struct Shared {
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
+    md5_lanes: Arc<SharedLanes>,
     takeover: Option<Arc<NodeTakeover>>,
 }
 
@@ -365,6 +369,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.set_shared_memory(shared.config.shared_memory.clone());
+    store.stager().hashing().share_lanes(shared.md5_lanes.clone(), store.runtime().clone());
     store.sets().learn_stored_level(level);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));

@@ -66,6 +66,11 @@ impl Kernel {
         }
     }
 
+    /// Streams that it hashes at once without slowing each of them much.
+    pub(super) fn fast_lanes(self) -> usize {
+        if self == Self::Scalar { 2 } else { 8 }
+    }
+
     /// Takes `states[i]` on by the blocks of `inputs[i]`; all inputs are of one length, in whole
     /// blocks, and no more than there are lanes.
     pub(super) fn run(self, states: &mut [State; LANES_MAX], inputs: &[&[u8]]) {

@@ -11,17 +11,25 @@ fn wants_sha256(length: usize) -> bool {
     length % 3 != 1
 }
 
+/// One of three bodies has only its SHA-256.
+fn wants_md5(length: usize) -> bool {
+    length % 3 != 2
+}
+
 fn open_for(streams: &mut Streams, length: usize) -> StreamId {
     let id = streams.open();
     if wants_sha256(length) {
         streams.ask_for_sha256(id);
+    }
+    if !wants_md5(length) {
+        streams.skip_md5(id);
     }
     id
 }
 
 fn reference(bytes: &[u8]) -> Hashes {
     let sha256 = wants_sha256(bytes.len()).then(|| Sha256::digest(bytes).into());
-    Hashes { md5: Md5::digest(bytes).into(), sha256 }
+    Hashes { md5: wants_md5(bytes.len()).then(|| Md5::digest(bytes).into()), sha256 }
 }
 
 fn body(length: usize, salt: usize) -> Bytes {
@@ -54,7 +62,9 @@ fn random_mixes_of_streams_of_all_kernels() {
 #[test]
 fn any_number_of_lanes_with_any_number_that_want_sha256() {
     let lengths = [0, 1, 2].map(|more| 2 * WARM_BYTES + BLOCK + more);
-    let length = |wanted| lengths.into_iter().find(|one| wants_sha256(*one) == wanted).unwrap();
+    let length = |wanted| {
+        lengths.into_iter().find(|one| wants_md5(*one) && wants_sha256(*one) == wanted).unwrap()
+    };
     for count in 1..=LANES_MAX {
         for plain in 0..=count {
             let mut streams = Streams::default();

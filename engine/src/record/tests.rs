@@ -163,3 +163,12 @@ fn what_a_later_release_may_say_is_refused() {
         assert_eq!(Record::decode(bytes.into()), Err(Malformed(what)));
     }
 }
+
+#[test]
+fn random_etags_have_the_form_of_minios() {
+    let etag = |md5: u128| Etag { md5: md5.to_be_bytes(), parts: 0 };
+    // From MinIO with and without `--no-compat`.
+    assert!(etag(0x9fce_ee39_31f7_446d_9e32_1a39_321e_7611).may_be_random());
+    assert!(!etag(0xd581_6f35_916d_1d94_82fb_0f1e_c201_101d).may_be_random());
+    assert!([0, u128::MAX].into_iter().all(|bits| Etag::random(bits).may_be_random()));
+}

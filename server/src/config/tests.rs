@@ -261,6 +261,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         certificates: None,
         authorities: Default::default(),
         takes_version_2: true,
+        skips_md5: false,
         public_metrics: false,
         domains: Default::default(),
         trusted_proxies: Default::default(),

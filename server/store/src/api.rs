@@ -11,7 +11,7 @@ use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use crate::encryption::envelope::Envelope;
+use crate::encryption::envelope::{Encryption, Envelope};
 use crate::error::{Error, Result, SourceError};
 use crate::rules::merge::Stamps;
 pub use crate::rules::{DAY_MS, Tags};
@@ -32,6 +32,12 @@ pub trait Source {
         false
     }
 
+    /// The ETag of the body, if that is already decided. Its MD5 is then not computed, so the
+    /// source must not need it for a check.
+    fn etag(&self) -> Option<[u8; 16]> {
+        None
+    }
+
     /// Called once after the end: every signature and checksum is verified now, before anything
     /// becomes visible. Returns the checksums to keep with the object.
     /// `sums` are those of all bytes, which the object layer has anyway.
@@ -41,6 +47,7 @@ pub trait Source {
 /// The digests that are computed for every body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BodyDigests {
+    /// Or the value of [`Source::etag`].
     pub md5: [u8; 16],
     pub crc64: u64,
     /// Only after [`Source::delegate_sha256`].
@@ -334,6 +341,18 @@ pub struct ObjectInfo {
     pub restore: Option<RestoreStatus>,
 }
 
+impl ObjectInfo {
+    /// The MD5 of the data, if the ETag is known to be that. Under SSE-KMS it is not if MinIO wrote
+    /// the object or its original.
+    pub fn md5(&self) -> Option<[u8; 16]> {
+        let encryption = self.envelope.as_ref().map(Envelope::encryption);
+        let is_md5 = matches!(encryption, None | Some(Encryption::Server))
+            && self.etag.parts == 0
+            && !self.etag.may_be_random();
+        is_md5.then_some(self.etag.md5)
+    }
+}
+
 /// The state of a transitioned version's local copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RestoreStatus {
@@ -444,7 +463,7 @@ pub struct ListedObject {
     pub kept: Bytes,
     pub operation: OperationId,
     pub protection: ObjectLockState,
-    pub encryption: Option<Box<crate::Encryption>>,
+    pub encryption: Option<Box<Encryption>>,
     pub is_lost: bool,
     /// Something is still to be done about it.
     pub is_pending: bool,

@@ -58,6 +58,8 @@ pub struct ServerSettings {
     pub region: Option<String>,
     /// Requests may be signed by version 2 too.
     pub takes_version_2: bool,
+    /// Uploads get a random ETag, unless their MD5 has to be verified.
+    pub skips_md5: bool,
     /// How clients speak to this server: `http` or `https`.
     pub scheme: &'static str,
     pub public_url: PublicUrl,
@@ -230,6 +232,7 @@ fn s3_api(
         endpoint,
         spool,
         storage_info: Box::new(move || query(status::StatusQuery::StorageInfo)),
+        skips_md5: configured.skips_md5,
     };
     S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
 }

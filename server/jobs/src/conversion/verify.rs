@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use basalt_engine::record::Record;
+use basalt_engine::record::{Etag, Record};
 use basalt_minio::Sse;
 use basalt_store::api::{Body, ObjectInfo, ObjectPart, Source};
 use basalt_store::error::{Error, Result};
@@ -221,7 +221,10 @@ impl VersionCopy<'_> {
         let of_parts = || digests.iter().fold(Md5::new(), |all, one| all.chain_update(one.md5));
         match (version.etag(deployment.keys())?, digests) {
             ((md5, 0), [only]) if is_plain && md5 == only.md5 => return Ok(()),
-            ((_, 0), [_]) if is_plain => return Err(doubt("the data does not match its ETag")),
+            // With `--no-compat`, MinIO gave objects random ETags.
+            ((md5, 0), [_]) if is_plain && !(Etag { md5, parts: 0 }).may_be_random() => {
+                return Err(doubt("the data does not match its ETag"));
+            }
             // Old releases gave parts random ETags, so a difference proves nothing here.
             ((md5, 1..), _) if is_plain && md5[..] == of_parts().finalize()[..] => return Ok(()),
             _ if is_intact => return Ok(()),

@@ -145,7 +145,7 @@ impl ObjectApi {
         let put = self.destination(copy, &source).await?;
         let metadata = put.metadata.clone();
         let kept = copy.algorithm.or(source.checksums.first().map(|checksum| checksum.algorithm));
-        let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT));
+        let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT), source.md5());
         let preview = Rc::default();
         let uploads = copy.store.uploads().with_preview(&preview);
         let write = Box::pin(uploads.put(put, extension, &mut copied));
@@ -211,7 +211,8 @@ impl ObjectApi {
         let size = range.map_or(info.size, |span| span.end - span.start);
         check_size(size)?;
         let sum = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
-        let mut copied = CopyStream::new(body, sum.algorithm);
+        let md5 = info.md5().filter(|_| size == info.size);
+        let mut copied = CopyStream::new(body, sum.algorithm, md5);
         let uploads = self.store_to_write(&request.headers)?.uploads();
         let write = Box::pin(uploads.put_part(bucket, key, id, number, size, &mut copied));
         let head = async || {

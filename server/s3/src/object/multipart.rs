@@ -93,6 +93,7 @@ impl ObjectApi {
             check_algorithm(sum.algorithm, stated)?;
         }
         let size = checked_size(&expected)?;
+        let expected = expected.with_etag(self.random_etag(&request.headers));
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let written = store.uploads().put_part(bucket, key, id, number, size, &mut body).await?;

@@ -134,6 +134,7 @@ impl ObjectApi {
             tags,
             condition: Condition::None,
         };
+        let expected = expected.with_etag(self.random_etag(&headers));
         let mut source = RequestBody::new(&mut file, watch, expected);
         let written = store.uploads().put(put, extension, &mut source).await;
         drop(source);

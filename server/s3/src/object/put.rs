@@ -38,6 +38,7 @@ impl ObjectApi {
         };
         let extension = self.requested_extension(&put.bucket, &request.headers).await?;
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
+        let expected = expected.with_etag(self.random_etag(&request.headers));
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
             // An idle anonymous upload must not hold the memory that signed ones wait for.

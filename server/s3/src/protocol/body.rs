@@ -38,6 +38,8 @@ pub struct BodyExpectations {
     is_open: bool,
     checks: Vec<Check>,
     content_md5: Option<[u8; 16]>,
+    /// Takes the place of the MD5, which no check needs then.
+    etag: Option<[u8; 16]>,
 }
 
 /// One hash over the body, and what it is compared with.
@@ -124,7 +126,15 @@ impl BodyExpectations {
         }
         let checks = checks(headers, announced, checksums, signed_hash)?;
         let is_open = has_no_length && length.is_none();
-        Ok(Self { decoder, length, is_open, checks, content_md5: checksum::content_md5(headers)? })
+        let content_md5 = checksum::content_md5(headers)?;
+        Ok(Self { decoder, length, is_open, checks, content_md5, etag: None })
+    }
+
+    /// Gives the body `etag` instead of its MD5, unless that is computed for a check anyway.
+    pub(crate) fn with_etag(self, etag: Option<[u8; 16]>) -> Self {
+        let needs_md5 = self.content_md5.is_some()
+            || self.checks.iter().any(|check| check.algorithm == Algorithm::Md5);
+        Self { etag: etag.filter(|_| !needs_md5), ..self }
     }
 
     /// The decoded length, for operations that cannot do without.
@@ -369,6 +379,10 @@ impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
         let mut checks = self.expected.checks.iter_mut();
         let check = checks.find(|check| check.algorithm == Algorithm::Sha256);
         self.received == 0 && check.is_some_and(|check| check.hasher.take().is_some())
+    }
+
+    fn etag(&self) -> Option<[u8; 16]> {
+        self.expected.etag
     }
 
     fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {

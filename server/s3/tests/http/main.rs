@@ -9,6 +9,7 @@ mod conformance;
 mod defaults;
 mod drive_requests;
 mod encryption;
+mod etags;
 mod events;
 mod leading_slash;
 mod lifecycle;

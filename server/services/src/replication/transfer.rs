@@ -323,14 +323,14 @@ impl KeyReplication<'_> {
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<String, RemoteError> {
+    ) -> Result<[u8; 16], RemoteError> {
         let mut md5 = Md5::new();
         if let Some(mut body) = self.open(name, info, span).await? {
             while let Some(bytes) = body.next().await.map_err(RemoteError::own)? {
                 md5.update(bytes);
             }
         }
-        Ok(BASE64.encode(md5.finalize()))
+        Ok(md5.finalize().into())
     }
 
     /// Sends `call` with bytes `span` of the version as its body.
@@ -372,17 +372,20 @@ impl KeyReplication<'_> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         self.describe(&mut call, info)?;
         ask_for_encryption(&mut call, info)?;
-        if info.etag.parts == 0 {
-            call.set("content-md5", &BASE64.encode(info.etag.md5))?;
-        }
         set_checksum(&mut call, &info.checksums)?;
         let _admitted = self.budget.admit_body(info.size).await;
-        let began = self.store.runtime().now();
         let span = Span { start: 0, end: info.size };
+        let computed_md5 = || Box::pin(self.md5_of(name, info, span));
+        if info.etag.may_be_random() {
+            call.set("content-md5", &BASE64.encode(computed_md5().await?))?;
+        } else if info.etag.parts == 0 {
+            call.set("content-md5", &BASE64.encode(info.etag.md5))?;
+        }
+        let began = self.store.runtime().now();
         let response = match self.upload(call.clone(), name, info, span).await {
             // An ETag that came from MinIO need not be the MD5 of the data.
             Err(error) if error.code == "BadDigest" => {
-                call.set("content-md5", &Box::pin(self.md5_of(name, info, span)).await?)?;
+                call.set("content-md5", &BASE64.encode(computed_md5().await?))?;
                 Box::pin(self.upload(call, name, info, span)).await?
             }
             response => response?,

@@ -6,6 +6,7 @@ mod existing;
 mod from_minio;
 mod operating;
 mod other_targets;
+mod random_etags;
 mod receiving;
 mod scale;
 mod sending;

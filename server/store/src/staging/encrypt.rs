@@ -110,6 +110,11 @@ impl<S: Source> Source for Encrypted<'_, S> {
         Ok(None)
     }
 
+    /// Nothing uses the MD5 of the encrypted bytes.
+    fn etag(&self) -> Option<[u8; 16]> {
+        Some([0; 16])
+    }
+
     fn finish(&mut self, _stored: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         self.body.finish(self.sums.as_ref().ok_or(SourceError::Incomplete)?)
     }

@@ -82,7 +82,7 @@ async fn stage_once<'a>(
     layout: Layout,
     body: &mut impl Source,
 ) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a>)>)> {
-    let mut hash = stager.hashing().begin_for(body);
+    let mut hash = stager.hashing().begin_for(body).of_length(layout.bytes);
     if layout.is_co_staged() {
         let bytes = receive_whole(stager, body, layout.bytes as usize).await?;
         hash.push(bytes.clone());

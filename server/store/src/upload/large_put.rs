@@ -87,10 +87,10 @@ impl Uploads {
         let new = NewUpload { class, metadata, tags, checksum: None, protection, original: origin };
         let (id, envelope) = self.begin(&bucket, &key, new).await?;
         let unfinished = AbortGuard::new(|| self.abort_in_background(&bucket, &key, &id));
-        let hash = self.stager().hashing().begin_for(body);
+        let (hash, etag) = (self.stager().hashing().begin_for(body), body.etag());
         let (parts, sums) = {
             let source = pin!(stream_of(body));
-            let parts = Parts { source, hash, received: Bytes::new(), taken: 0, part_end: 0 };
+            let parts = Parts { source, hash, etag, received: Bytes::new(), taken: 0, part_end: 0 };
             self.write_parts((&bucket, &key, &id), size, parts).await?
         };
         let checksums = body.finish(&sums)?;
@@ -136,6 +136,8 @@ impl Uploads {
 struct Parts<'a> {
     source: Pin<&'a mut dyn Stream<Item = Received>>,
     hash: BodyHash,
+    /// If the whole body needs no MD5, neither do its parts.
+    etag: Option<[u8; 16]>,
     /// What has arrived beyond `taken`.
     received: Bytes,
     taken: u64,
@@ -157,6 +159,10 @@ impl Source for Parts<'_> {
         self.hash.push(bytes.clone());
         self.taken += length;
         Ok(Some(bytes))
+    }
+
+    fn etag(&self) -> Option<[u8; 16]> {
+        self.etag
     }
 
     fn finish(&mut self, _part: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {

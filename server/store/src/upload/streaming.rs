@@ -70,6 +70,7 @@ impl Uploads {
         protection: ObjectLockState,
         body: &mut impl Source,
     ) -> Result<Written> {
+        let etag = body.etag();
         let (stager, mut source) = (self.stager(), Box::pin(stream_of(body)));
         let intake = Intake::within(&stager, budget, source.as_mut());
         let mut pieces = Pieces { intake, piece_bytes, bytes_max: put.size };
@@ -92,12 +93,12 @@ impl Uploads {
         let new = NewUpload { class, metadata, tags, checksum: None, protection, original: None };
         let (id, envelope) = self.begin(&bucket, &key, new).await?;
         let unfinished = AbortGuard::new(|| self.abort_in_background(&bucket, &key, &id));
-        let mut hash = self.stager().hashing().begin();
+        let mut hash = self.stager().hashing().begin_with(etag, false);
         let mut parts = Vec::new();
         loop {
             hash.push(piece.clone());
             let (number, size) = (parts.len() as u32 + 1, piece.len() as u64);
-            let mut bytes = BytesSource::new(piece);
+            let mut bytes = Piece { bytes: BytesSource::new(piece), etag };
             let putting = self.put_part(&bucket, &key, &id, number, size, &mut bytes);
             // Both hashes go along with each other.
             let (part, ()) = join(putting, hash.reach(pieces.intake.taken())).await;
@@ -193,8 +194,32 @@ impl<S: Source> Source for BufferedSource<'_, S> {
         self.bytes.next().await
     }
 
+    fn etag(&self) -> Option<[u8; 16]> {
+        self.body.etag()
+    }
+
     fn finish(&mut self, sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         self.body.finish(sums)
+    }
+}
+
+/// One piece of a longer body. If the whole body needs no MD5, neither does the piece.
+struct Piece {
+    bytes: BytesSource,
+    etag: Option<[u8; 16]>,
+}
+
+impl Source for Piece {
+    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
+        self.bytes.next().await
+    }
+
+    fn etag(&self) -> Option<[u8; 16]> {
+        self.etag
+    }
+
+    fn finish(&mut self, sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
+        self.bytes.finish(sums)
     }
 }
 

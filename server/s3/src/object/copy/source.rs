@@ -106,6 +106,8 @@ async fn find(
 pub(super) struct CopyStream<B> {
     body: Option<B>,
     kept: Algorithm,
+    /// The MD5 of the bytes, if it is known. Reading verifies them by their block checksums.
+    md5: Option<[u8; 16]>,
     /// `None` where it is among the sums that every body gets.
     hasher: Option<Hasher>,
     /// Why the source could not be read to its end.
@@ -113,9 +115,11 @@ pub(super) struct CopyStream<B> {
 }
 
 impl<B: Body> CopyStream<B> {
-    pub(super) fn new(body: Option<B>, kept: Algorithm) -> Self {
+    pub(super) fn new(body: Option<B>, kept: Algorithm, md5: Option<[u8; 16]>) -> Self {
+        // A checksum is always computed from the data.
+        let md5 = md5.filter(|_| kept != Algorithm::Md5);
         let hasher = (!BodyDigests::have(kept)).then(|| Hasher::new(kept));
-        Self { body, kept, hasher, failed: None }
+        Self { body, kept, md5, hasher, failed: None }
     }
 
     /// What `error` of the write really comes from.
@@ -143,6 +147,10 @@ impl<B: Body> Source for CopyStream<B> {
                 Err(SourceError::Incomplete)
             }
         }
+    }
+
+    fn etag(&self) -> Option<[u8; 16]> {
+        self.md5
     }
 
     fn finish(&mut self, sums: &BodyDigests) -> Result<Vec<Checksum>, SourceError> {
@@ -178,7 +186,7 @@ mod tests {
     fn a_source_that_fails_is_the_cause() {
         let lost = basalt_store::Error::Unreadable { set: SetIndex(1), short_by: 1 };
         let pieces = VecDeque::from([Ok(Bytes::from_static(b"a")), Err(lost.clone())]);
-        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32);
+        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32, None);
         assert!(run(copied.next()).is_ok());
         assert_eq!(copied.finish(&BodyDigests::of(b"")), Err(SourceError::Incomplete));
         assert_eq!(run(copied.next()), Err(SourceError::Incomplete));
@@ -189,7 +197,7 @@ mod tests {
     #[test]
     fn a_copy_keeps_a_checksum() {
         let pieces = VecDeque::from([Ok(Bytes::from_static(b"123456789"))]);
-        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32);
+        let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32, None);
         while run(copied.next()).expect("readable").is_some() {}
         let kept = copied.finish(&BodyDigests::of(b"")).expect("complete");
         assert_eq!(kept[0].value, 0xcbf4_3926_u32.to_be_bytes());

@@ -4,6 +4,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use basalt_engine::record::Etag;
 use basalt_engine::seam::Clock;
 use basalt_jobs::{Jobs, PendingVersion, UploadCheckpoint};
 use basalt_s3::names::checksum_type;
@@ -66,14 +67,19 @@ impl MultipartReplica<'_> {
             Some(checkpoint) => Upload { saved_parts: Some(checkpoint.etags.len()), checkpoint },
             None => Upload { checkpoint: self.create().await?, saved_parts: None },
         };
-        let result = match self.send_parts(&mut upload).await {
-            Ok(()) if !self.has_same_etag(&upload.checkpoint) => {
+        let verified = match self.send_parts(&mut upload).await {
+            Ok(()) if self.has_same_etag(&upload.checkpoint) => Ok(true),
+            Ok(()) => Box::pin(self.verify_parts(&mut upload)).await,
+            Err(error) => Err(error),
+        };
+        let result = match verified {
+            Ok(false) => {
                 self.abort(&upload).await;
                 return Err(RemoteError::own(
                     "the part ETags on the target differ from those of the source",
                 ));
             }
-            Ok(()) => self.complete(&upload).await,
+            Ok(true) => self.complete(&upload).await,
             Err(error) => Err(error),
         };
         match &result {
@@ -134,18 +140,12 @@ impl MultipartReplica<'_> {
             self.parts.iter().filter(|part| !etags.contains_key(&part.number)).collect();
         let send = async |part: &ObjectPart| {
             let _admitted = self.transfer.budget.admit_body(part.span.end - part.span.start).await;
-            let mut call =
-                self.transfer.call(Method::PUT, format!("partNumber={}&{query}", part.number))?;
-            if has_checksums {
-                set_checksum(&mut call, &part.checksums)?;
-            } else if !has_md5_etags {
-                let md5 = self.transfer.md5_of(self.version.name, self.info, part.span).await?;
-                call.set("content-md5", &md5)?;
-            }
-            let response =
-                self.transfer.upload(call, self.version.name, self.info, part.span).await?;
-            let etag = unquoted(header(&response, "etag").unwrap_or_default());
-            Ok::<_, RemoteError>((part.number, etag.to_owned()))
+            let md5 = match has_checksums || has_md5_etags {
+                true => None,
+                false => Some(self.transfer.md5_of(self.version.name, self.info, part.span).await?),
+            };
+            let etag = self.send_part(part, &query, has_checksums, md5).await?;
+            Ok::<_, RemoteError>((part.number, etag))
         };
         let mut sent = stream::iter(missing).map(&send).buffer_unordered(PARTS_IN_FLIGHT);
         let mut timer = pin!(runtime.sleep(FIRST_CHECKPOINT));
@@ -159,6 +159,46 @@ impl MultipartReplica<'_> {
                 Either::Right((None, _)) => return Ok(()),
             }
         }
+    }
+
+    /// Returns the target's ETag for the part.
+    async fn send_part(
+        &self,
+        part: &ObjectPart,
+        query: &str,
+        has_checksums: bool,
+        md5: Option<[u8; 16]>,
+    ) -> Result<String, RemoteError> {
+        let mut call =
+            self.transfer.call(Method::PUT, format!("partNumber={}&{query}", part.number))?;
+        if has_checksums {
+            set_checksum(&mut call, &part.checksums)?;
+        }
+        if let Some(md5) = md5 {
+            call.set("content-md5", &BASE64.encode(md5))?;
+        }
+        let response = self.transfer.upload(call, self.version.name, self.info, part.span).await?;
+        Ok(unquoted(header(&response, "etag").unwrap_or_default()).to_owned())
+    }
+
+    /// Whether the target's ETag of each part is the MD5 of the data here. With `--no-compat` on
+    /// either side, the ETag of the whole cannot show that. A part with another ETag is sent again
+    /// with Content-MD5, which such a target verifies and returns.
+    async fn verify_parts(&self, upload: &mut Upload) -> Result<bool, RemoteError> {
+        let (query, checkpoint) = (upload.query(), &mut upload.checkpoint);
+        for part in self.parts {
+            let _admitted = self.transfer.budget.admit_body(part.span.end - part.span.start).await;
+            let md5 = self.transfer.md5_of(self.version.name, self.info, part.span).await?;
+            let expected = Etag { md5, parts: 0 }.to_string();
+            let etag = checkpoint.etags.entry(part.number).or_default();
+            if !etag.eq_ignore_ascii_case(&expected) {
+                *etag = self.send_part(part, &query, checkpoint.has_checksums, Some(md5)).await?;
+            }
+            if !etag.eq_ignore_ascii_case(&expected) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn has_same_etag(&self, checkpoint: &UploadCheckpoint) -> bool {
