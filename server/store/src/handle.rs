@@ -40,8 +40,12 @@ impl<S> Clone for Handle<S> {
 impl<S> Handle<S> {
     /// A handle that belongs to no request.
     pub(crate) fn root(state: S) -> Self {
+        Self::of(Rc::new(state))
+    }
+
+    fn of(state: Rc<S>) -> Self {
         Self {
-            state: Rc::new(state),
+            state,
             scope: KeyScope::System,
             encryption: None,
             is_anonymous: false,
@@ -58,6 +62,11 @@ impl<S> Handle<S> {
             is_anonymous: self.is_anonymous,
             preview: self.preview.clone(),
         }
+    }
+
+    /// A handle without the request's context, such as its SSE-C key, for work that outlives it.
+    pub(crate) fn detached(&self) -> Self {
+        Self::of(Rc::clone(&self.state))
     }
 
     pub fn with_scope(&self, scope: KeyScope) -> Self {

@@ -41,6 +41,7 @@ pub mod payload;
 pub mod placement;
 pub mod preview;
 pub mod register;
+pub mod renewal;
 pub mod repair;
 pub mod replication_queue;
 pub mod rules;

@@ -14,6 +14,7 @@ use basalt_engine::seam::Moment;
 
 use crate::handle::Handle;
 use crate::payload::{PayloadIo, PayloadState};
+use crate::renewal::RenewalTimers;
 use crate::sets::ErasureSets;
 use crate::shared_read::PerBucket;
 use bucket_confirmation::BucketConfirmations;
@@ -64,6 +65,7 @@ pub struct RegisterState {
     bucket_confirmations: RefCell<BucketConfirmations>,
     unfinished_bucket_ops: RefCell<UnfinishedBucketOps>,
     bucket_lookups: PerBucket<BucketLookups>,
+    bucket_timers: RenewalTimers,
     /// When the membership of the cluster records was last read.
     members_read_at: Cell<Option<Moment>>,
     /// How many newer maps the core had learned when it last confirmed that membership.
@@ -91,6 +93,7 @@ impl RegisterState {
             bucket_confirmations: RefCell::default(),
             unfinished_bucket_ops: RefCell::default(),
             bucket_lookups: PerBucket::default(),
+            bucket_timers: RenewalTimers::new(bucket_lookup::RENEWAL_TIMERS),
             members_read_at: Cell::default(),
             members_confirmed_at: Cell::default(),
             all_online_at: vec![Cell::default(); sets.count().into()],

@@ -1,7 +1,7 @@
 //! Two ways for the requests of one core to share a read: [`SharedRead`] needs no clock, and
 //! [`Leased`] needs no read for most requests.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,11 +13,10 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared, select};
 
 use crate::error::{Error, Result};
+use crate::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
 
 /// How long a core trusts a value, from the start of its read.
 const LEASE: Duration = Duration::from_millis(400);
-/// A value in use is read again at this age, so that no request waits for it.
-const RENEW_AFTER: Duration = Duration::from_millis(200);
 /// After this every lease has ended, even on a clock that runs 10 % slow.
 pub(crate) const LEASE_EXPIRY: Duration = Duration::from_millis(450);
 /// How long a read collects requests while the previous one is still running.
@@ -76,13 +75,13 @@ pub(crate) struct Fetched<T> {
 /// A cached value. A writer that waits for [`LEASE_EXPIRY`] knows that no core uses the old one.
 pub(crate) struct Leased<T> {
     cached: RefCell<Option<(Moment, T)>>,
-    is_renewing: Cell<bool>,
+    renewal: Rc<Renewal>,
     reads: Rc<SharedRead<T>>,
 }
 
 impl<T> Default for Leased<T> {
     fn default() -> Self {
-        Self { cached: RefCell::default(), is_renewing: Cell::default(), reads: Rc::default() }
+        Self { cached: RefCell::default(), renewal: Rc::default(), reads: Rc::default() }
     }
 }
 
@@ -95,12 +94,36 @@ impl<T: Clone + 'static> Leased<T> {
     ) -> Option<T> {
         let (began, value) = self.cached.borrow().clone()?;
         let age = Some(runtime.now().since(began)).filter(|age| *age < LEASE)?;
-        if age >= RENEW_AFTER && !self.is_renewing.replace(true) {
-            let (this, renewal) = (self.clone(), self.caching(runtime, fetch()));
-            // After a failure the next request reads the value itself, and reports the error.
-            runtime.spawn(renewal.map(move |_| this.is_renewing.set(false)));
+        if age >= RENEW_AFTER {
+            self.renewal.start(runtime, || self.renew(runtime, fetch()));
         }
         Some(value)
+    }
+
+    /// Keeps the lease from ending between occasional requests. Each calls this before
+    /// [`Self::get`]. The result of `fetcher` outlives the request.
+    pub(crate) fn note_use<F: Fn() -> Read<Fetched<T>> + 'static>(
+        self: &Rc<Self>,
+        runtime: &RuntimeHandle,
+        timers: &RenewalTimers,
+        fetcher: impl FnOnce() -> F,
+    ) {
+        let began = self.cached.borrow().as_ref().map(|(began, _)| *began);
+        let has_expired = began.is_some_and(|began| runtime.now().since(began) >= LEASE);
+        self.renewal.note_use(runtime, timers, has_expired, || {
+            let (this, runtime, fetch) = (self.clone(), runtime.clone(), fetcher());
+            move || this.renew(&runtime, fetch())
+        });
+    }
+
+    /// Returns whether a value is cached afterwards.
+    fn renew(
+        self: &Rc<Self>,
+        runtime: &RuntimeHandle,
+        fetch: Read<Fetched<T>>,
+    ) -> LocalBoxFuture<'static, bool> {
+        let this = self.clone();
+        self.caching(runtime, fetch).map(move |_| this.cached.borrow().is_some()).boxed_local()
     }
 
     /// Reads the value, whatever is cached.

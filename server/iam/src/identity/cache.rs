@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment, Random, Spawn};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_store::Error;
+use basalt_store::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
 use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -28,8 +29,6 @@ use crate::providers::Providers;
 pub(super) const REVISION: &str = "identity/revision";
 /// How long a core trusts a revision that it has read.
 const LEASE: Duration = Duration::from_millis(400);
-/// From here on it is read again beside requests, so that these need not wait for it.
-const RENEWED_AFTER: Duration = Duration::from_millis(200);
 /// Longer than a lease by what two clocks may run apart.
 const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
 /// A change whose maker failed before it wrote the revision binds after this and a lease.
@@ -46,7 +45,9 @@ pub(super) struct IamCache {
     read_at: Cell<Option<Moment>>,
     /// Nothing that is remembered was begun to be looked up before.
     since: Cell<Option<Moment>>,
-    is_renewing: Cell<bool>,
+    renewal: Rc<Renewal>,
+    /// One lease covers all users, so one timer does.
+    timer: RenewalTimers,
     keys: RefCell<Option<Rc<Keys>>>,
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` caches an unknown key.
@@ -85,7 +86,8 @@ impl IamCache {
             revision: RefCell::default(),
             read_at: Cell::default(),
             since: Cell::default(),
-            is_renewing: Cell::default(),
+            renewal: Rc::default(),
+            timer: RenewalTimers::new(1),
             keys: RefCell::default(),
             providers: RefCell::default(),
             subjects: RefCell::default(),
@@ -207,6 +209,7 @@ impl Identities {
         name: &str,
         look_up: impl FnOnce() -> LocalBoxFuture<'a, Result<Option<Subject>>>,
     ) -> Result<Option<Rc<Subject>>> {
+        self.note_use();
         self.revalidate_cache().await?;
         if let Some(subject) = self.known.subject(name) {
             return Ok(subject);
@@ -261,18 +264,27 @@ impl Identities {
         match age.filter(|age| *age < LEASE) {
             None => Ok(self.read_revision().await?),
             Some(age) => {
-                if age >= RENEWED_AFTER && !self.known.is_renewing.replace(true) {
-                    let this = self.clone();
-                    self.store.runtime().spawn(async move {
-                        // After a failure the next request reads the revision and reports the
-                        // error.
-                        let _ = this.read_revision().await;
-                        this.known.is_renewing.set(false);
-                    });
+                if age >= RENEW_AFTER {
+                    self.known.renewal.start(self.store.runtime(), || self.renew());
                 }
                 Ok(())
             }
         }
+    }
+
+    /// Keeps the lease from ending between occasional requests. Background work does not call it.
+    fn note_use(&self) {
+        let (runtime, cache) = (self.store.runtime(), &self.known);
+        let has_expired = cache.age(runtime.now()).is_some_and(|age| age >= LEASE);
+        cache.renewal.note_use(runtime, &cache.timer, has_expired, || {
+            let this = self.clone();
+            move || this.renew()
+        });
+    }
+
+    fn renew(&self) -> LocalBoxFuture<'static, bool> {
+        let this = self.clone();
+        Box::pin(async move { this.read_revision().await.is_ok() })
     }
 
     fn read_revision(&self) -> LocalBoxFuture<'_, basalt_store::Result<()>> {

@@ -18,6 +18,7 @@ mod minio_answers;
 mod multipart;
 mod operations;
 mod post;
+mod renewals;
 mod sigv2;
 mod tagging;
 mod tarball;

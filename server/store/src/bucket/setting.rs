@@ -49,10 +49,15 @@ impl Buckets {
         let index =
             CACHED.iter().position(|cached| *cached == name).expect("the setting is cached");
         let cache = &self.state.settings.of(bucket)[index];
-        let fetch = || {
-            let (this, bucket) = (self.clone(), bucket.to_owned());
-            async move { this.fetch_setting(&bucket, name).await }.boxed_local()
+        let fetcher = || {
+            let (this, bucket) = (self.detached(), bucket.to_owned());
+            move || {
+                let (this, bucket) = (this.clone(), bucket.clone());
+                async move { this.fetch_setting(&bucket, name).await }.boxed_local()
+            }
         };
+        cache.note_use(self.runtime(), self.registers().bucket_timers(), fetcher);
+        let fetch = || fetcher()();
         match cache.get(self.runtime(), fetch) {
             Some(value) => Ok(value),
             None => cache.read(self.runtime(), fetch).await,

@@ -22,12 +22,15 @@ use super::Registers;
 use super::bucket_record::{CachedBucket, bucket_key};
 use crate::api::Bucket;
 use crate::error::{Error, Result};
+use crate::renewal::RenewalTimers;
 use crate::shared_read::{Fetched, Leased, Read, SharedRead};
 
 /// How long a GET or HEAD waits for its bucket's record.
 const LEASE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long they do without the record after that has failed.
 const LEASE_BACKOFF: Duration = Duration::from_secs(10);
+/// How many bucket records and settings a core renews between requests.
+pub(super) const RENEWAL_TIMERS: usize = 16;
 
 /// One core's reads of one bucket.
 #[derive(Default)]
@@ -45,9 +48,21 @@ impl Registers {
 
     /// The cached state of the bucket, unless it has expired. Renews it in the background.
     pub(crate) fn leased_bucket(&self, name: &str) -> Option<CachedBucket> {
-        let fetch = || fetch(self.clone(), name.to_owned()).boxed_local();
-        let (_, bucket) = self.state.bucket_lookups.of(name).cached.get(self.runtime(), fetch)?;
+        let (_, bucket) = self.use_lease(&self.state.bucket_lookups.of(name), name)?;
         Some(CachedBucket::of(&bucket))
+    }
+
+    fn use_lease(&self, lookups: &BucketLookups, name: &str) -> Option<(Ballot, Rc<Bucket>)> {
+        let fetcher = || {
+            let (this, name) = (self.detached(), name.to_owned());
+            move || fetch(this.clone(), name.clone()).boxed_local()
+        };
+        lookups.cached.note_use(self.runtime(), self.bucket_timers(), fetcher);
+        lookups.cached.get(self.runtime(), || fetcher()())
+    }
+
+    pub(crate) fn bucket_timers(&self) -> &RenewalTimers {
+        &self.state.bucket_timers
     }
 
     /// Reads the bucket for [`Self::leased_bucket`], unless that is slow or has failed recently.
@@ -91,7 +106,7 @@ fn look_up(
             return registers.read_bucket(&name).await.map(Rc::new);
         }
         let fetch = || fetch(registers.clone(), name.clone()).boxed_local();
-        if let Some((ballot, bucket)) = lookups.cached.get(registers.runtime(), fetch)
+        if let Some((ballot, bucket)) = registers.use_lease(&lookups, &name)
             && let Ok(copy) = records.read_copy(set, &bucket_key(&name)).await
             && copy.state.promised <= ballot
         {
