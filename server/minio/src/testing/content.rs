@@ -34,6 +34,8 @@ pub struct Put {
     pub retention: Option<(RetentionMode, u64)>,
     pub legal_hold: Option<bool>,
     pub checksum: Option<Checksum>,
+    /// Takes the place of each part's MD5, as with `--no-compat`.
+    pub etag: Option<[u8; 16]>,
     pub is_compressed: bool,
     pub encryption: Option<Encryption>,
     /// The data is stored unencrypted in spite of `encryption`, as after some copies by MinIO 2024-02.
@@ -152,7 +154,7 @@ impl Content {
                 true => packed.to_vec(),
                 false => protect(put.is_multipart.then_some(&number.to_le_bytes()), packed),
             };
-            let digest: [u8; 16] = Md5::digest(content).into();
+            let digest: [u8; 16] = put.etag.unwrap_or_else(|| Md5::digest(content).into());
             let etag = protect(Some(b"SSE-etag"), &digest);
             let shown = etag.last_chunk().filter(|_| put.encryption != Some(Encryption::S3));
             digests.push(*shown.unwrap_or(&digest));

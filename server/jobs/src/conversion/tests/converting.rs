@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Spawn, Storage};
 use basalt_engine::units::DriveIndex;
 use basalt_minio::testing::Put;
@@ -156,6 +157,18 @@ fn doubtful_keys_are_kept_and_stop_no_others() {
                 "{key}"
             );
         }
+    });
+}
+
+#[test]
+fn a_random_etag_is_no_reason_to_keep_files_but_a_wrong_md5_is() {
+    run(async |mut test| {
+        for (key, etag) in [("random", Etag::random(7).md5), ("wrong", [7; 16])] {
+            test.minio.put(PLAIN, key, &Put { etag: Some(etag), ..Put::new(content(9_000)) });
+        }
+        test.try_to_convert().await;
+        assert_eq!(test.kept().await, ["wrong"]);
+        assert!(read(&test.store, PLAIN, "random", None).await.unwrap().1 == content(9_000));
     });
 }
 

@@ -128,14 +128,14 @@ fn conditions_apply_to_both_the_source_and_the_destination() {
     let (original, other) = (upload(&world, &bytes(40_000), 2, &[]), etag(b"other"));
     for header in [
         ("if-none-match", "*"),
-        ("if-match", &other),
-        ("x-amz-copy-source-if-match", &other),
-        ("x-amz-copy-source-if-none-match", &original),
+        ("if-match", &*other),
+        ("x-amz-copy-source-if-match", &*other),
+        ("x-amz-copy-source-if-none-match", &*original),
     ] {
         refused(&copy(&world, &[header]), 412, "PreconditionFailed");
     }
     assert_eq!(world.ask("HEAD", "/bucket/key", &[], b"").header(RED.0), "");
-    let holding = [("if-match", &*original), ("x-amz-copy-source-if-match", &original)];
+    let holding = [("if-match", &*original), ("x-amz-copy-source-if-match", &*original)];
     assert_eq!(etag_in(&copy(&world, &holding)), original);
 }
 
