@@ -23,6 +23,7 @@
 //! noncurrent version under a separate key that this drive has not learned.
 
 pub mod audit;
+mod checksum_cache;
 pub mod counts;
 pub mod journal_overlay;
 mod key_rows;
@@ -49,6 +50,7 @@ use crate::superblock::Regions;
 use crate::tree::memtable::Memtable;
 use crate::tree::{Table, Tree};
 use crate::units::{BLOCK_BYTES, Incarnation, Key, Keyspace, PayloadId, SetIndex};
+use checksum_cache::ChecksumCache;
 use counts::Counts;
 use key_rows::{DeferredKeys, KeyRows};
 use references::{may_be_kept, names, superseding};
@@ -96,6 +98,7 @@ pub struct Index {
     keys: RowCache<Key, KeyEntry>,
     deferred: DeferredKeys,
     payloads: RowCache<PayloadId, Payload>,
+    checksums: ChecksumCache,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
     in_journal: BTreeMap<PayloadId, (u64, SmallShard)>,
     in_journal_bytes: u64,
@@ -127,6 +130,7 @@ impl Index {
             keys: RowCache::new(tree.salt()),
             deferred: DeferredKeys::default(),
             payloads: RowCache::new(tree.salt()),
+            checksums: RowCache::new(tree.salt()),
             tree,
             in_journal: BTreeMap::new(),
             in_journal_bytes: 0,
@@ -244,6 +248,9 @@ impl Index {
         let marks = |entry: &Payload| entry.marks(payload, &self.regions);
         set_marks(&mut self.tree, &marks(old), &marks(&entry));
         self.counts.change_payload(&self.regions, old, &entry);
+        if old.stored() != entry.stored() {
+            self.checksums.invalidate(payload, old.stored());
+        }
         if old.held.is_some()
             && old.stored().is_none()
             && let Some((_, shard)) = self.in_journal.remove(&payload)
@@ -317,6 +324,7 @@ impl Index {
     }
     /// Marks the payload corrupt. Returns whether it is stored and was not marked before.
     pub fn mark_corrupt(&mut self, payload: PayloadId) -> bool {
+        self.checksums.invalidate(payload, self.payloads.recalled(&payload).stored());
         self.held(payload).is_some() && self.marked_corrupt.insert(payload)
     }
     pub fn is_named(&self, payload: PayloadId) -> bool {
@@ -441,6 +449,7 @@ impl Index {
     pub fn forget(&mut self, count: usize) -> bool {
         self.keys.shrink_to((0, 0), count, |_| true)
             | self.payloads.shrink_to((0, 0), count, |_| true)
+            | self.checksums.shrink_to((0, 0), count, |_| true)
             | self.tree.forget(count)
     }
 }

@@ -221,6 +221,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         verify_small(payload, &shard, BlockIndex(0)).map(|_| shard)
     }
 
+    /// Reads blocks of one run, with their checksums. A read from the start of the run never uses
+    /// cached checksums. Healing and verification read that way, so they see what the device holds.
     pub(super) async fn read_run(
         self: &Rc<Self>,
         payload: PayloadId,
@@ -228,8 +230,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         blocks: u64,
     ) -> Result<Reply> {
         self.load_payload_row(payload).await?;
-        let run = first_block / RUN_BLOCKS;
-        let (start, run_blocks, wait_for, _pin) = {
+        let (run, from) = (first_block / RUN_BLOCKS, first_block % RUN_BLOCKS);
+        let (start, run_blocks, cached, wait_for, _pin) = {
             let mut state = self.state.borrow_mut();
             let held = state.index.held(payload);
             let (data_blocks, extents) = match held.map(|held| &held.place) {
@@ -250,11 +252,43 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if !is_last {
                 state.readers.note(payload, self.runtime.now());
             }
-            (start, run_blocks, mutation, self.pin(&mut state, start))
+            let cached = match from {
+                0 => None,
+                _ => state.index.cached_checksums(payload, run, from..from + blocks),
+            };
+            (start, run_blocks, cached, mutation, self.pin(&mut state, start))
         };
         self.durable(wait_for).await?;
         let location = RunLocation { payload, run, start, run_blocks };
-        location.read(&*self.storage, first_block % RUN_BLOCKS, blocks).await.map(Reply::Run)
+        if let Some(checksums) = cached {
+            let buffer = location.read(&*self.storage, 1 + from, blocks).await?;
+            let read = RunRead { buffer, data_start_blocks: 0, checksums, crcs: None };
+            return Ok(Reply::Run(read));
+        }
+        self.read_with_checksum_block(location, from, blocks).await.map(Reply::Run)
+    }
+
+    /// Reads the checksum block and `blocks` data blocks: in one read, or in two concurrent ones.
+    async fn read_with_checksum_block(
+        &self,
+        location: RunLocation,
+        from: u64,
+        blocks: u64,
+    ) -> Result<RunRead> {
+        let read = |first, blocks| location.read(&*self.storage, first, blocks);
+        let (head, buffer, data_start_blocks) = if from <= READ_GAP_BLOCKS {
+            (None, read(0, 1 + from + blocks).await?, 1 + from)
+        } else {
+            let (head, data) = futures_util::join!(read(0, 1), read(1 + from, blocks));
+            (Some(head?), data?, 0)
+        };
+        let block = location.parse(&head.as_ref().unwrap_or(&buffer)[..BLOCK_BYTES])?;
+        // A whole run needs no separate read for its checksums, and scans would evict what ranges need.
+        if blocks < location.run_blocks {
+            self.state.borrow_mut().index.cache_checksums(block, location.start);
+        }
+        let checksums = block.checksums(from..from + blocks);
+        Ok(RunRead { buffer, data_start_blocks, checksums, crcs: None })
     }
 
     pub(super) fn pin(self: &Rc<Self>, state: &mut State, at: BlockIndex) -> Pin<R, S> {
@@ -273,32 +307,21 @@ struct RunLocation {
 }
 
 impl RunLocation {
-    /// Reads the checksum block and `blocks` data blocks: in one read, or in two concurrent ones.
-    async fn read(self, storage: &impl Storage, from: u64, blocks: u64) -> Result<RunRead> {
-        let read = |at, blocks| storage.read(at, Buffer::unwritten(BlockCount(blocks)));
-        if from <= READ_GAP_BLOCKS {
-            let (buffer, result) = read(self.start, 1 + from + blocks).await;
-            result?;
-            let checksums = self.checksums(&buffer[..BLOCK_BYTES], from, blocks)?;
-            return Ok(RunRead { buffer, data_start_blocks: 1 + from, checksums, crcs: None });
-        }
-        let head = read(self.start, 1);
-        let data = read(self.start.plus(BlockCount(1 + from)), blocks);
-        let ((head, head_result), (buffer, result)) = futures_util::join!(head, data);
-        head_result.and(result)?;
-        let checksums = self.checksums(&head, from, blocks)?;
-        Ok(RunRead { buffer, data_start_blocks: 0, checksums, crcs: None })
+    /// Reads `blocks` blocks from `first` on. Block 0 is the checksum block.
+    async fn read(self, storage: &impl Storage, first: u64, blocks: u64) -> Result<Buffer> {
+        let at = self.start.plus(BlockCount(first));
+        let (buffer, result) = storage.read(at, Buffer::unwritten(BlockCount(blocks))).await;
+        result.map(|()| buffer)
     }
 
-    /// The checksums in `block`, if it is the checksum block of this run.
-    fn checksums(&self, block: &[u8], from: u64, blocks: u64) -> Result<Box<[u64]>> {
+    /// Fails unless `block` is the checksum block of this run.
+    fn parse(self, block: &[u8]) -> Result<RunChecksums<'_>> {
         let parsed = RunChecksums::parse(block).ok().filter(|parsed| {
             parsed.payload() == self.payload
                 && parsed.run() == self.run
                 && parsed.blocks() == self.run_blocks
         });
-        let parsed = parsed.ok_or(Error::Corrupt { what: "checksum block", at: self.start })?;
-        Ok(parsed.checksums(from..from + blocks))
+        parsed.ok_or(Error::Corrupt { what: "checksum block", at: self.start })
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | changes since the last checkpoint, with small payloads | checkpoint at 1/4, writes wait at 5/8 |
 //! | recently used keys and payloads | 1/8, and hardly more entries than the drive has |
+//! | checksum blocks of recent ranges | 1/16 |
 //! | pieces being built, borrowed pages | 1/8 |
 //! | page cache | the remainder |
 
@@ -183,6 +184,7 @@ impl Index {
         is_beyond |= self.payloads.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
             entry.held.as_ref().is_none_or(|held| held.mutation <= durable)
         });
+        is_beyond |= self.checksums.shrink_to((recent.0, u64::MAX), LOOKED_AT_ONCE, |_| true);
         let usable = self.memory_limit - self.memory_limit / 8;
         let for_pages = usable.saturating_sub(self.bytes_beside_pages());
         is_beyond |= self.tree.cache_mut().shrink_to(for_pages, LOOKED_AT_ONCE);
@@ -202,7 +204,7 @@ impl Index {
 
     fn bytes_beside_pages(&self) -> u64 {
         let pieces = self.tree.runs().piece_count() as u64 * BYTES_OF_PIECE;
-        let recent = self.keys.bytes() + self.payloads.bytes();
+        let recent = self.keys.bytes() + self.payloads.bytes() + self.checksums.bytes();
         self.changed_bytes() + recent + pieces + self.counts.memory_bytes()
     }
 

@@ -3,6 +3,7 @@
 
 mod calls;
 mod capacity;
+mod checksum_cache;
 mod client;
 mod compaction;
 mod crash;
