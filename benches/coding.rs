@@ -46,7 +46,7 @@ impl Measurement {
 
 fn main() {
     let mut measurements = vec![run_checksums(), crc_of_body()];
-    for (data, parity, unit_bytes) in [(2, 2, 128 << 10), (12, 4, 64 << 10)] {
+    for (data, parity, unit_bytes) in [(2, 2, 128 << 10), (12, 4, 256 << 10)] {
         measurements.push(encode(data, parity, unit_bytes));
     }
     for lost in [1, 4] {

@@ -28,6 +28,7 @@ pub struct Handle<S> {
     scope: KeyScope,
     encryption: Option<Rc<RequestedEncryption>>,
     is_anonymous: bool,
+    is_verifying: bool,
     preview: Option<Rc<Preview>>,
 }
 
@@ -49,6 +50,7 @@ impl<S> Handle<S> {
             scope: KeyScope::System,
             encryption: None,
             is_anonymous: false,
+            is_verifying: false,
             preview: None,
         }
     }
@@ -60,6 +62,7 @@ impl<S> Handle<S> {
             scope: self.scope,
             encryption: self.encryption.clone(),
             is_anonymous: self.is_anonymous,
+            is_verifying: self.is_verifying,
             preview: self.preview.clone(),
         }
     }
@@ -93,6 +96,12 @@ impl<S> Handle<S> {
         Self { is_anonymous, ..self }
     }
 
+    /// A handle whose reads of objects check what the drives hold, and so use no cached manifest.
+    #[must_use]
+    pub fn for_verification(self) -> Self {
+        Self { is_verifying: true, ..self }
+    }
+
     /// A handle for one write, which offers its expected result to `preview`.
     #[must_use]
     pub fn with_preview(&self, preview: &Rc<Preview>) -> Self {
@@ -113,5 +122,9 @@ impl<S> Handle<S> {
 
     pub(crate) fn is_anonymous(&self) -> bool {
         self.is_anonymous
+    }
+
+    pub(crate) fn is_verifying(&self) -> bool {
+        self.is_verifying
     }
 }

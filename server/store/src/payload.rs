@@ -13,6 +13,7 @@ use crate::handle::Handle;
 use crate::sets::ErasureSets;
 use crate::shared_memory::{Account, SharedMemory};
 use admission::Admission;
+use manifest_cache::ManifestCache;
 use pace::Pace;
 use read::WindowCounts;
 use tier::TierTransport;
@@ -24,9 +25,11 @@ pub(crate) mod body;
 mod decode;
 pub(crate) mod heal;
 pub(crate) mod layout;
+mod manifest_cache;
 mod manifests;
 pub mod minio;
 pub mod pace;
+mod prefetch;
 pub mod read;
 pub(crate) mod rebuild;
 pub mod tier;
@@ -45,6 +48,7 @@ pub struct PayloadState {
     /// When a slow download last gave back its memory.
     released_at: Cell<Option<Moment>>,
     windows: RefCell<WindowCounts>,
+    manifests: RefCell<ManifestCache>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
     tier_stats: RefCell<BTreeMap<String, TierStats>>,
@@ -61,6 +65,7 @@ impl PayloadState {
             anonymous_budget: read_budget.half(),
             released_at: Cell::default(),
             windows: RefCell::default(),
+            manifests: RefCell::default(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
             tier_stats: RefCell::default(),

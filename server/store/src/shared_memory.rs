@@ -30,6 +30,7 @@ pub enum Purpose {
     /// Users and policies, which every request needs. No other cache may displace them.
     IdentityCaches,
     VersionCaches,
+    ManifestCaches,
     /// What workers can find again in a later pass.
     WorkerLists,
     /// Traces and log lines that wait for their subscribers.
@@ -50,6 +51,7 @@ impl Purpose {
             // These may stay idle for long, so each takes only half of what the others leave.
             Self::IdentityCaches
             | Self::VersionCaches
+            | Self::ManifestCaches
             | Self::WorkerLists
             | Self::Streams
             | Self::Events => used + bytes + grown <= capacity / 4,

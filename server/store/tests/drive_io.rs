@@ -3,23 +3,28 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::request::{Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Random, Spawn};
+use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::sim::{IoCounts, Latency, SimDisk, SimRuntime, SimStorage, Simulation};
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
-use basalt_store::api::{Body, Condition, Put, StorageClass};
-use basalt_store::{BytesSource, ClassParity, Deployment, LOST_AFTER, PART_BYTES_MIN, Span, Store};
+use basalt_store::api::{Body, Condition, PartName, Put, StorageClass};
+use basalt_store::{
+    BytesSource, ClassParity, Deployment, LOST_AFTER, ObjectBody, PART_BYTES_MIN, Span, Store,
+};
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 const DRIVES: u8 = 16;
 const DEPLOYMENT: DeploymentId = DeploymentId(7);
 const BUCKET: &str = "bucket";
 const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
 
 /// How a drive fails its shard reads.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +41,9 @@ struct Set {
     drives: Vec<Rc<Drive<SimRuntime, SimStorage>>>,
     shard_requests: Rc<Cell<u64>>,
     faults: [Option<Fault>; DRIVES as usize],
+    /// The simulated time that the network adds to each request.
+    round_trip: Duration,
+    read_budget_bytes: u64,
 }
 
 impl Mailbox for Set {
@@ -64,7 +72,11 @@ impl Mailbox for Set {
             }
             let (drive, sender) = (Rc::clone(&self.drives[usize::from(index.0)]), sender.clone());
             let fault = self.faults[usize::from(index.0)];
+            let (clock, round_trip) = (self.runtime.clone(), self.round_trip);
             self.runtime.spawn(async move {
+                if !round_trip.is_zero() {
+                    clock.sleep(round_trip).await;
+                }
                 let mut reply = drive.handle(request).await;
                 if let (Reply::Run(run), Some(fault)) = (&mut reply, fault) {
                     match fault {
@@ -112,7 +124,25 @@ impl Set {
             disks.push(disk);
             drives.push(drive);
         }
-        Self { runtime, disks, drives, shard_requests: Rc::default(), faults: [None; _] }
+        Self {
+            runtime,
+            disks,
+            drives,
+            shard_requests: Rc::default(),
+            faults: [None; _],
+            round_trip: Duration::ZERO,
+            read_budget_bytes: 64 * MIB,
+        }
+    }
+
+    /// Reopens the drives, so that they have nothing cached.
+    async fn restart(mut self) -> Self {
+        for (drive, disk) in self.drives.iter_mut().zip(&self.disks) {
+            drive.close().await.expect("closed");
+            let storage = disk.open(&self.runtime);
+            *drive = Drive::open(self.runtime.clone(), storage).await.expect("opened");
+        }
+        self
     }
 
     fn store(&self) -> Store {
@@ -125,7 +155,7 @@ impl Set {
             parity: vec![ClassParity { standard: 4, reduced_redundancy: 1 }],
             part_bytes_min: PART_BYTES_MIN,
             lost_after: LOST_AFTER,
-            admitted_bytes_max: 64 << 20,
+            admitted_bytes_max: self.read_budget_bytes,
         };
         Store::new(self.clone(), self.runtime.clone(), deployment)
     }
@@ -186,10 +216,30 @@ async fn put(store: &Store, key: u64, body: &Bytes) {
     Box::pin(store.objects().put(put, &mut BytesSource::new(body.clone()))).await.expect("stored");
 }
 
-async fn get_and_compare(store: &Store, key: u64, body: &Bytes, start: u64, length: u64) {
-    let (key, span) = (key.to_string().into(), Span { start, end: start + length });
+/// Uploads `body` in parts of `part_bytes`.
+async fn upload(store: &Store, key: u64, body: &Bytes, part_bytes: u64) {
+    let (uploads, key) = (store.uploads(), key.to_string().into());
+    let id = uploads.create(BUCKET, &key, Default::default()).await.expect("created");
+    let mut parts = Vec::new();
+    for (number, part) in (1..).zip(body.chunks(part_bytes as usize)) {
+        let (size, mut source) = (part.len() as u64, BytesSource::new(body.slice_ref(part)));
+        let stored = Box::pin(uploads.put_part(BUCKET, &key, &id, number, size, &mut source)).await;
+        let etag = stored.expect("stored").etag.to_string();
+        parts.push(PartName { number, etag, checksums: Vec::new() });
+    }
+    let (condition, claims) = Default::default();
+    uploads.complete(BUCKET, &key, &id, &parts, condition, &claims).await.expect("completed");
+}
+
+async fn open(store: &Store, key: u64, span: Span) -> ObjectBody {
+    let key = key.to_string().into();
     let (_, read) = store.objects().get(BUCKET, &key, None, |_| Some(span)).await.expect("found");
-    let (mut read, mut received) = (read.expect("a body"), Vec::new());
+    read.expect("a body")
+}
+
+async fn get_and_compare(store: &Store, key: u64, body: &Bytes, start: u64, length: u64) {
+    let span = Span { start, end: start + length };
+    let (mut read, mut received) = (open(store, key, span).await, Vec::new());
     while let Some(bytes) = read.next().await.expect("readable") {
         received.extend_from_slice(&bytes);
     }
@@ -248,7 +298,7 @@ fn ranges_stay_within_their_drive_io() {
         let body = set.random_body(10 << 20);
         put(&store, 0, &body).await;
         for (kib, limits) in
-            [(16, [2, 3, 30]), (64, [2, 4, 85]), (256, [5, 10, 310]), (1024, [12, 23, 1150])]
+            [(16, [2, 2, 26]), (64, [2, 2, 72]), (256, [2, 2, 270]), (1024, [6, 6, 1050])]
         {
             let gets = async {
                 for number in 0..RANGES {
@@ -264,8 +314,8 @@ fn ranges_stay_within_their_drive_io() {
 fn ranges_are_exact_with_up_to_four_faulty_drives() {
     on_new_set(async |set, store| {
         let below = |limit| set.runtime.random_u64() % limit;
-        // A short last stripe, a whole one, and two runs.
-        for size in [800_001, 1536 * KIB, 13_000_000] {
+        // A short stripe, two whole ones, and two runs with a short last stripe.
+        for size in [800_001, 6 * MIB, 13_000_000] {
             let body = set.random_body(size);
             put(&store, size, &body).await;
             for _ in 0..200 {
@@ -275,11 +325,125 @@ fn ranges_are_exact_with_up_to_four_faulty_drives() {
                     faulty.faults[below(DRIVES.into()) as usize] = Some(fault);
                 }
                 let step = [1, 64 * KIB][below(2) as usize];
-                let start = (size - 1 - below(size.min(2 << 20))) / step * step;
-                let length = (1 + below(KIB << below(12))).next_multiple_of(step).min(size - start);
+                let start = (size - 1 - below(size.min(4 * MIB))) / step * step;
+                let length = (1 + below(KIB << below(13))).next_multiple_of(step).min(size - start);
                 // A new store does not know yet which drives to avoid.
                 get_and_compare(&faulty.store(), size, &body, start, length).await;
             }
+        }
+    });
+}
+
+#[test]
+fn a_degraded_range_rebuilds_only_the_blocks_that_it_needs() {
+    const UNIT: u64 = 256 * KIB;
+    on_new_set(async |set, store| {
+        let body = set.random_body(6 * MIB);
+        put(&store, 0, &body).await;
+        let object = store.objects().object(BUCKET, &"0".into(), None, false).await.unwrap();
+        let mut faulty = set.clone();
+        faulty.faults[usize::from(object.record.payload(0).drive_of(11).0)] = Some(Fault::Offline);
+        // Each range has 8 KiB on that drive: within its piece, at its start, and at the end of the stripe.
+        for (start, kib, limit) in [
+            (11 * UNIT + 128 * KIB, 8, 160),
+            (7 * UNIT + 8 * KIB, 1024, 1450),
+            (12 * UNIT - 8 * KIB, 16, 180),
+        ] {
+            // The first read finds that the drive is offline, and the second plans for it.
+            let store = faulty.store();
+            for limits in [[18, 30, 2 * limit], [13, 13, limit]] {
+                let get = get_and_compare(&store, 0, &body, start, kib * KIB);
+                check_row("range", kib, set.cost(reads, 1, get).await, limits);
+            }
+            assert_eq!(store.payload_io().windows().rebuilt_missing, 2);
+        }
+    });
+}
+
+#[test]
+fn ranges_of_an_object_with_a_manifest_stay_within_their_drive_io() {
+    const RANGES: u64 = 64;
+    on_new_set(async |set, store| {
+        let (size, body) = (100 * MIB, set.random_body(100 * MIB));
+        upload(&store, 0, &body, 5 * MIB).await;
+        let set = set.restart().await;
+        let store = set.store();
+        let cost =
+            |start, length| set.cost(reads, 1, get_and_compare(&store, 0, &body, start, length));
+        // The first request loads the manifest and the index pages.
+        cost(0, 8).await;
+        check_row("tail", 0, cost(size - 8, 8).await, [1, 2, 8]);
+        check_row("tail", 0, cost(size - 8, 8).await, [1, 1, 4]);
+        check_row("range", 1024, cost(51 * MIB + 100_000, MIB).await, [5, 10, 1100]);
+        // These also cover short stripes and the ends of parts. The second round has cached checksums.
+        for limits in [[7, 10, 1100], [7, 7, 1060]] {
+            let gets = async {
+                for number in 0..RANGES {
+                    get_and_compare(&store, 0, &body, number * 1_600_033, MIB).await;
+                }
+            };
+            check_row("range", 1024, set.cost(reads, RANGES, gets).await, limits);
+        }
+
+        let (objects, key) = (store.objects(), "0".into());
+        let object = objects.object(BUCKET, &key, None, false).await.unwrap();
+        for (objects, requests) in [(objects.clone(), 0), (objects.for_verification(), 12)] {
+            let list = async { assert_eq!(objects.parts_of(&object).await.unwrap().len(), 20) };
+            assert_eq!(set.cost(reads, 1, list).await[0], requests);
+        }
+        let for_healing = async {
+            store.payload_io().payloads_of(&object.key, &object.record).await.unwrap();
+        };
+        assert_eq!(set.cost(reads, 1, for_healing).await[0], 12);
+    });
+}
+
+#[test]
+fn an_object_in_parts_streams_within_a_round_trip_of_a_single_part() {
+    on_new_set(async |set, store| {
+        let body = set.random_body(40 * MIB);
+        put(&store, 1, &body).await;
+        upload(&store, 8, &body, 5 * MIB).await;
+        let set = Set { round_trip: Duration::from_millis(40), ..set.restart().await };
+        let store = set.store();
+        // The first request also reads the bucket.
+        get_and_compare(&store, 1, &body, 0, 1).await;
+        let round_trips = async |key| {
+            let began = set.runtime.now();
+            get_and_compare(&store, key, &body, 0, 40 * MIB).await;
+            set.runtime.now().since(began).as_micros() / set.round_trip.as_micros()
+        };
+        let (single, in_parts) = (round_trips(1).await, round_trips(8).await);
+        println!("40 MiB: {single} round trips in one part, {in_parts} in eight");
+        assert!(in_parts <= 7 && in_parts <= single + 1);
+    });
+}
+
+#[test]
+fn prefetched_parts_yield_to_slow_clients_and_small_budgets() {
+    on_new_set(async |set, store| {
+        let (size, body) = (20 * MIB, set.random_body(20 * MIB));
+        upload(&store, 0, &body, 5 * MIB).await;
+
+        let mut read = open(&store, 0, Span { start: 0, end: size }).await;
+        let mut at = read.next().await.unwrap().unwrap().len();
+        assert!(store.admitted_bytes() >= size, "all parts are prefetched");
+        while at < body.len() {
+            assert!(read.release().await);
+            assert_eq!(store.admitted_bytes(), 0);
+            let bytes = read.next().await.unwrap().unwrap();
+            assert!(bytes == body[at..][..bytes.len()], "wrong bytes at {at}");
+            at += bytes.len();
+            // A window of 64 KiB is rounded up to whole blocks.
+            assert!(store.admitted_bytes() <= 72 * KIB, "a long window at {at}");
+        }
+        drop(read);
+
+        for budget in [MIB, 8 * MIB, 16 * MIB] {
+            let store = Set { read_budget_bytes: budget, ..set.clone() }.store();
+            let get = |number| get_and_compare(&store, 0, &body, number * MIB, size - number * MIB);
+            join_all((0..6).map(get)).await;
+            assert_eq!(store.admitted_bytes(), 0);
         }
     });
 }

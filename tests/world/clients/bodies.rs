@@ -94,7 +94,8 @@ impl Client {
             run,
             run + 1,
             2 * run + 4097,
-            3 * run - 1,
+            // Just beyond one stripe of 12+4.
+            3 * run + 4095,
         ];
         let drawn = match self.prng.below(10) {
             0..5 => self.prng.below(COPY_BYTES_MAX),

@@ -13,7 +13,7 @@ use basalt_store::format::minio_stub::MinioStub;
 use basalt_store::minio::records;
 use basalt_store::object::get::Object;
 use basalt_store::payload::minio::next_decoded;
-use basalt_store::{Hasher, Span};
+use basalt_store::{Hasher, Objects, Span};
 use md5::{Digest, Md5};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -108,8 +108,7 @@ impl VersionCopy<'_> {
 
     /// `None` if the response is not the version's. The stored bytes that it reads go to `hashes`.
     async fn get(&self, object: &Object, hashes: &SharedHashes) -> Result<Option<Evidence>> {
-        let (objects, version, keys) =
-            (self.of.home.objects(), self.version, self.of.deployment.keys());
+        let (objects, version, keys) = (self.objects(), self.version, self.of.deployment.keys());
         let info = objects.info_of(object);
         if (info.size, (info.etag.md5, info.etag.parts)) != (version.size, version.etag(keys)?) {
             return Ok(None);
@@ -127,6 +126,10 @@ impl VersionCopy<'_> {
         Ok(has_key.then_some(Evidence::None))
     }
 
+    fn objects(&self) -> Objects {
+        self.of.home.objects().for_verification()
+    }
+
     fn has_parts(&self, served: &[ObjectPart]) -> bool {
         let served = served.iter().map(|part| (part.number, part.span.end - part.span.start));
         served.eq(self.version.encoding.parts.iter().map(|part| (part.number, part.size)))
@@ -139,7 +142,7 @@ impl VersionCopy<'_> {
         hashes: &SharedHashes,
     ) -> Result<Option<Evidence>> {
         let whole = Span { start: 0, end: info.size };
-        let mut body = self.of.home.objects().body(object.clone(), whole).await?;
+        let mut body = self.objects().body(object.clone(), whole).await?;
         let (of_stored, offset) = (hashes.clone(), self.descriptor_bytes());
         body.observe_stored_bytes(Box::new(move |at, bytes| {
             of_stored.borrow_mut().update(offset + at, bytes);
@@ -170,7 +173,7 @@ impl VersionCopy<'_> {
     async fn hash_payloads(&self, object: &Object, hashes: &SharedHashes, end: u64) -> Result<()> {
         let mut start = hashes.borrow().hashed;
         if start < end {
-            let mut body = self.of.home.objects().raw_body(object, Span { start, end }).await?;
+            let mut body = self.objects().raw_body(object, Span { start, end }).await?;
             while let Some(bytes) = body.next().await? {
                 hashes.borrow_mut().update(start, &bytes);
                 start += bytes.len() as u64;

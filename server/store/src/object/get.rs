@@ -110,7 +110,7 @@ impl Objects {
                 Box::pin(data.manifest(&payload_io)).await?.map(|manifest| manifest.parts)
             }
             (None, _) if record.form() == PayloadForm::Manifest => {
-                Some(payload_io.whole_manifest(key, &record.payload(0)).await?.parts)
+                Some(payload_io.cached_manifest(key, &record.payload(0)).await?.parts.clone())
             }
             (_, table) => table,
         })
@@ -242,12 +242,7 @@ impl Objects {
         }
         match tier {
             Some(stub) => Box::pin(body.on_tier(record, stub, span)).await,
-            None => body.on_drives(
-                self.payload_io().parts_payloads(key, record).await?,
-                copy,
-                record.size(),
-                span,
-            ),
+            None => body.of_record(record, copy, span).await,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use basalt_engine::drive::READ_GRACE_PERIOD;
-use basalt_engine::record::{Kind, Layout, Record};
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use futures_util::future::{Either, join};
 
 use super::PayloadIo;
 use super::minio::{MinioBody, StoredObserver};
+use super::prefetch::Prefetched;
 use super::read::{PayloadReader, ReadAdmission};
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
@@ -35,6 +36,7 @@ pub struct ObjectBody {
     bytes: Option<Bytes>,
     current: Option<PayloadReader>,
     later: VecDeque<(Layout, Span)>,
+    prefetched: Prefetched,
     /// When drives were last asked to keep the remaining payloads. `None` before the first read.
     kept: Option<Moment>,
     /// When they last confirmed it.
@@ -73,6 +75,7 @@ impl ObjectBody {
             bytes: None,
             current: None,
             later: VecDeque::new(),
+            prefetched: Prefetched::default(),
             kept: None,
             confirmed: None,
             turn: ReadAdmission::default(),
@@ -108,10 +111,24 @@ impl ObjectBody {
         Self { bytes: Some(copy.slice(span.start as usize..span.end as usize)), ..self }
     }
 
+    /// Bytes `span` of an object whose payloads `record` lists, directly or in a manifest.
+    pub(crate) async fn of_record(
+        self,
+        record: &Record,
+        copy: Option<Bytes>,
+        span: Span,
+    ) -> Result<Self> {
+        if record.form() != PayloadForm::Manifest {
+            return self.on_drives(record.payloads(), copy, record.size(), span);
+        }
+        let manifest = self.payload_io.cached_manifest(&self.key, &record.payload(0)).await?;
+        self.on_drives(manifest.payloads.iter().cloned(), copy, record.size(), span)
+    }
+
     /// Bytes `span` of an object of `size` that has these payloads.
     pub(crate) fn on_drives(
         mut self,
-        payloads: Vec<Layout>,
+        payloads: impl IntoIterator<Item = Layout>,
         copy: Option<Bytes>,
         size: u64,
         span: Span,
@@ -223,22 +240,38 @@ impl ObjectBody {
         }
         self.keep_again();
         loop {
-            if let Some(reader) = &mut self.current {
-                if let Some(bytes) = reader.next().await? {
-                    return Ok(Some(bytes));
-                }
-                self.current = None;
+            if let Some(reader) = &mut self.current
+                && let Some(bytes) = reader.next().await?
+            {
+                self.prefetched.extend(reader, &self.later);
+                return Ok(Some(bytes));
             }
-            let Some((layout, span)) = self.later.pop_front() else { return Ok(None) };
-            let (payload_io, key) = (self.payload_io.clone(), self.key.clone());
-            self.current =
-                Some(PayloadReader::new(payload_io, key, layout, span, self.turn.clone()));
-            // What follows belongs to an answer that has begun.
-            self.turn.has_begun = true;
+            if !self.start_next_payload() {
+                return Ok(None);
+            }
             if self.kept.is_none() {
                 return self.first().await;
             }
         }
+    }
+
+    /// Replaces the reader that has ended. Returns false after the last payload.
+    fn start_next_payload(&mut self) -> bool {
+        let ended = self.current.take();
+        let Some((layout, span)) = self.later.pop_front() else { return false };
+        let reader = self.current.insert(match (self.prefetched.pop(), ended) {
+            (Some(reader), _) => reader,
+            (None, Some(ended)) => ended.successor(layout, span),
+            (None, None) => {
+                let (payload_io, key) = (self.payload_io.clone(), self.key.clone());
+                PayloadReader::new(payload_io, key, layout, span, self.turn.clone())
+            }
+        });
+        if !self.later.is_empty() {
+            reader.prefetch();
+            self.prefetched.extend(reader, &self.later);
+        }
+        true
     }
 
     /// The first bytes of the first payload, where all others are there as well.
@@ -268,9 +301,7 @@ impl PayloadIo {
         let body = ObjectBody::of(self, key);
         match copy {
             Some(copy) => Ok(body.in_memory(&copy, span)),
-            None => {
-                body.on_drives(self.parts_payloads(key, record).await?, None, record.size(), span)
-            }
+            None => body.of_record(record, None, span).await,
         }
     }
 }
@@ -295,6 +326,7 @@ impl Body for ObjectBody {
             }
             (self.kept, self.confirmed) = (Some(now), Some(now));
         }
+        self.prefetched = Prefetched::default();
         self.current.as_mut().map(PayloadReader::release).is_some()
     }
 

@@ -4,8 +4,8 @@
 //! on arrival. It is thus loaded from memory once and is still in the CPU cache when sent. A shard
 //! that is corrupt in one stripe remains usable in the next.
 //!
-//! A range first reads only the blocks that it covers. A rebuild needs the same blocks of k shards,
-//! so such trimmed shards are then read again.
+//! A range reads only the blocks that it covers. If a shard must be rebuilt, k others are also read
+//! at the blocks that the range needs of that shard, and only those blocks are rebuilt.
 //!
 //! Invariant: unverified bytes are never returned or used for a rebuild.
 
@@ -13,7 +13,7 @@ use basalt_engine::record::Layout;
 use basalt_engine::subset::ShardSet;
 use bytes::Bytes;
 
-use super::window::{Unverified, Window, rebuild};
+use super::window::{SLICE_BYTES, Unverified, Window, rebuild};
 use crate::span::Span;
 
 pub(super) struct WindowShards {
@@ -22,9 +22,8 @@ pub(super) struct WindowShards {
     pub wanted: ShardSet,
     /// Those of which anything was rebuilt.
     pub rebuilt: ShardSet,
-    /// The shards of which less than the window is read. Empty before any other than the wanted
-    /// shards is read.
-    pub trimmed: ShardSet,
+    /// The bytes that are read of every shard, and can therefore be rebuilt.
+    common: Option<Span>,
     shards: Vec<Option<Unverified>>,
     /// The next byte of the payload to give out.
     at: u64,
@@ -49,7 +48,7 @@ impl WindowShards {
             window,
             wanted: window.data_shards(layout),
             rebuilt: ShardSet::EMPTY,
-            trimmed: ShardSet::EMPTY,
+            common: layout.is_small().then_some(window.shard),
             shards: (0..layout.shards()).map(|_| None).collect(),
             at: window.span.start,
             stripe: Span { start: 0, end: 0 },
@@ -58,25 +57,42 @@ impl WindowShards {
         }
     }
 
-    /// Limits the wanted shards to the blocks that hold the window's bytes.
-    pub(super) fn trim(&mut self, layout: &Layout) {
-        let is_shorter = |shard: &usize| self.window.trimmed_to(layout, *shard) != self.window;
-        self.trimmed = self.wanted.iter().filter(is_shorter).collect();
-    }
-
-    /// Undoes [`Self::trim`], and returns the received shards that it had to discard.
-    pub(super) fn untrim(&mut self) -> ShardSet {
-        let discarded = std::mem::replace(&mut self.trimmed, ShardSet::EMPTY) & self.came();
-        discarded.iter().for_each(|shard| self.shards[shard] = None);
-        discarded
+    /// The bytes of a wanted shard that the window returns, in whole blocks.
+    fn needed_of(&self, layout: &Layout, shard: usize) -> Span {
+        self.window.trimmed_to(layout, shard).shard
     }
 
     /// The part of the window that is read of `shard`.
     pub(super) fn window_of(&self, layout: &Layout, shard: usize) -> Window {
-        match self.trimmed.contains(shard) {
-            true => self.window.trimmed_to(layout, shard),
-            false => self.window,
-        }
+        let needed = self.wanted.contains(shard).then(|| self.needed_of(layout, shard));
+        let read = needed.into_iter().chain(self.common).reduce(Span::hull);
+        Window { shard: read.unwrap_or(self.window.shard), ..self.window }
+    }
+
+    /// The memory that reading `shards` takes.
+    pub(super) fn bytes_of(&self, layout: &Layout, shards: ShardSet) -> u64 {
+        shards.iter().map(|shard| self.window_of(layout, shard).shard_bytes() as u64).sum()
+    }
+
+    /// Whether enough is read of each shard to rebuild the wanted shards `lacking` from k of them.
+    pub(super) fn can_rebuild(&self, layout: &Layout, lacking: ShardSet) -> bool {
+        let is_covered =
+            |shard| self.common.is_some_and(|it| it.covers(self.needed_of(layout, shard)));
+        lacking.iter().all(is_covered)
+    }
+
+    /// Extends what is read of each shard so that the wanted shards `lacking` can be rebuilt. Returns
+    /// the shards that this affects, and discards what was received of them.
+    pub(super) fn prepare_rebuild(&mut self, layout: &Layout, lacking: ShardSet) -> ShardSet {
+        let needed = lacking.iter().map(|shard| self.needed_of(layout, shard));
+        let Some(common) = needed.chain(self.common).reduce(Span::hull) else {
+            return ShardSet::EMPTY;
+        };
+        let is_short = |shard: &usize| !self.window_of(layout, *shard).shard.covers(common);
+        let short: ShardSet = (0..layout.shards()).filter(is_short).collect();
+        short.iter().for_each(|shard| self.shards[shard] = None);
+        self.common = Some(common);
+        short
     }
 
     pub(super) fn add(&mut self, shard: usize, came: Unverified) {
@@ -92,11 +108,12 @@ impl WindowShards {
         self.came() - self.wrong
     }
 
-    /// The next piece; `None` at the window's end.
+    /// The next bytes; `None` at the window's end.
     pub(super) fn next(&mut self, layout: &Layout) -> Result<Option<Bytes>, DecodeBlocker> {
         let piece = self.window.piece_at(layout, self.at);
-        let piece =
-            piece.and_then(|piece| self.window_of(layout, piece.shard).piece_at(layout, self.at));
+        let piece = piece.and_then(|piece| {
+            self.window.trimmed_to(layout, piece.shard).piece_at(layout, self.at)
+        });
         let Some(piece) = piece else { return Ok(None) };
         if piece.stripe != self.stripe {
             (self.stripe, self.wrong) = (piece.stripe, ShardSet::EMPTY);
@@ -105,10 +122,14 @@ impl WindowShards {
         if self.usable().contains(piece.shard) {
             self.verify(layout, piece.shard)?;
         } else if self.sound[piece.shard].is_none() {
-            self.rebuild(layout)?;
+            self.rebuild(layout, piece.shard)?;
         }
-        self.at += piece.within.len() as u64;
-        Ok(Some(self.sound[piece.shard].as_ref().expect("it was seen to").slice(piece.within)))
+        let mut within = piece.within;
+        if within.len() >= 2 * SLICE_BYTES {
+            within.end = within.start + SLICE_BYTES;
+        }
+        self.at += within.len() as u64;
+        Ok(Some(self.sound[piece.shard].as_ref().expect("it was seen to").slice(within)))
     }
 
     fn verify(&mut self, layout: &Layout, shard: usize) -> Result<(), DecodeBlocker> {
@@ -123,16 +144,18 @@ impl WindowShards {
         Ok(())
     }
 
-    /// Rebuilds all that is wanted of the stripe and not there, in one pass.
-    fn rebuild(&mut self, layout: &Layout) -> Result<(), DecodeBlocker> {
+    /// Rebuilds the present stripe of `shard`. Other missing shards of which the same blocks are needed
+    /// are rebuilt in the same pass.
+    fn rebuild(&mut self, layout: &Layout, shard: usize) -> Result<(), DecodeBlocker> {
         let (usable, needed) = (self.usable(), usize::from(layout.data_shards));
-        if usable.len() < needed {
+        if usable.len() < needed || !self.can_rebuild(layout, ShardSet::one(shard)) {
             return Err(DecodeBlocker::Short);
         }
-        assert!(self.trimmed.is_empty(), "a rebuild needs the same blocks of all shards");
         usable.iter().take(needed).try_for_each(|shard| self.verify(layout, shard))?;
-        let missing = (self.wanted - usable).iter().filter(|shard| self.sound[*shard].is_none());
-        let missing: ShardSet = missing.collect();
+        let is_missing = |shard: &usize| {
+            self.sound[*shard].is_none() && self.needed_of(layout, *shard).covers(self.stripe)
+        };
+        let missing: ShardSet = (self.wanted - usable).iter().filter(is_missing).collect();
         let length = (self.stripe.end - self.stripe.start) as usize;
         for (shard, bytes) in rebuild(layout, &self.sound, missing, length) {
             self.sound[shard] = Some(bytes);
@@ -175,6 +198,7 @@ mod tests {
         codec_for(layout.codec).expect("known").encode(&[&first, &second], &mut [&mut parity]);
         let window = Window::run(&layout, 0);
         let mut gathered = WindowShards::new(&layout, window);
+        gathered.prepare_rebuild(&layout, gathered.wanted);
         for (shard, bytes) in [first, second, parity].iter().enumerate() {
             let blocks = layout.shard_blocks().0;
             let mut buffer = Buffer::zeroed(BlockCount(1 + blocks));

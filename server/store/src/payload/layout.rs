@@ -22,11 +22,11 @@ pub(crate) struct LayoutParams {
     pub down: DriveSet,
 }
 
-/// Bytes of object data that two windows of stripes of one stream are built for; decides the unit.
-const UNIT_BYTES_LARGE: u32 = 128 * 1024;
-const UNIT_BYTES_WIDE: u32 = 64 * 1024;
-/// Sets with more data shards than this take the smaller unit, so that a stripe stays in cache.
-const WIDE_DATA_SHARDS: u8 = 6;
+/// The stripe unit of a wide layout. A range of 1 MiB is on five of its drives.
+const UNIT_BYTES_WIDE: u32 = 256 * 1024;
+/// Such a range is on about all drives of a narrow layout anyway. Its stripes fit in the CPU cache instead.
+const UNIT_BYTES_NARROW: u32 = 128 * 1024;
+const NARROW_DATA_SHARDS_MAX: u8 = 6;
 
 pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutParams) -> Layout {
     assert!(spread.data >= 1 && spread.data + spread.parity <= spread.drives);
@@ -34,7 +34,7 @@ pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutPa
     let (codec, data_shards) = if copies { (0, 1) } else { (1, spread.data) };
     let shards = data_shards + spread.parity;
     let unit_bytes =
-        if data_shards > WIDE_DATA_SHARDS { UNIT_BYTES_WIDE } else { UNIT_BYTES_LARGE };
+        if data_shards > NARROW_DATA_SHARDS_MAX { UNIT_BYTES_WIDE } else { UNIT_BYTES_NARROW };
     Layout {
         payload,
         bytes,

@@ -1,6 +1,12 @@
 //! Lists the payloads of a record, reading its manifest if it has one.
+//!
+//! Only [`PayloadIo::cached_manifest`] uses the cache. Healing and other background work decide by
+//! whether a manifest can be read, so all other functions read it from the drives.
+
+use std::rc::Rc;
 
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, SetIndex};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
@@ -26,6 +32,20 @@ impl PayloadIo {
             let unreadable = Error::Unreadable { set: SetIndex(layout.set), short_by: 1 };
             manifest::decode(&self.whole_payload(key, layout).await?).ok_or(unreadable)
         })
+    }
+
+    /// As [`Self::whole_manifest`], for serving an object.
+    pub(crate) async fn cached_manifest(&self, key: &Key, layout: &Layout) -> Result<Rc<Manifest>> {
+        if self.is_verifying() {
+            return self.whole_manifest(key, layout).await.map(Rc::new);
+        }
+        let (cache, id) = (&self.state.manifests, layout.payload);
+        if let Some(manifest) = cache.borrow_mut().get(id, self.runtime().now()) {
+            return Ok(manifest);
+        }
+        let manifest = self.whole_manifest(key, layout).await?;
+        let pool = self.state.shared_memory.borrow();
+        Ok(cache.borrow_mut().insert(id, manifest, self.runtime().now(), &pool))
     }
 
     /// The bytes of a short payload, as they are stored.

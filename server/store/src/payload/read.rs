@@ -6,7 +6,7 @@
 //! corrupt shard is also reported to its drive for healing.
 //!
 //! A reader whose client is slow drops its windows ([`PayloadReader::release`]). It then starts again
-//! with one piece, and its windows grow for as long as the client keeps up.
+//! with a short window, and its windows grow for as long as the client keeps up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -69,8 +69,8 @@ pub struct PayloadReader {
     ahead: Span,
     /// The next byte to return.
     position: u64,
-    /// The position at which the windows were last released.
-    resumed_at: Option<u64>,
+    /// The bytes returned since the windows were last released, by earlier parts too.
+    resumed_bytes: Option<u64>,
     /// The window that is given out, and the one after it.
     current: Option<Box<WindowRead>>,
     following: Option<Box<WindowRead>>,
@@ -116,7 +116,15 @@ struct WindowRead {
     /// Shards that will not come; and those of them whose drives may have them in a moment.
     failed: ShardSet,
     away: ShardSet,
+    bytes: u64,
     _room: Option<Permit>,
+}
+
+/// The shards to request first for a window, and the memory that they take.
+struct WindowPlan {
+    gathered: WindowShards,
+    shards: ShardSet,
+    bytes: u64,
 }
 
 impl PayloadReader {
@@ -135,7 +143,7 @@ impl PayloadReader {
             layout,
             ahead: span,
             position: span.start,
-            resumed_at: None,
+            resumed_bytes: None,
             current: None,
             following: None,
             ready: VecDeque::new(),
@@ -145,6 +153,27 @@ impl PayloadReader {
         }
     }
 
+    /// The reader for the next part of the same response. It continues a slow start.
+    pub(super) fn successor(&self, layout: Layout, span: Span) -> Self {
+        let turn = ReadAdmission { has_begun: true, ..self.turn.clone() };
+        let reader = Self::new(self.payload_io.clone(), self.key.clone(), layout, span, turn);
+        Self { resumed_bytes: self.resumed_bytes, ..reader }
+    }
+
+    pub(super) fn has_requested_all(&self) -> bool {
+        self.ahead.start == self.ahead.end
+    }
+
+    /// The memory of each window that it holds.
+    pub(super) fn window_bytes(&self) -> impl Iterator<Item = u64> {
+        self.current.iter().chain(&self.following).map(|reading| reading.bytes)
+    }
+
+    /// Never true without admission, because nothing would bound the memory.
+    pub(super) fn has_plenty_of_memory(&self, bytes: u64) -> bool {
+        self.turn.admission.as_ref().is_some_and(|admission| admission.has_plenty(bytes))
+    }
+
     pub(crate) fn layout(&self) -> &Layout {
         &self.layout
     }
@@ -152,20 +181,22 @@ impl PayloadReader {
     /// The next bytes; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let bytes = self.next_piece().await?;
-        self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        let length = bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        self.position += length;
+        self.resumed_bytes = self.resumed_bytes.map(|before| before + length);
         Ok(bytes)
     }
 
     /// Drops what was read ahead. The drives must keep the payload, because it is read again.
     pub(super) fn release(&mut self) {
         (self.current, self.following, self.ready) = (None, None, VecDeque::new());
-        (self.ahead.start, self.resumed_at) = (self.position, Some(self.position));
+        (self.ahead.start, self.resumed_bytes) = (self.position, Some(0));
         self.payload_io.state.released_at.set(Some(self.payload_io.runtime().now()));
     }
 
     /// The limit of the next window while the client has not shown that it is fast.
     fn slow_start_bytes(&self) -> Option<u64> {
-        let taken = self.resumed_at.map(|resumed| (self.position - resumed) / GROWTH_DIVISOR);
+        let taken = self.resumed_bytes.map(|bytes| bytes / GROWTH_DIVISOR);
         let first = || {
             let budget = self.turn.admission.as_ref().filter(|_| !self.turn.has_begun)?;
             let since =
@@ -229,57 +260,66 @@ impl PayloadReader {
     async fn next_window(&mut self) -> Result<Option<Box<WindowRead>>> {
         if self.following.is_none()
             && let Some(window) = self.window_ahead()
+            && let Err(bytes) = self.try_begin(window)
         {
-            let room =
-                self.turn.wait(window.bytes(&self.layout), self.payload_io.runtime()).await?;
-            self.following = Some(self.begin(window, room));
+            let room = self.turn.wait(bytes, self.payload_io.runtime()).await?;
+            // Other drives may be in doubt by now.
+            self.begin(self.plan(window), room);
         }
         let next = self.following.take();
-        if self.slow_start_bytes().is_none()
-            && let Some(window) = self.window_ahead()
-            && let Some(room) = self.turn.at_once(window.bytes(&self.layout))
-        {
-            self.following = Some(self.begin(window, room));
-        }
+        self.prefetch();
         Ok(next)
     }
 
+    /// Requests the following window, unless the client may be slow or memory is short. Returns whether it did.
+    pub(super) fn prefetch(&mut self) -> bool {
+        self.following.is_none()
+            && self.slow_start_bytes().is_none()
+            && self.window_ahead().is_some_and(|window| self.try_begin(window).is_ok())
+    }
+
     fn window_ahead(&self) -> Option<Window> {
-        if self.ahead.start == self.ahead.end {
+        if self.has_requested_all() {
             return None;
         }
         if let Some(bytes) = self.slow_start_bytes() {
             return Some(Window::first(&self.layout, self.ahead, bytes));
         }
         let run = Window::first(&self.layout, self.ahead, u64::MAX);
-        let has_plenty = |admission: &Admission| admission.has_plenty(run.bytes(&self.layout));
-        Some(match self.turn.admission.as_ref().is_some_and(has_plenty) {
+        Some(match self.has_plenty_of_memory(run.bytes(&self.layout)) {
             true => run,
             false => Window::first(&self.layout, self.ahead, NARROW_BYTES),
         })
     }
 
-    fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<WindowRead> {
-        self.ahead.start = window.span.end;
-        self.payload_io.count_windows(|counts| counts.read += 1);
+    fn plan(&self, window: Window) -> WindowPlan {
         let mut gathered = WindowShards::new(&self.layout, window);
-        let shards = self.first_choice(gathered.wanted);
-        if shards == gathered.wanted {
-            gathered.trim(&self.layout);
+        let doubtful = self.avoid | self.shards_that(Lag::lagging);
+        let shards = self.first_choice(gathered.wanted, doubtful);
+        if shards != gathered.wanted {
+            gathered.prepare_rebuild(&self.layout, gathered.wanted & doubtful);
         }
+        WindowPlan { bytes: gathered.bytes_of(&self.layout, shards), gathered, shards }
+    }
+
+    /// Fails with the memory that the window needs, if that is not available at once.
+    fn try_begin(&mut self, window: Window) -> std::result::Result<(), u64> {
+        let plan = self.plan(window);
+        let room = self.turn.at_once(plan.bytes).ok_or(plan.bytes)?;
+        self.begin(plan, room);
+        Ok(())
+    }
+
+    fn begin(&mut self, WindowPlan { gathered, shards, bytes }: WindowPlan, _room: Option<Permit>) {
+        self.ahead.start = gathered.window.span.end;
+        self.payload_io.count_windows(|counts| counts.read += 1);
         let asked = self.ask(&gathered, shards);
-        Box::new(WindowRead {
-            gathered,
-            asked,
-            failed: ShardSet::EMPTY,
-            away: ShardSet::EMPTY,
-            _room,
-        })
+        let (failed, away) = (ShardSet::EMPTY, ShardSet::EMPTY);
+        self.following = Some(Box::new(WindowRead { gathered, asked, failed, away, bytes, _room }));
     }
 
     /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
-    fn first_choice(&self, wanted: ShardSet) -> ShardSet {
-        let doubtful = self.avoid | self.shards_that(Lag::lagging);
+    fn first_choice(&self, wanted: ShardSet, doubtful: ShardSet) -> ShardSet {
         if wanted.is_disjoint(doubtful) {
             return wanted;
         }
@@ -334,17 +374,21 @@ impl PayloadReader {
                 self.take(reading, drive, reply);
             }
             let usable = reading.gathered.usable();
-            if wanted.is_subset(usable) || usable.len() >= needed {
+            let can_rebuild = |lacking| reading.gathered.can_rebuild(&self.layout, lacking);
+            if wanted.is_subset(usable) || usable.len() >= needed && can_rebuild(wanted - usable) {
                 return Ok(());
             }
-            let short_by = (needed - usable.len()) as u32;
+            let short_by = needed.saturating_sub(usable.len()).max(1) as u32;
             let unreadable = Error::Unreadable { set: self.set(), short_by };
             let coming = self.layout.shards_on(reading.asked.open);
             let expected = usable | (coming - overdue - self.shards_that(Lag::lagging));
             let others = self.every() - reading.gathered.came() - reading.failed - coming;
-            // Of the wanted shards alone fewer than k may have been asked for.
-            if !wanted.is_subset(expected) && expected.len() < needed && !others.is_empty() {
-                self.ask_for_rebuild(reading, self.likeliest(others, needed - expected.len()));
+            // Of the wanted shards alone fewer than k may have been asked for, and too few blocks of each.
+            let lacking = wanted - expected;
+            let needs_more = expected.len() < needed && !others.is_empty();
+            if !lacking.is_empty() && (needs_more || !can_rebuild(lacking)) {
+                let more = self.likeliest(others, needed.saturating_sub(expected.len()));
+                self.ask_for_rebuild(reading, lacking, more);
                 since = self.payload_io.runtime().now();
                 continue;
             }
@@ -384,14 +428,16 @@ impl PayloadReader {
         }
     }
 
-    /// Requests `more` shards, and the whole window of those that were trimmed.
-    fn ask_for_rebuild(&self, reading: &mut WindowRead, more: ShardSet) {
-        if reading.gathered.trimmed.is_empty() {
-            return reading.asked.add(self.ask(&reading.gathered, more));
+    /// Requests `more` shards, and again those of which too little was requested to rebuild `lacking`.
+    fn ask_for_rebuild(&self, reading: &mut WindowRead, lacking: ShardSet, more: ShardSet) {
+        let (came, coming) = (reading.gathered.came(), self.layout.shards_on(reading.asked.open));
+        let short = reading.gathered.prepare_rebuild(&self.layout, lacking);
+        let shards = more | (short & came);
+        match short.is_disjoint(coming) {
+            true => reading.asked.add(self.ask(&reading.gathered, shards)),
+            // Outstanding requests are replaced, because a reply does not say which blocks it holds.
+            false => reading.asked = self.ask(&reading.gathered, shards | coming),
         }
-        // Outstanding requests are replaced, because a reply does not say which blocks it holds.
-        let again = reading.gathered.untrim() | self.layout.shards_on(reading.asked.open);
-        reading.asked = self.ask(&reading.gathered, again | more);
     }
 
     fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {

@@ -15,12 +15,16 @@ use bytes::Bytes;
 use super::layout::checksum_shard;
 use crate::span::Span;
 
+/// The step in which short windows are cut and bytes are returned. A slow client's connection keeps a
+/// copy of the last bytes that it got, so this must not grow with the stripe unit.
+pub(super) const SLICE_BYTES: usize = 64 << 10;
+
 /// The bytes `span` of the payload and their offsets in every shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     pub(super) span: Span,
     /// Bytes of each shard, whole blocks but for the shard's end: a range within one run.
-    shard: Span,
+    pub(super) shard: Span,
 }
 
 /// Payload bytes that are contiguous in one shard.
@@ -97,9 +101,10 @@ impl Window {
         usize::try_from(self.shard.end - self.shard.start).expect("a window fits memory")
     }
 
-    /// Of memory that it takes.
+    /// The memory that it takes if no shard has to be rebuilt.
     pub(super) fn bytes(&self, layout: &Layout) -> u64 {
-        (self.data_shards(layout).len() * self.shard_bytes()) as u64
+        let bytes_of = |shard| self.trimmed_to(layout, shard).shard_bytes() as u64;
+        self.data_shards(layout).iter().map(bytes_of).sum()
     }
 
     /// The first window of `ahead`, of at most about `aim_bytes` of them.
@@ -115,9 +120,8 @@ impl Window {
         let aim = (aim_bytes / stripe).max(1);
         let run_end = (first / run_stripes + 1) * run_stripes;
         let end = (first + aim).min(run_end).min(last + 1);
-        // Less than a stripe is cut between pieces.
         let limit = match aim_bytes < stripe {
-            true => (ahead.start + aim_bytes.max(1)).next_multiple_of(unit),
+            true => (ahead.start + aim_bytes.max(1)).next_multiple_of(SLICE_BYTES as u64),
             false => ahead.end,
         };
         let span = Span { start: ahead.start, end: ahead.end.min(end * stripe).min(limit) };

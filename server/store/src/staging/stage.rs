@@ -2,9 +2,9 @@
 //! record is proposed.
 //!
 //! The body is consumed in stripes of `data_shards * unit_bytes` bytes. Data is copied once, from
-//! the connection's buffer into the shard's; parity and checksums are computed per stripe while the
-//! data is still in cache. Drives write from these buffers. The body is hashed from them during or
-//! after the write, batched with other bodies.
+//! the connection's buffer into the shard's; parity and checksums are computed together, in slices of
+//! the stripe that fit in the CPU cache. Drives write from these buffers. The body is hashed from them
+//! during or after the write, batched with other bodies.
 //!
 //! Dropping the future of [`stage`] frees what was staged so far.
 
@@ -35,6 +35,8 @@ use crate::payload::layout::checksum_shard;
 
 /// Data bytes of one shard in a run.
 pub(super) const RUN_DATA_BYTES: usize = RUN_BLOCKS as usize * BLOCK_BYTES;
+/// Bytes of each shard that are encoded and then checksummed in one step.
+const ENCODE_BYTES: usize = 64 << 10;
 
 /// A payload whose shards are durable on enough drives, but which no record names yet.
 pub struct Staged {
@@ -251,6 +253,7 @@ async fn small_shards(layout: &Layout, intake: &mut Intake<'_>) -> Result<(Vec<B
         if fill_stripe(layout, intake, &mut shards, 0..shard_bytes).await?
             && intake.receive_in_time().await?
         {
+            encode(layout, &mut shards, 0..shard_bytes);
             return Ok((shards.into_iter().map(BytesMut::freeze).collect(), room));
         }
         put_back(layout, intake, &shards, 0).await?;
@@ -295,16 +298,14 @@ fn piece_bytes(layout: &Layout, remaining: u64) -> usize {
     usize::try_from(layout.piece_bytes_of(stripe)).expect("a piece fits memory")
 }
 
-/// Takes one stripe: data into the first shards at `place`, parity into the others. Returns false if
-/// `intake` was interrupted.
-async fn fill_stripe<B: AsRef<[u8]> + AsMut<[u8]>>(
+/// Takes the data of one stripe into the first shards, at `place`. Returns false if `intake` was interrupted.
+async fn fill_stripe<B: AsMut<[u8]>>(
     layout: &Layout,
     intake: &mut Intake<'_>,
     shards: &mut [B],
     place: Range<usize>,
 ) -> Result<bool> {
-    let (data, parity) = shards.split_at_mut(usize::from(layout.data_shards));
-    for shard in data.iter_mut() {
+    for shard in &mut shards[..usize::from(layout.data_shards)] {
         let piece = &mut shard.as_mut()[place.clone()];
         let length =
             usize::try_from((layout.bytes - intake.taken()).min(piece.len() as u64)).expect("fits");
@@ -314,13 +315,18 @@ async fn fill_stripe<B: AsRef<[u8]> + AsMut<[u8]>>(
         }
         padding.fill(0);
     }
+    Ok(true)
+}
+
+/// Computes the parity shards at `place`.
+fn encode<B: AsRef<[u8]> + AsMut<[u8]>>(layout: &Layout, shards: &mut [B], place: Range<usize>) {
+    let (data, parity) = shards.split_at_mut(usize::from(layout.data_shards));
     let data: smallvec::SmallVec<[&[u8]; 16]> =
         data.iter().map(|shard| &shard.as_ref()[place.clone()]).collect();
     let mut parity: smallvec::SmallVec<[&mut [u8]; 16]> =
         parity.iter_mut().map(|shard| &mut shard.as_mut()[place.clone()]).collect();
     let codec = codec::codec_for(layout.codec).expect("layouts name known codecs");
     codec.encode(&data, &mut parity);
-    Ok(true)
 }
 
 /// Has the body's bytes hashed that stand in the first of `shards`, stripe by stripe; from there on the
@@ -382,6 +388,18 @@ impl<'a> Windows<'a> {
         BlockCount(1 + BlockCount::covering(data_bytes).0)
     }
 
+    fn encode_and_seal(&self, shards: &mut [RunData], place: Range<usize>) {
+        let layout = self.layout;
+        encode(layout, shards, place.clone());
+        let made = place.start / BLOCK_BYTES..place.end.div_ceil(BLOCK_BYTES);
+        for (index, shard) in shards.iter_mut().enumerate() {
+            // The last block of a shard is padded with zeros.
+            shard.as_mut()[place.end..made.end * BLOCK_BYTES].fill(0);
+            let number = checksum_shard(layout, index);
+            checksum::seal_blocks(&mut shard.0, layout.payload, number, self.run, made.clone());
+        }
+    }
+
     /// The next window, sealed. `None` if `intake` was interrupted, and has the bytes again.
     async fn fill(
         &mut self,
@@ -400,14 +418,10 @@ impl<'a> Windows<'a> {
             if !fill_stripe(layout, intake, &mut shards, at..at + piece).await? {
                 return put_back(layout, intake, &shards, start).await.map(|()| None);
             }
-            let made = at / BLOCK_BYTES..(at + piece).div_ceil(BLOCK_BYTES);
-            at += piece;
-            for (index, shard) in shards.iter_mut().enumerate() {
-                // The last block of a shard is padded with zeros.
-                shard.as_mut()[at..made.end * BLOCK_BYTES].fill(0);
-                let number = checksum_shard(layout, index);
-                checksum::seal_blocks(&mut shard.0, layout.payload, number, self.run, made.clone());
+            for from in (at..at + piece).step_by(ENCODE_BYTES) {
+                self.encode_and_seal(&mut shards, from..(from + ENCODE_BYTES).min(at + piece));
             }
+            at += piece;
         }
         assert_eq!(
             1 + at.div_ceil(BLOCK_BYTES) as u64,
