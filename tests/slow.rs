@@ -135,6 +135,7 @@ fn run(state: State) -> Latencies {
         skews: Rc::new(vec![WallSkew::default(); NODES]),
         quorums: Quorums::of,
         frames: false,
+        has_older_node: false,
         mends: false,
         first_level: Default::default(),
         purge_pause: None,

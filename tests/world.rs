@@ -254,6 +254,7 @@ fn machine(
         };
         places.push((0..options.drives).map(place).collect());
     }
+    let has_several_pools = options.decommission.is_some() || options.full_sets.is_some();
     Machine {
         places: Rc::new(places),
         cores: options.cores,
@@ -263,6 +264,8 @@ fn machine(
         skews: Rc::new(options.skews.clone()),
         quorums,
         frames: options.frames,
+        // Overflow records need the newest version.
+        has_older_node: options.growth.sets == 0 && !has_several_pools && prng.clone().coin(),
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
@@ -273,7 +276,7 @@ fn machine(
         lost_after: options.lost_after,
         upload_expiry: options.workload.upload_expiry,
         growth: options.growth,
-        has_several_pools: options.decommission.is_some() || options.full_sets.is_some(),
+        has_several_pools,
     }
 }
 

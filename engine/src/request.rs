@@ -131,6 +131,13 @@ pub enum Request {
     StageSeal {
         payload: PayloadId,
     },
+    /// `StageOpen`, `StageWrite` and `StageSeal` in one request, for a shard of one run.
+    StageWhole {
+        payload: PayloadId,
+        key: Key,
+        operation: OperationId,
+        buffer: SharedBuffer,
+    },
     /// A whole shard that rides in the journal; durable when answered.
     StageSmall {
         payload: PayloadId,

@@ -68,8 +68,8 @@ impl LatencyClass {
             Request::StageWrite { buffer, .. } => {
                 sized(buffer.length_blocks().bytes(), Self::WriteSmall, Self::WriteLarge)
             }
-            // It flushes what was written.
-            Request::StageSeal { .. } => Self::WriteLarge,
+            // They flush what was written.
+            Request::StageSeal { .. } | Request::StageWhole { .. } => Self::WriteLarge,
             _ => Self::Step,
         }
     }

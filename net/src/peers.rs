@@ -14,6 +14,8 @@
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue.
 
+mod stepwise;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -41,6 +43,7 @@ use crate::wire::handshake::{
     ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
 };
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
+use stepwise::LaterSteps;
 
 /// A node that was silent for so long is not waited for. It says twice as often that it lives.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
@@ -137,6 +140,8 @@ struct InFlightBatch {
     answers: Option<ReplySender>,
     /// The drives that have not answered yet, each with what its request costs.
     open: Vec<(DriveIndex, u64)>,
+    set: SetIndex,
+    later: LaterSteps,
 }
 
 /// A request batch waiting for credit.
@@ -496,7 +501,7 @@ impl<R: Runtime> ConnectedChannel<R> {
     /// What was sent may have been done; what waits for credit, and is given back, was not.
     fn stop_waiting(&mut self) -> VecDeque<QueuedBatch> {
         for ticket in self.tickets.values_mut() {
-            ticket.answers = None;
+            (ticket.answers, ticket.later) = (None, LaterSteps::default());
         }
         self.calls.clear();
         std::mem::take(&mut self.waiting)
@@ -521,10 +526,11 @@ impl<R: Runtime> ConnectedChannel<R> {
     fn send(&mut self, ask: QueuedBatch) {
         let open: Vec<_> = ask.requests.iter().map(|(drive, of)| (*drive, cost(of))).collect();
         self.outstanding_bytes += ask.cost();
-        let ticket = self.take_number();
-        self.link
-            .send(Kind::Ask, pack_requests(self.link.version(), ticket, ask.set, ask.requests));
-        self.tickets.insert(ticket, InFlightBatch { answers: Some(ask.answers), open });
+        let QueuedBatch { set, mut requests, answers } = ask;
+        let (ticket, version) = (self.take_number(), self.link.version());
+        let later = LaterSteps::split_off(version, &mut requests);
+        self.link.send(Kind::Ask, pack_requests(version, ticket, set, requests));
+        self.tickets.insert(ticket, InFlightBatch { answers: Some(answers), open, set, later });
     }
 
     fn take_number(&mut self) -> u32 {
@@ -575,6 +581,11 @@ impl<R: Runtime> ConnectedChannel<R> {
         const UNASKED: Malformed = Malformed("reply without a matching request");
         let ticket = self.tickets.get_mut(&number).ok_or(UNASKED)?;
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
+        if let Some(step) = ticket.later.after(drive, &reply) {
+            let ask = pack_requests(self.link.version(), number, ticket.set, vec![(drive, step)]);
+            self.link.send(Kind::Ask, ask);
+            return Ok(());
+        }
         let (_, cost) = ticket.open.swap_remove(at);
         self.outstanding_bytes -= cost;
         if let Some(answers) = &ticket.answers {
@@ -606,6 +617,7 @@ fn carries_payload(request: &Request) -> bool {
     matches!(
         request,
         Request::StageWrite { .. }
+            | Request::StageWhole { .. }
             | Request::StageSmall { .. }
             | Request::ReadRun { .. }
             | Request::ReadSmall { .. }
@@ -623,7 +635,9 @@ fn cost(request: &Request) -> u64 {
     let block_bytes = BLOCK_BYTES as u64;
     STEP_BYTES
         + match request {
-            Request::StageWrite { buffer, .. } => buffer.length_blocks().bytes(),
+            Request::StageWrite { buffer, .. } | Request::StageWhole { buffer, .. } => {
+                buffer.length_blocks().bytes()
+            }
             Request::ReadRun { blocks, .. } => blocks.saturating_mul(block_bytes),
             Request::StageSmall { shard, .. } => shard.bytes.len() as u64,
             Request::ReadSmall { .. } => SMALL_SHARD_BYTES_MAX,

@@ -224,7 +224,9 @@ impl Tamper for LeftBehind {
             {
                 self.is_proposed.set(true);
             }
-            Request::StageOpen { payload, .. } if !self.is_proposed.get() => {
+            Request::StageOpen { payload, .. } | Request::StageWhole { payload, .. }
+                if !self.is_proposed.get() =>
+            {
                 let mut payloads = self.payloads.borrow_mut();
                 if !payloads.contains(payload) {
                     payloads.push(*payload);

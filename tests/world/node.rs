@@ -51,6 +51,8 @@ pub struct Machine {
     pub quorums: fn(usize) -> Quorums,
     /// Nodes talk by the product's frames, and not by the model of its links.
     pub frames: bool,
+    /// The first node's frames are of the previous release's message version.
+    pub has_older_node: bool,
     /// The files of a MinIO deployment on the drives.
     pub minio: Option<Rc<super::takeover::MinioFiles>>,
     /// Drives are scrubbed and compare what they hold.

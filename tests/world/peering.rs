@@ -25,6 +25,8 @@ use super::streams::{self, SimStream};
 
 /// So little that requests have to wait for it.
 const CREDIT_BYTES: u32 = 300_000;
+/// The message version of release 0.2.0.
+const RELEASED_VERSION: u8 = 10;
 
 pub type SimPeers = Peers<SimRuntime, SimDial>;
 
@@ -43,12 +45,16 @@ pub fn peers(
     deployment: Option<DeploymentId>,
 ) -> SimPeers {
     let dial = SimDial { machine: machine.clone(), here };
-    Peers::new(core.clone(), dial, identity(here, deployment), reach.clone(), false)
+    Peers::new(core.clone(), dial, identity(machine, here, deployment), reach.clone(), false)
 }
 
-fn identity(node: usize, deployment: Option<DeploymentId>) -> Identity {
+fn identity(machine: &Machine, node: usize, deployment: Option<DeploymentId>) -> Identity {
     let (this, secret) = (NodeIndex(node as u16), Secret::new([2; 32]));
-    Identity { this, versions: Versions::SUPPORTED, topology: [1; 32], deployment, secret }
+    let versions = match machine.has_older_node && node == 0 {
+        true => Versions { newest: RELEASED_VERSION, ..Versions::SUPPORTED },
+        false => Versions::SUPPORTED,
+    };
+    Identity { this, versions, topology: [1; 32], deployment, secret }
 }
 
 impl Dial for SimDial {
@@ -77,7 +83,7 @@ fn accept(machine: &Machine, node: usize, stream: SimStream) -> io::Result<()> {
         }
         None => (process.forming.borrow().clone().ok_or_else(refused)?, None),
     };
-    let identity = identity(node, deployment);
+    let identity = identity(machine, node, deployment);
     let service = Here { machine: machine.clone(), node, process, core: core.clone() };
     let served = service::serve(core.clone(), stream, identity, CREDIT_BYTES, Rc::new(service), ());
     core.spawn(served.map(move |(peer, ended)| tracing::debug!(node, ?peer, %ended, "served")));

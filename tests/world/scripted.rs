@@ -123,6 +123,7 @@ pub fn tell<T: 'static>(
         skews: Rc::new(vec![WallSkew::default(); nodes]),
         quorums: Quorums::of,
         frames: setting.frames,
+        has_older_node: false,
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,

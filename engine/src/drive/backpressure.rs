@@ -40,6 +40,10 @@ impl Demand {
                     data_blocks: u32::try_from(*length_blocks).ok()?.into(),
                 });
             }
+            Request::StageWhole { buffer, .. } => {
+                let data_blocks = buffer.length_blocks().0.saturating_sub(1);
+                return Some(Self::Runs { data_blocks });
+            }
             Request::StageSmall { shard, .. } => shard.bytes.len(),
             Request::Accept { key, record, copy, fresh: true, .. }
                 if record.kind() == Kind::Data && key.space() != Keyspace::System =>

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::backpressure::Demand;
 use super::direct_shards::is_direct;
+use super::staging::IfStaged;
 use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
 use crate::index::list::ListPageBuilder;
@@ -74,12 +75,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.abandon(epoch, key, slot, ballot).await
             }
             Request::StageOpen { payload, key, operation, length_blocks } => {
-                self.stage_open(payload, key, operation, length_blocks).await
+                self.stage_open(payload, key, operation, length_blocks, IfStaged::Restart).await
             }
             Request::StageWrite { payload, run, buffer } => {
                 self.stage_write(payload, run, buffer).await
             }
             Request::StageSeal { payload } => self.stage_seal(payload).await,
+            Request::StageWhole { payload, key, operation, buffer } => {
+                self.stage_whole(payload, key, operation, buffer).await
+            }
             Request::Discard { payload } => self.discard(payload).await,
             Request::Release { payload } => self.free(payload, |_| true).await,
             Request::Holds { payloads } => self.holds(&payloads).await,

@@ -2,8 +2,9 @@
 //!
 //! A large shard takes three steps: open, write, and seal, which finalises it. Before the seal it
 //! is not durable and only [`Staging`] tracks its extents, so a restart discards it. The seal
-//! flushes the data and then journals its location. A small shard is stored inline in the journal,
-//! unless [`super::direct_shards`] applies.
+//! flushes the data and then journals its location. For a shard of one run, one request takes all
+//! three steps ([`whole`]). A small shard is stored inline in the journal, unless
+//! [`super::direct_shards`] applies.
 //!
 //! A segment write runs to completion in its own task even if its caller is gone, and the extent is
 //! not freed earlier. A written run is readable before the seal, so the writer can use it to
@@ -11,6 +12,8 @@
 //!
 //! Opening a shard that is already being staged restarts it: the first writer has abandoned this
 //! drive, and its remaining writes may be lost.
+
+mod whole;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -54,6 +57,14 @@ pub const SPOOL_KEY_NAME: &[u8] = b"spool";
 
 fn is_spool(key: &Key) -> bool {
     key.space() == Keyspace::System && key.name() == SPOOL_KEY_NAME
+}
+
+/// What opening a shard does if it is already being staged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfStaged {
+    Restart,
+    /// Keeps the staging, unless one of its writes has failed.
+    Join,
 }
 
 /// A shard that is being staged.
@@ -123,12 +134,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         key: Key,
         operation: OperationId,
         length_blocks: u64,
+        if_staged: IfStaged,
     ) -> Result<Reply> {
         if !(1..=SHARD_BLOCKS_MAX).contains(&length_blocks) {
             return Err(Error::Limit { what: "blocks of a shard", limit: SHARD_BLOCKS_MAX });
         }
         self.load_rows(&RequiredRows { payloads: &[payload], ..RequiredRows::key(&key) }).await?;
-        if self.state.borrow().index.sound(payload).is_some() {
+        let joins =
+            |state: &State| if_staged == IfStaged::Join && state.can_join(payload, length_blocks);
+        if self.state.borrow().index.sound(payload).is_some() || joins(&self.state.borrow()) {
             return Ok(Reply::Done);
         }
         let is_repair = self.state.borrow().is_repair(payload, &key, operation);
@@ -150,9 +164,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let extents = self.space.allocate(self, allocate).await?;
         let recalled = self.load_payload_row(payload).await;
         let mut state = self.state.borrow_mut();
-        if let Err(error) = recalled {
+        if recalled.is_err() || joins(&state) {
             state.release_unsealed(&extents);
-            return Err(error);
+            return recalled.map(|()| Reply::Done);
         }
         state.discard_staging(payload);
         let life = state.superblock.life;

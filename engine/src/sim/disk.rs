@@ -70,6 +70,7 @@ pub struct IoCounts {
     pub read_bytes: u64,
     pub writes: u64,
     pub written_bytes: u64,
+    pub flushes: u64,
 }
 
 /// The faults that persist until a test clears them.
@@ -521,6 +522,7 @@ impl State {
     }
 
     pub(super) fn end_flush(&mut self, covers: u64) -> Result<()> {
+        self.counts.flushes += 1;
         let condition = &mut self.condition;
         let wanted = condition.flushes_to_fail > 0;
         condition.flushes_to_fail = condition.flushes_to_fail.saturating_sub(1);

@@ -25,6 +25,7 @@ mod scrub;
 mod space;
 mod support;
 mod truncation;
+mod whole_shards;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

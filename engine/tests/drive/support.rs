@@ -207,7 +207,8 @@ pub(crate) async fn digest(drive: &Rc<SimDrive>, key: &Key) -> Digest {
     }
 }
 
-/// Stages a shard of one run; the reply of the step that failed, or of the last.
+/// Stages a shard of one run; the reply of the step that failed, or of the last. A payload with an
+/// even id takes one request, and any other three.
 pub(crate) async fn stage_run(
     drive: &Rc<SimDrive>,
     payload: PayloadId,
@@ -215,15 +216,16 @@ pub(crate) async fn stage_run(
     operation: OperationId,
     blocks: u64,
 ) -> Reply {
-    let key = key.clone();
+    let (key, buffer) = (key.clone(), run_buffer(payload, blocks, 0).into());
+    if payload.0.is_multiple_of(2) {
+        return drive.handle(Request::StageWhole { payload, key, operation, buffer }).await;
+    }
     let open = Request::StageOpen { payload, key, operation, length_blocks: blocks };
     let opened = drive.handle(open).await;
     if !matches!(opened, Reply::Done) {
         return opened;
     }
-    let buffer = run_buffer(payload, blocks, 0);
-    let written =
-        drive.handle(Request::StageWrite { payload, run: 0, buffer: buffer.into() }).await;
+    let written = drive.handle(Request::StageWrite { payload, run: 0, buffer }).await;
     if !matches!(written, Reply::Done) {
         return written;
     }

@@ -9,7 +9,9 @@ use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::request::RunRead;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, Simulation, check_seeds};
-use basalt_engine::units::{BlockCount, DeploymentId, PayloadId};
+use basalt_engine::units::{
+    BlockCount, DeploymentId, Incarnation, Key, Keyspace, OperationId, PayloadId,
+};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
@@ -18,7 +20,7 @@ use super::*;
 use crate::mailbox::Replies;
 use crate::service::{self, Service};
 use crate::wire::handshake::{Secret, Versions};
-use crate::wire::message::RequestBatch;
+use crate::wire::message::{RequestBatch, VERSION};
 
 /// One direction of a connection.
 #[derive(Default)]
@@ -195,6 +197,15 @@ impl Service for Drives {
 /// What tells the asker that this very request arrived whole.
 fn answer(request: Request) -> Reply {
     match request {
+        // Payload 0 finds no space.
+        Request::StageOpen { payload: PayloadId(0), .. } => {
+            Reply::Failed(Error::Full { free_bytes: 0, capacity_bytes: 1 })
+        }
+        Request::StageOpen { length_blocks: 2, .. } | Request::StageWrite { run: 0, .. } => {
+            Reply::Done
+        }
+        Request::StageSeal { payload } => Reply::Holds(vec![true; payload.0 as usize]),
+        Request::StageWhole { .. } => Reply::Done,
         Request::StageWrite { payload, run, buffer } => {
             assert!(buffer.iter().all(|byte| *byte == payload.0 as u8), "bytes of its own");
             Reply::Holds(vec![true; run as usize])
@@ -483,6 +494,41 @@ fn a_needed_request_is_held_while_the_node_is_starting() {
         let ((), answered) = futures_util::join!(starting, insisting);
         assert_eq!(answered, (3, identity(1).deployment));
     });
+}
+
+#[test]
+fn an_older_peer_stages_a_shard_in_three_steps() {
+    let stage_whole = |newest| {
+        let simulation = Simulation::new(3);
+        let versions = Versions { newest, ..Versions::SUPPORTED };
+        let world = world(&simulation, Identity { versions, ..identity(1) });
+        simulation.block_on(&world.client.clone(), async move {
+            let request = |drive: u8| {
+                let (payload, operation) = (PayloadId(drive.into()), OperationId(1));
+                let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
+                let buffer = Buffer::zeroed(BlockCount(3)).into();
+                (DriveIndex(drive), Request::StageWhole { payload, key, operation, buffer })
+            };
+            // The requests are held, because no version has been negotiated yet.
+            let (sender, mut replies) = Replies::need(3);
+            world.peers.ask(NodeIndex(1), SetIndex(0), (0..3).map(request).collect(), sender);
+            let mut all = BTreeMap::new();
+            while let Some((drive, reply)) = replies.next().await {
+                assert!(all.insert(drive, reply).is_none(), "a second reply");
+            }
+            Vec::from_iter(all.into_values())
+        })
+    };
+    assert!(matches!(stage_whole(VERSION)[..], [Reply::Done, Reply::Done, Reply::Done]));
+    for version in [7, 10] {
+        let replies = stage_whole(version);
+        let [Reply::Failed(Error::Full { .. }), Reply::Holds(one), Reply::Holds(two)] =
+            &replies[..]
+        else {
+            panic!("not the replies to one failed open and two seals: {replies:?}")
+        };
+        assert_eq!((one.len(), two.len()), (1, 2));
+    }
 }
 
 #[test]

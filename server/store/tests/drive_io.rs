@@ -63,6 +63,7 @@ impl Mailbox for Set {
                 ReadRun { .. }
                 | ReadSmall { .. }
                 | StageSmall { .. }
+                | Request::StageWhole { .. }
                 | StageOpen { .. }
                 | StageWrite { .. }
                 | StageSeal { .. } => self.shard_requests.update(|count| count + 1),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 
+use super::VERSION_STAGE_WHOLE;
 use super::parts::{
     Ballot, Certificate, ListAfter, Open, SetMap, Slot, SmallShard, bytes, key, pack_key, record,
 };
@@ -171,6 +172,14 @@ pub(super) enum Request {
     },
     // Since version 10.
     RecordRemovedPools(Vec<u8>),
+    // Since version 11.
+    StageWhole {
+        payload: u128,
+        key: Bytes,
+        operation: u128,
+        /// Of the frame's payload.
+        blocks: u32,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -253,9 +262,12 @@ impl Request {
                 length_blocks,
             },
             From::StageWrite { payload: id, run, buffer } => {
-                let blocks = u32::try_from(buffer.length_blocks().0).expect("a run is short");
-                payload.push(buffer.bytes());
-                Self::StageWrite { payload: id.0, run, blocks }
+                Self::StageWrite { payload: id.0, run, blocks: push_run(payload, &buffer) }
+            }
+            From::StageWhole { payload: id, key, operation, buffer } => {
+                assert!(version >= VERSION_STAGE_WHOLE, "an older peer is sent the three steps");
+                let (key, blocks) = (pack_key(&key), push_run(payload, &buffer));
+                Self::StageWhole { payload: id.0, key, operation: operation.0, blocks }
             }
             From::StageSeal { payload } => Self::StageSeal { payload: payload.0 },
             From::StageSmall { payload, key, operation, shard } => Self::StageSmall {
@@ -331,7 +343,9 @@ impl ArchivedRequest {
     /// How much of the frame's payload belongs to this request.
     pub(super) fn payload_blocks(&self) -> Option<u32> {
         match self {
-            Self::StageWrite { blocks, .. } => Some(blocks.to_native()),
+            Self::StageWrite { blocks, .. } | Self::StageWhole { blocks, .. } => {
+                Some(blocks.to_native())
+            }
             _ => None,
         }
     }
@@ -395,7 +409,13 @@ impl ArchivedRequest {
             Self::StageWrite { payload: id, run, .. } => To::StageWrite {
                 payload: PayloadId(id.to_native()),
                 run: run.to_native(),
-                buffer: SharedBuffer::from(payload.next().ok_or(Malformed("payload too short"))?),
+                buffer: take_run(payload)?,
+            },
+            Self::StageWhole { payload: id, key: of, operation, .. } => To::StageWhole {
+                payload: PayloadId(id.to_native()),
+                key: key(of)?,
+                operation: OperationId(operation.to_native()),
+                buffer: take_run(payload)?,
             },
             Self::StageSeal { payload } => {
                 To::StageSeal { payload: PayloadId(payload.to_native()) }
@@ -487,6 +507,16 @@ impl ArchivedRequest {
             },
         })
     }
+}
+
+/// Appends a run to a frame's payload, and returns its number of blocks.
+fn push_run(payload: &mut Vec<Bytes>, run: &SharedBuffer) -> u32 {
+    payload.push(run.bytes());
+    u32::try_from(run.length_blocks().0).expect("a run is short")
+}
+
+fn take_run(payload: &mut impl Iterator<Item = Buffer>) -> Result<SharedBuffer, Malformed> {
+    payload.next().map(SharedBuffer::from).ok_or(Malformed("payload too short"))
 }
 
 fn payloads(of: &ArchivedVec<<u128 as Archive>::Archived>) -> Vec<PayloadId> {

@@ -122,6 +122,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::Closed { after: Some(Incarnation(7)), limit: 11 },
         Request::Trim { key: key("a"), certificate: BASE },
         Request::RecordRemovedPools(Box::new(removed_pools())),
+        Request::StageWhole { payload, key: key("a"), operation, buffer: buffer(4, 3).into() },
     ]
 }
 

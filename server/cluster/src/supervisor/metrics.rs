@@ -32,7 +32,9 @@ impl Kind {
     pub(super) fn of(request: &Request) -> Self {
         match request {
             Request::ReadSmall { .. } | Request::ReadRun { .. } => Self::Read,
-            Request::StageSmall { .. } | Request::StageWrite { .. } => Self::Write,
+            Request::StageSmall { .. }
+            | Request::StageWrite { .. }
+            | Request::StageWhole { .. } => Self::Write,
             Request::StageSeal { .. } => Self::Seal,
             Request::Prepare { .. } | Request::Accept { .. } => Self::Journal,
             Request::Digest { .. } => Self::Index,

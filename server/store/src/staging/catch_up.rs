@@ -140,7 +140,7 @@ impl Target<'_> {
         SetIndex(self.layout.set)
     }
 
-    fn dropped_out(&self) -> DriveSet {
+    pub(super) fn dropped_out(&self) -> DriveSet {
         self.layout.drives() - self.recipients.alive() - self.stager.sets().overdue(self.set())
     }
 

@@ -4,6 +4,8 @@
 //! At most [`WINDOWS_IN_FLIGHT`] windows are in memory, each until the drives have it and it is hashed, and up to
 //! [`WINDOWS_BEHIND`] that slow drives lack.
 //!
+//! A shard is opened, written run by run and sealed. One that is small or has one run takes a single step.
+//!
 //! Once enough shards are durable for an acknowledgement, the rest are written and sealed in the
 //! background. If a step reaches too few drives, it is sent once more, this time waiting for them.
 //!
@@ -57,6 +59,7 @@ pub(crate) struct Window {
 /// One step of a shard write, with every shard's bytes. Repeating a step is harmless.
 enum Step {
     Small(Vec<Bytes>),
+    Whole(Vec<SharedBuffer>),
     Open,
     Write { run: u64, shards: Vec<SharedBuffer> },
     Seal,
@@ -130,9 +133,35 @@ impl<'a> Shards<'a> {
         self.recipients.alive()
     }
 
+    fn target(&self) -> Target<'a> {
+        let Self { stager, key, operation, layout, recipients, .. } = *self;
+        Target { stager, key, operation, layout, recipients }
+    }
+
     pub(crate) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<Durable> {
         let sent = self.send(self.alive(), Step::Small(shards));
         self.gather_durable(sent, DriveSet::EMPTY).await
+    }
+
+    /// Makes the shards of a payload with one window durable, and hashes the body meanwhile.
+    pub(crate) async fn write_whole(
+        &mut self,
+        shards: Vec<SharedBuffer>,
+        hash: &mut BodyHash,
+    ) -> Result<Durable> {
+        let mut sent = self.send(self.alive(), Step::Whole(shards));
+        hash.go_ahead_if_alone().await;
+        let mut durable = self.gather(&mut sent).await;
+        self.require(durable)?;
+        // Catching up needs no rebuild here, because the shards are still in memory.
+        let dropped_out = self.target().dropped_out();
+        if !self.suffices(durable) && !dropped_out.is_empty() {
+            self.recipients.add(dropped_out);
+            sent.asked
+                .add(self.stager.sets().ask(self.set, self.requests(dropped_out, &sent.step)));
+            durable = self.gather_more(&mut sent, durable, STEP_DEADLINE).await;
+        }
+        self.outcome(durable)
     }
 
     pub(crate) async fn open(&mut self) -> Result<()> {
@@ -210,8 +239,7 @@ impl<'a> Shards<'a> {
             room.extend(self.await_oldest().await?);
         }
         if !self.suffices(self.alive()) {
-            let Self { stager, key, operation, layout, recipients, .. } = *self;
-            Box::pin(Target { stager, key, operation, layout, recipients }.catch_up_now()).await;
+            Box::pin(self.target().catch_up_now()).await;
         }
         self.recipients.remove(self.alive() - self.recipients.complete(self.alive()));
         let late = self.await_behind().await;
@@ -295,6 +323,10 @@ impl<'a> Shards<'a> {
                 let shard = SmallShard { checksum, bytes };
                 Request::StageSmall { payload, key: self.key.clone(), operation, shard }
             }
+            Step::Whole(shards) => {
+                let buffer = shards[shard].clone();
+                Request::StageWhole { payload, key: self.key.clone(), operation, buffer }
+            }
             Step::Open => {
                 let length_blocks = layout.shard_blocks().0;
                 Request::StageOpen { payload, key: self.key.clone(), operation, length_blocks }
@@ -318,6 +350,10 @@ impl<'a> Shards<'a> {
             sent.asked.add(self.stager.sets().ask(self.set, self.requests(behind, &sent.step)));
             durable = self.gather_more(&mut sent, durable, STEP_DEADLINE).await;
         }
+        self.outcome(durable)
+    }
+
+    fn outcome(&self, durable: DriveSet) -> Result<Durable> {
         self.require(durable)?;
         Ok(match self.suffices(durable) {
             true => Durable::Enough,

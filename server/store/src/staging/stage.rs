@@ -136,14 +136,45 @@ fn write_shards<'a>(
             // Bodies that share a journal write resume together, and then share the lanes of the hash.
             return Ok((shards.write_small(whole).await?, hash.finish().await));
         }
-        write_windows(target, &mut shards, intake, &mut hash).await?;
+        if layout.shard_bytes() > RUN_DATA_BYTES as u64 {
+            write_windows(target, &mut shards, intake, &mut hash).await?;
+        } else {
+            let window = only_window(layout, intake, &mut hash).await?;
+            if intake.receive_in_time().await? {
+                intake.end().await?;
+                let Window { shards: whole, room: _room, .. } = window;
+                return Ok((shards.write_whole(whole, &mut hash).await?, hash.finish().await));
+            }
+            // The client is slow to end its body. It must not hold memory meanwhile, and the orphan
+            // sweep would free sealed shards.
+            shards.open().await?;
+            shards.write_window(window, &mut hash).await?;
+            shards.release(&mut hash).await?;
+            intake.end().await?;
+        }
         hash.go_ahead_if_alone().await;
         let (durable, _room) = shards.seal().await?;
         Ok((durable, hash.finish().await))
     })
 }
 
-/// Sends the whole body to the drives. If it has several windows, drives that drop out are caught up meanwhile.
+/// Receives a body whose shards have one run.
+async fn only_window(
+    layout: &Layout,
+    intake: &mut Intake<'_>,
+    hash: &mut BodyHash,
+) -> Result<Window> {
+    let mut windows = Windows::new(layout);
+    loop {
+        let (memory, length) = windows.next_bytes(intake).expect("the body is not empty");
+        let room = intake.reserve(memory, length).await?;
+        if let Some(window) = windows.fill(intake, hash, room).await? {
+            return Ok(window);
+        }
+    }
+}
+
+/// Sends a body of several windows to the drives. Drives that drop out are caught up meanwhile.
 async fn write_windows(
     target: &Target<'_>,
     shards: &mut Shards<'_>,
@@ -172,9 +203,6 @@ async fn write_windows(
         }
         intake.end().await
     });
-    if target.layout.shard_bytes() <= RUN_DATA_BYTES as u64 {
-        return writing.await;
-    }
     let Either::Left((written, _)) = select(writing, Box::pin(target.catch_up_forever())).await;
     written
 }
