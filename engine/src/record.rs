@@ -363,6 +363,12 @@ impl Record {
     pub fn payload(&self, index: usize) -> Layout {
         Layout::read(self.payload_slice(index))
     }
+    /// The layout of an object that consists of one payload with small shards, not of copies that
+    /// are sent with the record.
+    pub fn small_shard_layout(&self) -> Option<Layout> {
+        let is_single = self.form() == PayloadForm::Inline && self.payload_count() == 1;
+        is_single.then(|| self.payload(0)).filter(|it| it.is_small() && !it.is_co_staged())
+    }
     pub fn payloads(&self) -> impl Iterator<Item = Layout> + '_ {
         (0..self.payload_count()).map(|index| self.payload(index))
     }

@@ -56,6 +56,16 @@ pub enum Request {
         key: Key,
         payload: bool,
     },
+    /// As `Digest`. If the drive holds a small data shard of its newest record, of at most
+    /// `shard_bytes_max`, it attaches that too ([`Digest::shard`]).
+    DigestWithShard {
+        key: Key,
+        payload: bool,
+        shard_bytes_max: u32,
+        /// The reader can do without this digest, so the drive replies [`Reply::NotCached`] instead
+        /// of reading index pages for it.
+        if_cached: bool,
+    },
     Prepare {
         epoch: Epoch,
         key: Key,
@@ -307,13 +317,27 @@ pub struct SlotDigest {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Digest {
     pub slots: SmallVec<[SlotDigest; 1]>,
-    /// The co-staged payload of the last slot, where it was asked for and is here.
+    /// The co-staged payload or the small shard of the last slot, if it was requested and is here.
     pub copy: Option<SmallShard>,
     /// The set's generation as this drive knows it: where an absent key's slots begin.
     pub generation: u32,
     /// The epoch of the drive's map. A reader with an older map must fetch the newer one first,
     /// because a drive that voted then may be blank now.
     pub epoch: Epoch,
+}
+
+impl Digest {
+    /// The record of the last slot, to which [`Self::copy`] belongs.
+    pub fn newest(&self) -> Option<&Record> {
+        self.slots.last()?.accepted.as_ref().map(|(_, record)| record)
+    }
+
+    /// The attached small shard and its payload. It is unverified, and its record may be undecided
+    /// or superseded.
+    pub fn shard(&self) -> Option<(PayloadId, SmallShard)> {
+        let shard = self.copy.as_ref()?;
+        Some((self.newest()?.small_shard_layout()?.payload, shard.clone()))
+    }
 }
 
 /// Why a drive refused a step of the protocol.
@@ -374,6 +398,8 @@ pub enum Reply {
         more: bool,
     },
     Closed(Vec<Incarnation>),
+    /// See [`Request::DigestWithShard`].
+    NotCached,
     Failed(Error),
 }
 

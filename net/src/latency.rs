@@ -60,7 +60,7 @@ impl LatencyClass {
         let sized = |bytes: u64, small, large| if bytes <= SMALL_BYTES { small } else { large };
         match request {
             Request::Digest { .. } => Self::Look,
-            Request::ReadSmall { .. } => Self::ReadSmall,
+            Request::ReadSmall { .. } | Request::DigestWithShard { .. } => Self::ReadSmall,
             Request::ReadRun { blocks, .. } => {
                 sized(blocks * BLOCK_BYTES as u64, Self::ReadSmall, Self::ReadLarge)
             }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
-use basalt_engine::request::{ListEntry, Reply};
+use basalt_engine::request::{Digest, ListEntry, Reply};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
@@ -335,7 +335,7 @@ fn gather_answers(
 fn length(reply: &Reply) -> usize {
     match reply {
         Reply::Run(run) => run.buffer.len(),
-        Reply::Small(shard) => shard.bytes.len(),
+        Reply::Small(shard) | Reply::Digest(Digest { copy: Some(shard), .. }) => shard.bytes.len(),
         Reply::Listed(page) => page.entries.iter().map(listed_length).sum(),
         _ => 0,
     }

@@ -4,6 +4,9 @@
 //!
 //! A head-only lookup queries R drives first. It queries the others if one of those fails or is
 //! late, or if their digests are inconclusive.
+//!
+//! A GET may also ask drives to attach their shards ([`ShardRequests`]). That changes no decision:
+//! the lookup ends with the first conclusive digests, and never waits for a shard or looks at one.
 
 use std::hash::{Hash, Hasher};
 
@@ -28,12 +31,22 @@ pub struct FoundHead {
     pub answered: DriveSet,
 }
 
+/// The drives that a lookup asks for a small shard with their digest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShardRequests {
+    /// Those beyond the read quorum reply only if that needs no index read.
+    pub from: DriveSet,
+    pub bytes_max: u32,
+}
+
 #[derive(Clone)]
 pub struct Lookup {
     context: ProposalContext,
     key: Key,
     /// The drives that are asked for a payload that travels with its record.
     copies_from: DriveSet,
+    /// Applies to the first requests only.
+    shards: Option<ShardRequests>,
     /// The drives that are asked first, where the head is enough; `None` where it matters
     /// which drives answer.
     first: Option<DriveSet>,
@@ -53,7 +66,7 @@ impl Exchange for Lookup {
 
     fn start(&mut self) -> Step {
         match self.first {
-            Some(first) if first != self.all() => Step::SendSome(self.ask(first)),
+            Some(first) if first != self.all() => Step::SendSome(self.ask_first(first)),
             _ => Step::Send(self.ask(self.all())),
         }
     }
@@ -74,6 +87,14 @@ impl Exchange for Lookup {
             Reply::Digest(_) => {
                 self.behind.insert(drive);
                 self.failed.insert(drive);
+            }
+            // The drive has not failed, and is asked again once the others are needed.
+            Reply::NotCached => {
+                let are_others_asked = self.asked == self.all();
+                self.asked.remove(drive);
+                if are_others_asked {
+                    return self.ask_others();
+                }
             }
             _ => self.failed.insert(drive),
         }
@@ -109,8 +130,18 @@ impl Parts for Lookup {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         // A drive that is behind also counts as failed. The difference matters only to a caller
         // that can send it a map.
-        let Self { context, key, copies_from, first, asked, reading, failed, behind: _, deciding } =
-            self;
+        let Self {
+            context,
+            key,
+            copies_from,
+            shards,
+            first,
+            asked,
+            reading,
+            failed,
+            behind: _,
+            deciding,
+        } = self;
         context.hash_part(drive, into);
         reading.hash_part(drive, into);
         if let Some(proposal) = deciding {
@@ -118,8 +149,9 @@ impl Parts for Lookup {
         }
         // The initial targets matter only until a request is sent.
         let next = first.filter(|_| asked.is_empty()).unwrap_or(DriveSet::EMPTY);
+        let shards_from = shards.map_or(DriveSet::EMPTY, |shards| shards.from);
         match drive {
-            Some(drive) => [*copies_from, next, *asked, *failed]
+            Some(drive) => [*copies_from, shards_from, next, *asked, *failed]
                 .map(|drives| drives.contains(drive))
                 .hash(into),
             None => (key, first.is_some()).hash(into),
@@ -145,6 +177,14 @@ impl Lookup {
         Self::new(context, key, Some(first), copies_from)
     }
 
+    /// Adds requests for shards to a lookup of the head. Some drive must remain for when replies
+    /// are late.
+    #[must_use]
+    pub fn with_shards(self, shards: ShardRequests) -> Self {
+        assert!(self.first.is_some_and(|first| first | shards.from != self.all()));
+        Self { shards: Some(shards), ..self }
+    }
+
     fn new(
         context: ProposalContext,
         key: Key,
@@ -154,11 +194,16 @@ impl Lookup {
         let reading = QuorumRead::new(context.quorums, context.voting);
         let none = DriveSet::EMPTY;
         let (asked, failed, behind) = (none, none, none);
-        Self { context, key, copies_from, first, asked, reading, failed, behind, deciding: None }
+        let (shards, deciding) = (None, None);
+        Self { context, key, copies_from, shards, first, asked, reading, failed, behind, deciding }
     }
 
     pub fn key(&self) -> &Key {
         &self.key
+    }
+
+    pub fn shard_requests(&self) -> Option<ShardRequests> {
+        self.shards
     }
 
     /// The drives' replies.
@@ -209,6 +254,20 @@ impl Lookup {
         drives.iter().map(digest).collect()
     }
 
+    fn ask_first(&mut self, first: DriveSet) -> Vec<(DriveIndex, Request)> {
+        let Some(ShardRequests { from, bytes_max }) = self.shards else { return self.ask(first) };
+        self.asked |= from;
+        let with_shard = |drive| Request::DigestWithShard {
+            key: self.key.clone(),
+            payload: self.copies_from.contains(drive),
+            shard_bytes_max: bytes_max,
+            if_cached: !first.contains(drive),
+        };
+        let mut requests: Vec<_> = from.iter().map(|drive| (drive, with_shard(drive))).collect();
+        requests.extend(self.ask(first - from));
+        requests
+    }
+
     fn ask_others(&mut self) -> Step {
         Step::SendMore(self.ask(self.all() - self.asked))
     }
@@ -222,14 +281,17 @@ impl Lookup {
             let enough = self.reading.short_by() == 0 && self.can_write();
             return if enough { Step::Linger } else { Step::Wait };
         }
-        let copies_came = self.copies_from.is_subset(self.reading.answered() | self.failed);
+        let awaits_copy = |head: &Option<Head>| {
+            !self.copies_from.is_subset(self.reading.answered() | self.failed)
+                && head.iter().flat_map(|(_, record)| record.payloads()).any(|it| it.is_co_staged())
+        };
         match self.reading.verdict() {
             Verdict::NeedMore if last => {
                 Step::Done(Err(ProposalError::Short(self.reading.short_by())))
             }
             Verdict::NeedMore if self.asked == self.all() => Step::Wait,
             Verdict::NeedMore if self.silent().is_empty() => self.ask_others(),
-            Verdict::Head(head) if last || (only_head && copies_came) => self.found(head),
+            Verdict::Head(head) if last || (only_head && !awaits_copy(&head)) => self.found(head),
             Verdict::Undecided { slot, base } if last => {
                 let certificate = base.as_ref().map(|(slot, record)| Certificate {
                     slot: *slot,
@@ -340,6 +402,40 @@ mod tests {
         assert!(matches!(step, Step::SendSome(_)) && asked(&step) == drives([1, 2]));
         assert!(matches!(after_digest(&mut lookup, 2), Step::Linger));
         assert!(matches!(after_digest(&mut lookup, 1), Step::Done(Ok(_))));
+    }
+
+    fn with_shards() -> Lookup {
+        let shards = ShardRequests { from: drives([0, 1, 2]), bytes_max: 9000 };
+        Lookup::of_head(context(), key(), drives([0, 1]), drives([0])).with_shards(shards)
+    }
+
+    #[test]
+    fn a_lookup_with_shards_ends_with_any_read_quorum() {
+        let mut lookup = with_shards();
+        let Step::SendSome(requests) = lookup.start() else { panic!("all drives are asked") };
+        let flags = requests.iter().map(|(drive, request)| match request {
+            Request::DigestWithShard { payload, if_cached, .. } => (drive.0, *payload, *if_cached),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(Vec::from_iter(flags), [(0, true, false), (1, false, false), (2, false, true)]);
+        assert!(matches!(after_digest(&mut lookup, 2), Step::Linger));
+        assert!(matches!(after_digest(&mut lookup, 1), Step::Done(Ok(_))));
+    }
+
+    #[test]
+    fn a_drive_without_the_key_in_its_cache_is_asked_again_only_with_the_others() {
+        let mut lookup = with_shards();
+        lookup.start();
+        assert!(matches!(lookup.on_reply(DriveIndex(2), Reply::NotCached), Step::Linger));
+        assert_eq!(lookup.failed(), DriveSet::EMPTY);
+        assert_eq!(asked(&lookup.on_deadline()), drives([2, 3]));
+
+        let mut lookup = with_shards();
+        lookup.start();
+        assert_eq!(asked(&lookup.on_deadline()), drives([3]));
+        let step = lookup.on_reply(DriveIndex(2), Reply::NotCached);
+        let Step::SendMore(again) = step else { panic!("{step:?}") };
+        assert!(matches!(again[..], [(DriveIndex(2), Request::Digest { .. })]));
     }
 
     #[test]

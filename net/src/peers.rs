@@ -621,6 +621,7 @@ fn carries_payload(request: &Request) -> bool {
             | Request::StageSmall { .. }
             | Request::ReadRun { .. }
             | Request::ReadSmall { .. }
+            | Request::DigestWithShard { .. }
             | Request::List(_)
             | Request::Scan { .. }
             | Request::Spent { .. }
@@ -641,6 +642,7 @@ fn cost(request: &Request) -> u64 {
             Request::ReadRun { blocks, .. } => blocks.saturating_mul(block_bytes),
             Request::StageSmall { shard, .. } => shard.bytes.len() as u64,
             Request::ReadSmall { .. } => SMALL_SHARD_BYTES_MAX,
+            Request::DigestWithShard { shard_bytes_max, .. } => u64::from(*shard_bytes_max),
             Request::Accept { copy: Some(copy), .. } | Request::Learn { copy: Some(copy), .. } => {
                 copy.bytes.len() as u64
             }

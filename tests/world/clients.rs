@@ -327,7 +327,7 @@ impl Client {
                     asked
                 };
                 let (info, body) =
-                    store.objects().get(BUCKETS[bucket], &name, None, select).await?;
+                    store.objects().download(BUCKETS[bucket], &name, None, select).await?;
                 let mut body = body.expect("a span was asked for");
                 let mut bytes = BytesMut::new();
                 let mut whole = Ok(());
@@ -505,7 +505,8 @@ impl Client {
                         let select = |info: &basalt_store::ObjectInfo| {
                             Some(Span { start: 0, end: info.size })
                         };
-                        let found = store.objects().get(bucket_name, &name, None, select).await;
+                        let found =
+                            store.objects().download(bucket_name, &name, None, select).await;
                         let Ok((_, Some(mut body))) = found else { return Ok(()) };
                         while body.next().await.expect("every byte is readable").is_some() {}
                         Ok(())

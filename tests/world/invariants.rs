@@ -118,7 +118,9 @@ impl InvariantChecker {
         self.note_purge(speaker, request);
         self.note_rebuild(speaker);
         let (key, what) = match request {
-            Request::Digest { key, .. } => (key, What::Other),
+            Request::Digest { key, .. } | Request::DigestWithShard { key, .. } => {
+                (key, What::Other)
+            }
             Request::Prepare { key, slot, ballot, base, .. } => {
                 self.note_certificate(set, key, *base);
                 (key, What::Promise(*slot, *ballot))

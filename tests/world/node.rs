@@ -210,6 +210,10 @@ impl Node {
             store
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
+        // Few of the clients' downloads are alike, so the other cores rarely guess.
+        for store in stores.iter().skip(number % 2).step_by(2) {
+            store.objects().always_guess_shards(GUESSED_SHARD_BYTES);
+        }
         for sets in stores.iter().map(Store::sets) {
             hosts.values().for_each(|(_, host)| sets.learn_stored_level(host.level()));
             sets.learn_supported_level(FeatureLevel::NEWEST);
@@ -333,6 +337,9 @@ fn host(
 
 /// Room for hardly more than one window, so that clients have to wait for each other.
 const ADMITTED_BYTES_MAX: u64 = 1 << 20;
+
+/// Some small shards are longer.
+const GUESSED_SHARD_BYTES: u32 = 48 << 10;
 
 /// The first blocks of the journal and of the segments.
 pub const JOURNAL_START: u64 = 256;

@@ -248,7 +248,7 @@ impl Client {
                     |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
                 let bucket = BUCKETS[KEEPS];
                 let (info, body) =
-                    match store.objects().get(bucket, &name, Some(version), select).await {
+                    match store.objects().download(bucket, &name, Some(version), select).await {
                         Ok((info, body)) => (info, body.expect("a span was asked for")),
                         Err(Error::IsMarker { .. }) => return Ok(Some((MARKER.to_owned(), None))),
                         Err(Error::NoSuchVersion) => return Ok(None),

@@ -4,10 +4,12 @@ use std::rc::Rc;
 
 use super::backpressure::Demand;
 use super::direct_shards::is_direct;
+use super::protocol::Attachments;
 use super::staging::IfStaged;
 use super::{Drive, FastPathResult, Selection};
 use crate::error::Result;
 use crate::index::list::ListPageBuilder;
+use crate::index::memory::RequiredRows;
 use crate::request::{Reply, Request};
 use crate::seam::{Runtime, Storage};
 use crate::tree::Table;
@@ -28,7 +30,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Reply::Failed(error);
         }
         let reply = match request {
-            Request::Digest { key, payload } => self.digest(&key, payload).await,
+            Request::Digest { key, payload } => {
+                self.digest(&key, Attachments::copy_if(payload)).await
+            }
+            Request::DigestWithShard { key, if_cached: true, .. }
+                if !self.load_cached_rows(&RequiredRows::digest(&key)) =>
+            {
+                Ok(Reply::NotCached)
+            }
+            Request::DigestWithShard { key, payload: copy, shard_bytes_max, .. } => {
+                self.digest(&key, Attachments { copy, shard_bytes_max }).await
+            }
             Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
             // Their futures are long, and every read would be moved about with room for them.
             request => match Demand::of(&request) {
@@ -47,9 +59,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             | Request::Scan { .. }
             | Request::ClaimClosing { .. }
             | Request::Status => true,
-            Request::Digest { .. } | Request::List(_) | Request::Fingerprint(_) => {
-                self.is_read_only()
-            }
+            Request::Digest { .. }
+            | Request::DigestWithShard { .. }
+            | Request::List(_)
+            | Request::Fingerprint(_) => self.is_read_only(),
             _ => false,
         };
         if is_served_if_damaged { self.check_open() } else { self.check_writable() }
@@ -57,7 +70,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     pub(super) async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
         let reply = match request {
-            Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
+            Request::Digest { .. }
+            | Request::DigestWithShard { .. }
+            | Request::ReadSmall { .. } => unreachable!("it was answered"),
             Request::Prepare { epoch, key, slot, ballot, base } => {
                 self.prepare(epoch, key, slot, ballot, base).await
             }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::backpressure::{Demand, is_full};
 use super::direct_shards::is_direct;
-use super::protocol::{co_staged, newest};
+use super::protocol::Attachments;
 use super::{Drive, State};
 use crate::error::Result;
 use crate::index::PayloadLocation;
@@ -55,7 +55,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) fn try_execute(self: &Rc<Self>, request: &Request) -> Option<PendingReply> {
         self.check_writable().ok()?;
         match request {
-            Request::Digest { key, payload } => self.try_digest(key, *payload),
+            Request::Digest { key, payload } => {
+                self.try_digest(key, Attachments::copy_if(*payload))
+            }
+            &Request::DigestWithShard { ref key, payload: copy, shard_bytes_max, .. } => {
+                self.try_digest(key, Attachments { copy, shard_bytes_max })
+            }
             Request::ReadSmall { payload } => self.state.borrow().try_read_small(*payload),
             Request::StageSmall { shard, .. } if is_direct(shard) => None,
             _ if self.compactor.is_urgent() && Demand::of(request).is_some() => None,
@@ -68,10 +73,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Unless something has to be read for it.
-    fn try_digest(&self, key: &Key, with_copy: bool) -> Option<PendingReply> {
+    fn try_digest(&self, key: &Key, wanted: Attachments) -> Option<PendingReply> {
         self.load_cached_rows(&RequiredRows::digest(key)).then_some(())?;
         let (mut digest, mut wait_for) = self.state.borrow().digest(key);
-        if with_copy && let Some(payload) = newest(&digest).and_then(co_staged) {
+        let attached = self.state.borrow().attached_payload(&digest, wanted);
+        if let Some(payload) = attached {
             self.load_cached_rows(&RequiredRows::payload(&payload)).then_some(())?;
             if let Some(held) = self.state.borrow().index.held(payload) {
                 let PayloadLocation::Journal { checksum, bytes } = &held.place else { return None };
@@ -135,7 +141,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.try_reserve(&needs, entries, bytes).ok().flatten()
     }
 
-    fn load_cached_rows(&self, needs: &RequiredRows<'_>) -> bool {
+    pub(super) fn load_cached_rows(&self, needs: &RequiredRows<'_>) -> bool {
         let index = &mut self.state.borrow_mut().index;
         index.make_room(self.journal.durable_reached());
         index.load_cached_rows(needs)

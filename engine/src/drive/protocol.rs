@@ -21,12 +21,13 @@ use crate::superseded;
 use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    pub(super) async fn digest(self: &Rc<Self>, key: &Key, payload: bool) -> Result<Reply> {
+    pub(super) async fn digest(self: &Rc<Self>, key: &Key, wanted: Attachments) -> Result<Reply> {
         self.load_rows(&RequiredRows::digest(key)).await?;
         let (mut digest, wait_for) = self.state.borrow().digest(key);
         self.durable(wait_for).await?;
-        if payload {
-            digest.copy = self.copy_of(newest(&digest)).await;
+        let attached = self.state.borrow().attached_payload(&digest, wanted);
+        if let Some(payload) = attached {
+            digest.copy = self.read_small(payload).await.ok();
         }
         Ok(Reply::Digest(digest))
     }
@@ -237,6 +238,21 @@ fn names_at_most(state: &KeyState) -> usize {
     state.records().map(Record::payload_count).sum()
 }
 
+/// The data that a reader wants with a digest.
+#[derive(Clone, Copy)]
+pub(super) struct Attachments {
+    /// A co-staged copy.
+    pub(super) copy: bool,
+    /// A small data shard of at most this length.
+    pub(super) shard_bytes_max: u32,
+}
+
+impl Attachments {
+    pub(super) fn copy_if(copy: bool) -> Self {
+        Self { copy, shard_bytes_max: 0 }
+    }
+}
+
 /// The parameters common to all protocol steps.
 struct Step<'a> {
     key: &'a Key,
@@ -257,16 +273,29 @@ impl Refused {
 }
 
 /// The payload of `record` that travels with it.
-pub(super) fn co_staged(record: &Record) -> Option<PayloadId> {
+fn co_staged(record: &Record) -> Option<PayloadId> {
     record.payloads().next().filter(Layout::is_co_staged).map(|layout| layout.payload)
 }
 
-/// The record whose copy goes with the digest.
-pub(super) fn newest(digest: &Digest) -> Option<&Record> {
-    digest.slots.last()?.accepted.as_ref().map(|(_, record)| record)
-}
-
 impl State {
+    /// The payload whose copy or shard goes with `digest`.
+    pub(super) fn attached_payload(
+        &self,
+        digest: &Digest,
+        wanted: Attachments,
+    ) -> Option<PayloadId> {
+        let record = digest.newest()?;
+        let shard = || {
+            let layout = record.small_shard_layout()?;
+            let is_wanted = layout.set == self.superblock.set.0
+                && layout.shard_of(self.superblock.position)? < usize::from(layout.data_shards)
+                && layout.shard_bytes() <= u64::from(wanted.shard_bytes_max);
+            is_wanted.then_some(layout.payload)
+        };
+        let copy = if wanted.copy { co_staged(record) } else { None };
+        if wanted.shard_bytes_max > 0 { copy.or_else(shard) } else { copy }
+    }
+
     fn name_winner(&self, mut refused: Refused, key: &Key, slot: Slot) -> Refused {
         refused.refusal = self.superseded.name_winner(refused.refusal, key, slot);
         refused

@@ -16,6 +16,7 @@ use crate::repair::{Repair, RepairState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
 use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
+use shard_guess::ShardGuesses;
 
 mod commit;
 pub(crate) mod copy_in_place;
@@ -28,13 +29,14 @@ mod minio_read;
 pub(crate) mod put;
 pub(crate) mod replica;
 pub mod routed;
+mod shard_guess;
 mod tagging;
 pub mod update;
 
 /// Writes, reads, updates and deletes objects and their versions.
 pub type Objects = Handle<ObjectsState>;
 
-/// The layers that [`Objects`] uses.
+/// The layers that [`Objects`] uses, and its state on one core.
 pub struct ObjectsState {
     pub(crate) sets: ErasureSets,
     pub(crate) payload_io: Rc<PayloadState>,
@@ -45,6 +47,8 @@ pub struct ObjectsState {
     pub(crate) buckets: Rc<BucketsState>,
     pub(crate) repair: Rc<RepairState>,
     pub(crate) replication_queue: Rc<QueueState>,
+
+    pub(crate) shard_guesses: ShardGuesses,
 }
 
 impl Objects {

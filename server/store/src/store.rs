@@ -92,6 +92,7 @@ impl Layers {
             buckets: buckets.clone(),
             repair: repair.clone(),
             replication_queue: replication_queue.clone(),
+            shard_guesses: Default::default(),
         });
         let uploads = Rc::new(UploadsState {
             sets: sets.clone(),

@@ -106,6 +106,10 @@ impl Mailbox for TestMailbox {
                         shard.checksum ^= 1;
                         Reply::Small(shard)
                     }
+                    Reply::Digest(mut digest) if is_corrupt && digest.shard().is_some() => {
+                        digest.copy.iter_mut().for_each(|shard| shard.checksum ^= 1);
+                        Reply::Digest(digest)
+                    }
                     reply => reply,
                 };
                 sender.send(index, reply);

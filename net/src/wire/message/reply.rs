@@ -68,6 +68,8 @@ pub(super) enum Reply {
     },
     // Since version 6.
     Closed(Vec<u64>),
+    // Since version 11.
+    NotCached,
 }
 
 #[derive(Archive, Serialize)]
@@ -172,6 +174,7 @@ impl Reply {
                 Self::Refused { refusal: refusal.into(), digest: digest.into() }
             }
             From::Done => Self::Done,
+            From::NotCached => Self::NotCached,
             From::Closed(buckets) => Self::Closed(buckets.iter().map(|bucket| bucket.0).collect()),
             From::Run(run) => {
                 let blocks = run.checksums.len();
@@ -232,6 +235,7 @@ impl ArchivedReply {
                 To::Refused { refusal: refusal.open(body)?, digest: digest.open(body)? }
             }
             Self::Done => To::Done,
+            Self::NotCached => To::NotCached,
             Self::Closed(buckets) => {
                 To::Closed(buckets.iter().map(|bucket| Incarnation(bucket.to_native())).collect())
             }

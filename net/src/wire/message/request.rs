@@ -8,10 +8,10 @@ use bytes::Bytes;
 use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 
-use super::VERSION_STAGE_WHOLE;
 use super::parts::{
     Ballot, Certificate, ListAfter, Open, SetMap, Slot, SmallShard, bytes, key, pack_key, record,
 };
+use super::{VERSION_DIGEST_WITH_SHARD, VERSION_STAGE_WHOLE};
 use crate::wire::Malformed;
 
 #[derive(Archive, Serialize)]
@@ -180,6 +180,12 @@ pub(super) enum Request {
         /// Of the frame's payload.
         blocks: u32,
     },
+    DigestWithShard {
+        key: Bytes,
+        payload: bool,
+        shard_bytes_max: u32,
+        if_cached: bool,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -219,6 +225,13 @@ impl Request {
                 Self::Trim { key: pack_key(&key), certificate: certificate.into() }
             }
             From::Digest { key, payload } => Self::Digest { key: pack_key(&key), payload },
+            // The reader then requests the shard separately.
+            From::DigestWithShard { key, payload, .. } if version < VERSION_DIGEST_WITH_SHARD => {
+                Self::Digest { key: pack_key(&key), payload }
+            }
+            From::DigestWithShard { key, payload, shard_bytes_max, if_cached } => {
+                Self::DigestWithShard { key: pack_key(&key), payload, shard_bytes_max, if_cached }
+            }
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
                 epoch: epoch.0,
                 key: pack_key(&key),
@@ -359,6 +372,14 @@ impl ArchivedRequest {
         use engine::Request as To;
         Ok(match self {
             Self::Digest { key: of, payload } => To::Digest { key: key(of)?, payload: *payload },
+            Self::DigestWithShard { key: of, payload, shard_bytes_max, if_cached } => {
+                To::DigestWithShard {
+                    key: key(of)?,
+                    payload: *payload,
+                    shard_bytes_max: shard_bytes_max.to_native(),
+                    if_cached: *if_cached,
+                }
+            }
             Self::Prepare { epoch, key: of, slot, ballot, base } => To::Prepare {
                 epoch: Epoch(epoch.to_native()),
                 key: key(of)?,

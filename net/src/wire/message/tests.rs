@@ -123,7 +123,17 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::Trim { key: key("a"), certificate: BASE },
         Request::RecordRemovedPools(Box::new(removed_pools())),
         Request::StageWhole { payload, key: key("a"), operation, buffer: buffer(4, 3).into() },
+        digest_with_shard(),
     ]
+}
+
+fn digest_with_shard() -> Request {
+    Request::DigestWithShard {
+        key: key("a"),
+        payload: true,
+        shard_bytes_max: 9000,
+        if_cached: false,
+    }
 }
 
 fn removed_pools() -> RemovedPools {
@@ -199,6 +209,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Status(Box::new(status)),
         Reply::Usage { buckets: vec![(Incarnation(7), usage)], more: true },
         Reply::Closed(vec![Incarnation(7)]),
+        Reply::NotCached,
         Reply::Failed(Error::Full { free_bytes: 1, capacity_bytes: 2 }),
         Reply::Failed(Error::PayloadMissing { payload: PayloadId(3) }),
         Reply::Failed(Error::FlushFailed { errno: 5 }),
@@ -483,6 +494,7 @@ fn earlier_releases_are_asked_what_they_understand() {
     let usage = Request::Usage { after: None, limit: 1 };
     assert!(matches!(heard(4, usage.clone()), Request::Status));
     assert!(matches!(heard(5, usage), Request::Usage { after: None, limit: 1 }));
+    assert!(matches!(heard(10, digest_with_shard()), Request::Digest { payload: true, .. }));
     let reopen = Request::ReopenBucket { incarnation, by: Some(by) };
     assert!(matches!(heard(2, reopen.clone()), Request::ReopenBucket { by: None, .. }));
     assert!(matches!(heard(3, reopen), Request::ReopenBucket { by: Some(OperationId(10)), .. }));

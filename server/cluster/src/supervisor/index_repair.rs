@@ -277,8 +277,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Whether `request` should wait, because the drive is offline for a rebuild that may end soon.
     pub(super) fn holds(&self, request: &Request) -> bool {
-        matches!(request, Request::Digest { .. } | Request::Prepare { .. } | Request::Accept { .. })
-            && self.runtime.now() < self.index_repair.hold_until.get()
+        matches!(
+            request,
+            Request::Digest { .. }
+                | Request::DigestWithShard { .. }
+                | Request::Prepare { .. }
+                | Request::Accept { .. }
+        ) && self.runtime.now() < self.index_repair.hold_until.get()
     }
 
     pub(super) async fn handle_after_rebuild(self: Rc<Self>, request: Request) -> Reply {

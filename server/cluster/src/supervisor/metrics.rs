@@ -31,7 +31,9 @@ impl Kind {
 
     pub(super) fn of(request: &Request) -> Self {
         match request {
-            Request::ReadSmall { .. } | Request::ReadRun { .. } => Self::Read,
+            Request::ReadSmall { .. }
+            | Request::ReadRun { .. }
+            | Request::DigestWithShard { .. } => Self::Read,
             Request::StageSmall { .. }
             | Request::StageWrite { .. }
             | Request::StageWhole { .. } => Self::Write,

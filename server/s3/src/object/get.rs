@@ -157,7 +157,7 @@ impl ObjectApi {
             Some(_) => store.objects().get_with_parts(bucket, key, version, select).await?,
             None => {
                 let select = |info: &ObjectInfo| select(info, &[]);
-                let (info, body) = store.objects().get(bucket, key, version, select).await?;
+                let (info, body) = store.objects().download(bucket, key, version, select).await?;
                 (info, Vec::new(), body)
             }
         };

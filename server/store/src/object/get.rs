@@ -1,5 +1,7 @@
 //! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
 
+use std::cell::Cell;
+
 use basalt_engine::record::{Kind, PayloadForm, Record, RecordExtension};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
@@ -9,6 +11,7 @@ use futures_util::future::{LocalBoxFuture, try_join};
 use super::Objects;
 use super::minio_read::MinioData;
 use super::routed::RoutedKey;
+use super::shard_guess::ShardUse;
 use crate::api::{ObjectInfo, ObjectPart, StorageClass};
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
@@ -21,11 +24,33 @@ use crate::format::tier_stub::{Stub, restore_of};
 use crate::minio::awaits_import;
 use crate::minio::records::take_restore_status;
 use crate::payload::body::ObjectBody;
+use crate::payload::read::early::EarlyShards;
 use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
+use crate::register::head::KeyRead;
 use crate::span::Span;
 use crate::version::VersionName;
 use crate::version::archived_in;
+
+/// The data that a lookup requests with the digests.
+#[derive(Clone, Copy)]
+enum Attach<'a> {
+    Nothing,
+    /// A payload that is stored with its record.
+    Copy,
+    /// A copy, or small shards if the bucket's history suggests them. The shards are put here.
+    CopyOrShards(&'a Cell<Option<Box<EarlyShards>>>),
+}
+
+impl Attach<'_> {
+    fn copy_if(with_copy: bool) -> Self {
+        if with_copy { Self::Copy } else { Self::Nothing }
+    }
+
+    fn has_copy(self) -> bool {
+        !matches!(self, Self::Nothing)
+    }
+}
 
 impl Objects {
     /// Returns the metadata of the current object or the given version.
@@ -52,6 +77,51 @@ impl Objects {
         let Some(span) = select(&info) else { return Ok((info, None)) };
         let body = self.body(object, span).await?.with_admission();
         Ok((info, Some(body)))
+    }
+
+    /// As [`Self::get`], for a caller that reads the body at once. Small shards may then be requested
+    /// with the digests, and hold read memory from the start.
+    pub async fn download(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+        select: impl FnOnce(&ObjectInfo) -> Option<Span>,
+    ) -> Result<(ObjectInfo, Option<ObjectBody>)> {
+        let early = Cell::new(None);
+        let object = self.find(bucket, key, version, Attach::CopyOrShards(&early)).await?;
+        let info = self.info_of(&object);
+        let span = select(&info);
+        let early = self.check_guess(&object, span, early.take());
+        let Some(span) = span else { return Ok((info, None)) };
+        let mut body = self.body(object, span).await?.with_admission();
+        body.early = early;
+        Ok((info, Some(body)))
+    }
+
+    /// Adds a download to its bucket's history. Returns `early` if the body can continue from it.
+    fn check_guess(
+        &self,
+        object: &Object,
+        span: Option<Span>,
+        early: Option<Box<EarlyShards>>,
+    ) -> Option<Box<EarlyShards>> {
+        let is_on_drives = matches!(object.location, DataLocation::Drives);
+        let layout = object.record.small_shard_layout().filter(|_| is_on_drives);
+        let reads_whole_head = object.key.space() == Keyspace::Objects
+            && span == Some(Span { start: 0, end: object.record.size() });
+        let used = match &layout {
+            Some(layout) if reads_whole_head => ShardUse::All { shard_bytes: layout.shard_bytes() },
+            Some(_) => ShardUse::Wasted,
+            None => ShardUse::NoShards,
+        };
+        self.state.shard_guesses.note(object.key.bucket(), used);
+        early.filter(|early| layout.is_some_and(|layout| early.fit(&layout)))
+    }
+
+    /// Makes every download on this core request shards, so that simulations reach wrong guesses.
+    pub fn always_guess_shards(&self, shard_bytes_max: u32) {
+        self.state.shard_guesses.force(shard_bytes_max);
     }
 
     /// As [`Self::head`], and also returns the parts of a multipart object.
@@ -126,14 +196,24 @@ impl Objects {
         version: Option<VersionName>,
         with_copy: bool,
     ) -> LocalBoxFuture<'a, Result<Object>> {
+        self.find(bucket, key, version, Attach::copy_if(with_copy))
+    }
+
+    fn find<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        version: Option<VersionName>,
+        attach: Attach<'a>,
+    ) -> LocalBoxFuture<'a, Result<Object>> {
         Box::pin(async move {
             let leased = self.registers().leased_bucket(bucket);
             let remembered = leased.or_else(|| self.registers().cached_bucket(bucket));
             let mut missing = None;
             if let Some(known) = remembered {
                 let found = match leased.is_some() || known.keeps_versions {
-                    true => self.object_in(bucket, known, key, version, with_copy).await,
-                    false => self.object_and_bucket(bucket, known, key, version, with_copy).await,
+                    true => self.find_in(bucket, known, key, version, attach).await,
+                    false => self.object_and_bucket(bucket, known, key, version, attach).await,
                 };
                 match found {
                     Err(error @ (Error::NoSuchKey | Error::NoSuchVersion)) => missing = Some(error),
@@ -146,7 +226,7 @@ impl Objects {
             {
                 return Err(missing);
             }
-            self.object_in(bucket, CachedBucket::of(&found), key, version, with_copy).await
+            self.find_in(bucket, CachedBucket::of(&found), key, version, attach).await
         })
     }
 
@@ -158,11 +238,11 @@ impl Objects {
         known: CachedBucket,
         key: &'a Bytes,
         version: Option<VersionName>,
-        with_copy: bool,
+        attach: Attach<'a>,
     ) -> LocalBoxFuture<'a, Result<Object>> {
         Box::pin(async move {
             let (mut object, latest) =
-                try_join(self.object_in(bucket, known, key, version, with_copy), async {
+                try_join(self.find_in(bucket, known, key, version, attach), async {
                     Ok(self.registers().lease_bucket(bucket).await)
                 })
                 .await?;
@@ -181,10 +261,21 @@ impl Objects {
         name: Option<VersionName>,
         with_copy: bool,
     ) -> Result<Object> {
+        self.find_in(bucket, known, key, name, Attach::copy_if(with_copy)).await
+    }
+
+    async fn find_in(
+        &self,
+        bucket: &str,
+        known: CachedBucket,
+        key: &Bytes,
+        name: Option<VersionName>,
+        attach: Attach<'_>,
+    ) -> Result<Object> {
         let stored = Key::new(Keyspace::Objects, known.incarnation, key);
+        let with_copy = attach.has_copy();
         let find = async |home: RoutedKey| {
-            let (set, first) = (home.place.set, home.place.first_drive);
-            let read = home.registers().read_head(set, &stored, first, with_copy).await?;
+            let (set, read) = (home.place.set, self.read_head(&home, &stored, attach).await?);
             if self.minio().backs(bucket, known.incarnation) && awaits_import(&read) {
                 return Ok(None);
             }
@@ -223,6 +314,18 @@ impl Objects {
             Some(_) => self.with_customer_checksums(object).await,
             None => Ok(object),
         }
+    }
+
+    async fn read_head(&self, home: &RoutedKey, key: &Key, attach: Attach<'_>) -> Result<KeyRead> {
+        let (registers, set, first) = (home.registers(), home.place.set, home.place.first_drive);
+        if let Attach::CopyOrShards(early) = attach
+            && let Some(bytes_max) = self.state.shard_guesses.guess(key.bucket())
+        {
+            let (read, shards) = registers.read_head_and_shards(set, key, first, bytes_max).await?;
+            early.set(shards);
+            return Ok(read);
+        }
+        registers.read_head(set, key, first, attach.has_copy()).await
     }
 
     /// Opens `span` of an object. Every read of an object's bytes starts here.

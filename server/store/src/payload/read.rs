@@ -8,6 +8,8 @@
 //! A reader whose client is slow drops its windows ([`PayloadReader::release`]). It then starts again
 //! with a short window, and its windows grow for as long as the client keeps up.
 
+pub(crate) mod early;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -116,6 +118,8 @@ struct WindowRead {
     /// Shards that will not come; and those of them whose drives may have them in a moment.
     failed: ShardSet,
     away: ShardSet,
+    /// The drives whose next reply belongs to the key's lookup ([`early`]).
+    in_lookup: DriveSet,
     bytes: u64,
     _room: Option<Permit>,
 }
@@ -314,8 +318,15 @@ impl PayloadReader {
         self.ahead.start = gathered.window.span.end;
         self.payload_io.count_windows(|counts| counts.read += 1);
         let asked = self.ask(&gathered, shards);
-        let (failed, away) = (ShardSet::EMPTY, ShardSet::EMPTY);
-        self.following = Some(Box::new(WindowRead { gathered, asked, failed, away, bytes, _room }));
+        self.following = Some(Box::new(WindowRead {
+            gathered,
+            asked,
+            failed: ShardSet::EMPTY,
+            away: ShardSet::EMPTY,
+            in_lookup: DriveSet::EMPTY,
+            bytes,
+            _room,
+        }));
     }
 
     /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
@@ -441,6 +452,7 @@ impl PayloadReader {
     }
 
     fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {
+        let Some(reply) = reading.shard_reply(drive, reply, self.layout.payload) else { return };
         let Some(shard) = self.layout.shard_of(drive.0) else { return };
         match reading.gathered.window_of(&self.layout, shard).take(&self.layout, shard, reply) {
             Ok(came) => reading.gathered.add(shard, came),

@@ -1,6 +1,7 @@
 //! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
 //! protocol's pure state machines: it only carries their requests and replies.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use basalt_engine::generation;
@@ -9,7 +10,7 @@ use basalt_engine::request::{Certificate, SmallShard};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
-use basalt_net::lookup::{FoundHead, Lookup};
+use basalt_net::lookup::{FoundHead, Lookup, ShardRequests};
 use basalt_net::proposer::{ProposalContext, ProposalError};
 use basalt_net::reader::{Head, QuorumRead};
 use bytes::Bytes;
@@ -18,8 +19,9 @@ use super::Registers;
 use super::moved_log::{Absence, Source};
 use crate::api::Condition;
 use crate::error::{Error, Result};
+use crate::payload::read::early::EarlyShards;
 use crate::sets::maps::MAPS_MAX;
-use crate::sets::query::{STEP_DEADLINE, Waiter};
+use crate::sets::query::{DriveQuery, STEP_DEADLINE, Waiter};
 
 /// How long a writer assumes that drives which replied are still online.
 const ONLINE_LASTS: Duration = Duration::from_millis(100);
@@ -186,8 +188,8 @@ impl Registers {
 
     /// As [`Self::read_key`], of the log that this set has.
     pub async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
-        self.look_up((set, key), Waiter::Client, |context| Lookup::of_all(context, key.clone()))
-            .await
+        let lookup = |context| Lookup::of_all(context, key.clone());
+        self.look_up((set, key), Waiter::Client, lookup, |_, _| ()).await
     }
 
     /// As [`Self::read_key`], for callers that need not know which drives are online. It first asks
@@ -207,6 +209,39 @@ impl Registers {
         }
     }
 
+    /// As [`Self::read_head`] with a copy. If possible, the first lookup also requests data shards
+    /// of up to `shard_bytes_max`.
+    pub(crate) async fn read_head_and_shards(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+        shard_bytes_max: u32,
+    ) -> Result<(KeyRead, Option<Box<EarlyShards>>)> {
+        let admitted = Cell::new(self.payload_io().admit_early_shards(set, start, shard_bytes_max));
+        let early = Cell::new(None);
+        let here = async || {
+            let (mut requests, room) = admitted.take().unzip();
+            let lookup = |context| match requests.take() {
+                Some(requests) => self.lookup_with_shards(context, key, start, requests),
+                None => self.lookup_of_head(context, key, start, true),
+            };
+            let keep = |lookup: &Lookup, outstanding| {
+                early.set(room.and_then(|room| EarlyShards::of(set, lookup, outstanding, room)));
+            };
+            self.look_up((set, key), Waiter::Client, lookup, keep).await
+        };
+        match self.read_certainly(set, key, here).await? {
+            (read, None) => {
+                let layout = read.head().and_then(|(_, record)| record.small_shard_layout());
+                Ok((read, early.take().filter(|_| layout.is_some())))
+            }
+            (read, Some(source)) => {
+                Ok((Box::pin(self.look_elsewhere(&source, key, read, true)).await?, None))
+            }
+        }
+    }
+
     /// As [`Self::read_head`], of the log that this set has.
     pub(crate) async fn read_head_here(
         &self,
@@ -215,20 +250,45 @@ impl Registers {
         start: DriveIndex,
         copy: bool,
     ) -> Result<KeyRead> {
-        self.look_up((set, key), Waiter::Client, |context| {
-            let (first, _) = self.sets().drives_to_ask(set, start, context.quorums.read);
-            let copies_from =
-                if copy { self.sets().drive_with_copy(set, start, first) } else { DriveSet::EMPTY };
-            Lookup::of_head(context, key.clone(), first, copies_from)
-        })
-        .await
+        let lookup = |context| self.lookup_of_head(context, key, start, copy);
+        self.look_up((set, key), Waiter::Client, lookup, |_, _| ()).await
     }
 
+    fn lookup_of_head(
+        &self,
+        context: ProposalContext,
+        key: &Key,
+        start: DriveIndex,
+        copy: bool,
+    ) -> Lookup {
+        let set = context.set;
+        let (first, _) = self.sets().drives_to_ask(set, start, context.quorums.read);
+        let copies_from =
+            if copy { self.sets().drive_with_copy(set, start, first) } else { DriveSet::EMPTY };
+        Lookup::of_head(context, key.clone(), first, copies_from)
+    }
+
+    /// The read quorum consists of drives with data shards, which are asked anyway.
+    fn lookup_with_shards(
+        &self,
+        context: ProposalContext,
+        key: &Key,
+        start: DriveIndex,
+        requests: ShardRequests,
+    ) -> Lookup {
+        let first = self.sets().drives_from(context.set, start, context.quorums.read);
+        let copies_from = self.sets().drive_with_copy(context.set, start, first);
+        Lookup::of_head(context, key.clone(), first, copies_from).with_shards(requests)
+    }
+
+    /// Runs lookups until one finds the head, and passes that one to `on_found` with its
+    /// outstanding requests.
     async fn look_up(
         &self,
         (set, key): (SetIndex, &Key),
         mut waiter: Waiter,
-        lookup: impl Fn(ProposalContext) -> Lookup,
+        mut lookup: impl FnMut(ProposalContext) -> Lookup,
+        on_found: impl FnOnce(&Lookup, DriveQuery),
     ) -> Result<KeyRead> {
         // After this deadline, slow drives get no second wait.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
@@ -240,7 +300,7 @@ impl Registers {
                 told = DriveSet::EMPTY;
             }
             let mut lookup = lookup(context);
-            let (outcome, _) = self.sets().run(set, waiter, &mut lookup).await;
+            let (outcome, outstanding) = self.sets().run(set, waiter, &mut lookup).await;
             // A drive that gets a map a moment after the others is not worse than these.
             self.sets().note_useless(set, lookup.failed() - (lookup.behind() - told));
             if let Some(certificate) = lookup.certificate() {
@@ -266,6 +326,7 @@ impl Registers {
                         drop(self.sets().mailbox().send(set, requests));
                     }
                     let copy = copy_in(lookup.reading(), found.head.as_ref());
+                    on_found(&lookup, outstanding);
                     found.answered = self.sets().to_write_to(set, found.answered);
                     let at = Some(self.runtime().now());
                     return Ok(KeyRead { copy, epoch, at, ..KeyRead::of_found(found) });
@@ -289,7 +350,7 @@ impl Registers {
     /// The head and its slot.
     pub async fn decide_head(&self, set: SetIndex, key: &Key) -> Result<Option<(Slot, Record)>> {
         let lookup = |context| Lookup::of_all(context, key.clone());
-        Ok(self.look_up((set, key), Waiter::Upkeep, lookup).await?.found.head)
+        Ok(self.look_up((set, key), Waiter::Upkeep, lookup, |_, _| ()).await?.found.head)
     }
 }
 

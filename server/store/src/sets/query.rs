@@ -265,8 +265,11 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, _| pace.slowest(LatencyClass::Look))
     }
 
-    /// Records that the outstanding drives timed out.
+    /// Records that the outstanding drives timed out. Late reads cause no back-off ([`Lag`]).
     pub(crate) fn note_late(&self, asked: &DriveQuery) {
+        if asked.work.is_read() {
+            return;
+        }
         self.state.latencies.with(asked.set, |pace, now| {
             pace.late(asked.open, asked.work, now.since(asked.sent), now);
         });
@@ -347,6 +350,12 @@ impl ErasureSets {
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut asked = ranked.iter().take(count).map(|(_, drive)| *drive);
         (asked.clone().collect(), asked.next())
+    }
+
+    /// `count` drives around the set, from `start` on.
+    pub(crate) fn drives_from(&self, set: SetIndex, start: DriveIndex, count: usize) -> DriveSet {
+        let drives = self.quorums(set).drives as u8;
+        (0..drives).take(count).map(|step| DriveIndex((start.0 + step) % drives)).collect()
     }
 
     /// Of the drives that are `asked`, the one to ask for a payload that travels with its record,
