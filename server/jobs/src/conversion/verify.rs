@@ -127,7 +127,7 @@ impl VersionCopy<'_> {
     }
 
     fn objects(&self) -> Objects {
-        self.of.home.objects().for_verification()
+        self.of.home.objects().clone().for_verification()
     }
 
     fn has_parts(&self, served: &[ObjectPart]) -> bool {
