@@ -39,10 +39,7 @@ impl Server {
         // The import always stores settings. They decide about root, and what keys and policies mean.
         while gate.admission() == Admission::Nothing || !self.inner.settings.has_read_value() {
             if waited >= START_TIMEOUT {
-                // Drives may have to be examined and healed before the settings can be read.
-                let is_recovery =
-                    operation.is_some_and(|it| method.is_safe() || it.contains("heal"));
-                if is_recovery && gate.admission() != Admission::Nothing {
+                if operation.is_some_and(is_recovery) && gate.admission() != Admission::Nothing {
                     break;
                 }
                 let text = "The server is starting on MinIO's drives; try again later.";
@@ -56,5 +53,34 @@ impl Server {
         }
         let text = "The drives are being returned to MinIO; try again later.";
         gate.admit_write().map(Some).ok_or_else(|| S3Error::new(Code::ServiceUnavailable, text))
+    }
+}
+
+/// Whether an admin operation examines or heals drives, which may be needed before the settings can
+/// be read. Root may be disabled in those settings, so no operation that returns secrets qualifies.
+fn is_recovery(operation: &str) -> bool {
+    const STATUS: [&str; 9] = [
+        "activity",
+        "background-heal/status",
+        "datausageinfo",
+        "degraded-objects",
+        "log",
+        "pools/list",
+        "pools/status",
+        "storageinfo",
+        "workers",
+    ];
+    STATUS.contains(&operation) || operation.starts_with("heal/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_status_and_healing_are_served_before_the_settings_are_read() {
+        assert!(["storageinfo", "heal/", "heal/bucket"].into_iter().all(is_recovery));
+        let others = ["export-iam", "config", "list-users", "healthinfo", "idp-config/openid/heal"];
+        assert!(!others.into_iter().any(is_recovery));
     }
 }
