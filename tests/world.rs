@@ -92,6 +92,8 @@ pub struct Ran {
     pub rest: Duration,
     /// Things that went wrong.
     pub strikes: u64,
+    /// GETs that a read copy served.
+    pub read_copy_hits: u64,
 }
 
 impl AddAssign for Ran {
@@ -106,6 +108,7 @@ impl AddAssign for Ran {
         self.judged += other.judged;
         self.rest += other.rest;
         self.strikes += other.strikes;
+        self.read_copy_hits += other.read_copy_hits;
     }
 }
 
@@ -186,6 +189,7 @@ fn run_script(
         judged: shared.judged(),
         rest: shared.rest.get(),
         strikes: shared.strikes.get(),
+        read_copy_hits: shared.read_copy_hits.get(),
         ..Ran::default()
     };
     shared.versions.check_order();

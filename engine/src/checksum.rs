@@ -49,6 +49,8 @@ const CHECKSUMS_AT: usize = 64;
 const OWN_CRC_AT: usize = BLOCK_BYTES - 8;
 /// Stands for the block index in the checksum of a small shard, which no block can have.
 const SMALL_SHARD_BLOCK: u64 = u64::MAX;
+/// Likewise for a read copy.
+const READ_COPY_BLOCK: u64 = u64::MAX - 1;
 
 const _: () = assert!(CHECKSUMS_AT + RUN_BLOCKS as usize * 8 <= OWN_CRC_AT);
 
@@ -75,6 +77,11 @@ fn block_crc(block: &[u8]) -> u64 {
 pub fn small_shard(payload: PayloadId, shard: usize, bytes: &[u8]) -> u64 {
     assert!(bytes.len() as u64 <= SMALL_SHARD_BYTES_MAX, "a small shard of {} bytes", bytes.len());
     crc64(bytes) ^ ShardBinding::new(payload, shard).mix(SMALL_SHARD_BLOCK)
+}
+
+/// The checksum of a [read copy](crate::read_copy).
+pub fn read_copy(payload: PayloadId, bytes: &[u8]) -> u64 {
+    crc64(bytes) ^ ShardBinding::new(payload, 0).mix(READ_COPY_BLOCK)
 }
 
 /// Whether `checksum` is that of a small shard, whichever of its payload's it is.

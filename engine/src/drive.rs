@@ -33,6 +33,7 @@ mod panics;
 mod payload;
 mod protocol;
 mod purge;
+mod read_copies;
 mod read_leases;
 mod read_only;
 mod rebuild;
@@ -58,6 +59,7 @@ use crate::format::Extent;
 use crate::index::Index;
 use crate::index::memory::RequiredRows;
 use crate::journal::{Journal, Mutation, Reservation};
+use crate::read_copy::table::ReadCopyTable;
 use crate::request::{Digest, SetMap};
 use crate::seam::{Runtime, Storage};
 use crate::segment::Segments;
@@ -75,6 +77,7 @@ use free_space::Space;
 use job::Job;
 use merging::Merger;
 use page_loader::Reader;
+use read_copies::ReadCopier;
 use read_leases::Readers;
 use scrub::Scrubber;
 use staging::Staging;
@@ -112,8 +115,9 @@ pub struct Drive<R: Runtime, S: Storage> {
     compactor: Compactor<R>,
     merger: Merger<R>,
     checkpointer: Checkpointer<R>,
-    /// The jobs of the four fields above. Fencing wakes their waiters, and closing waits for them.
-    jobs: [Rc<Job<R>>; 5],
+    read_copier: ReadCopier<R>,
+    /// The jobs of the five fields above. Fencing wakes their waiters, and closing waits for them.
+    jobs: [Rc<Job<R>>; 6],
     scrubber: Scrubber,
     truncation: TruncationCheck,
 }
@@ -144,6 +148,7 @@ pub(crate) struct State {
     /// The operation that may reopen each closed bucket. Empty after the drive is reopened.
     claims: BTreeMap<Incarnation, OperationId>,
     readers: Readers,
+    read_copies: ReadCopyTable,
 }
 
 impl State {
@@ -187,6 +192,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.storage.probe().await?;
         self.superblock_writer.check(&self.state, self.id()).await?;
         self.space.maintain(self).await;
+        self.read_copier.maintain(self);
         Ok(())
     }
 
@@ -224,6 +230,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Memory that the index takes, about.
     pub fn index_memory_bytes(&self) -> u64 {
         self.state.borrow().index.memory_bytes()
+    }
+
+    /// The free space that holds read copies, in whole segments.
+    pub fn read_copy_bytes(&self) -> u64 {
+        let segments = &self.state.borrow().segments;
+        segments.lent_count() as u64 * segments.segment_length().bytes()
     }
 
     /// Unlike the status, this counts whole segments, and so shows what compaction has done.

@@ -106,6 +106,8 @@ pub struct Index {
     /// forgets them.
     marked_corrupt: BTreeSet<PayloadId>,
     memory_limit: u64,
+    /// The part of it that the table of read copies takes.
+    read_copy_memory: u64,
     /// Whether nothing was beyond that when room was last made, and nothing was kept since.
     is_within_limit: bool,
     /// Room for the value of a row.
@@ -131,6 +133,7 @@ impl Index {
             deferred: DeferredKeys::default(),
             payloads: RowCache::new(tree.salt()),
             checksums: RowCache::new(tree.salt()),
+            read_copy_memory: 0,
             tree,
             in_journal: BTreeMap::new(),
             in_journal_bytes: 0,

@@ -29,6 +29,7 @@ mod journal;
 pub mod level;
 pub mod md5;
 pub mod progress;
+pub mod read_copy;
 pub mod record;
 pub mod removed_pools;
 pub mod request;

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::checksum::small_shard;
 use crate::error::Error;
+use crate::read_copy::{ReadCopy, ReadCopyState};
 use crate::record::{Layout, Record};
 use crate::removed_pools::RemovedPools;
 use crate::subset::DriveSet;
@@ -173,6 +174,17 @@ pub enum Request {
     },
     ReadSmall {
         payload: PayloadId,
+    },
+    /// Notes a read of the key, and returns its read copy if that has at most `bytes_max`.
+    ReadCopy {
+        key: Key,
+        bytes_max: u32,
+    },
+    /// Offers a read copy, which replaces the key's earlier one. The reply is immediate, and does not
+    /// say whether the drive stores it.
+    OfferReadCopy {
+        key: Key,
+        copy: ReadCopy,
     },
     /// Which of these payloads are here, durably.
     Holds {
@@ -400,6 +412,7 @@ pub enum Reply {
     Closed(Vec<Incarnation>),
     /// See [`Request::DigestWithShard`].
     NotCached,
+    ReadCopy(ReadCopyState),
     Failed(Error),
 }
 

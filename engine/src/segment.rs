@@ -14,6 +14,7 @@
 //!   the storage has grown back, until everything in them is released.
 
 mod holes;
+mod lending;
 mod provisioning;
 mod selection;
 
@@ -104,6 +105,9 @@ pub(crate) struct Segments {
     open: [Option<usize>; STREAMS],
     /// Empty segments whose space has gone back to the file system. Only growth makes them usable.
     returned: BTreeSet<usize>,
+    /// Empty segments that hold read copies ([`lending`]), and the one being written.
+    lent: BTreeSet<usize>,
+    lent_writing: Option<usize>,
     /// See [`provisioning`].
     is_thin: bool,
     holes: Holes,
@@ -130,6 +134,8 @@ impl Segments {
             discarding: None,
             open: [None; STREAMS],
             returned: BTreeSet::new(),
+            lent: BTreeSet::new(),
+            lent_writing: None,
             is_thin: false,
             holes: Holes::default(),
             freed: BTreeMap::new(),
@@ -309,9 +315,9 @@ impl Segments {
         self.forget_holes(index);
     }
 
-    /// Segments that nothing uses, those that growth can reach included.
+    /// Segments without data, including lent ones and those that growth can reach.
     pub(crate) fn empty_count(&self) -> usize {
-        self.empty_here() + (self.max - self.provisioned())
+        self.empty_here() + self.lent.len() + (self.max - self.provisioned())
             - self.truncated.range(..self.max).count()
     }
     /// Whether freed space only waits for a read to end, or for its mutation to become durable.
@@ -319,7 +325,7 @@ impl Segments {
         !self.freed.is_empty() || self.dying.iter().any(|index| !self.table[*index].spoiled)
     }
 
-    /// Empty segments that exist.
+    /// Empty segments that exist and are not lent.
     pub(crate) fn empty_here(&self) -> usize {
         self.empty.len() + usize::from(self.discarding.is_some())
     }
@@ -408,7 +414,7 @@ impl Segments {
         }
         let fits = |&index: &usize| self.length.0 - self.table[index].filled >= blocks;
         let next = self.partial.iter().copied().find(fits).or_else(|| self.empty.first().copied());
-        let Some(next) = next else {
+        let Some(next) = next.or_else(|| self.take_any_back()) else {
             return if self.can_grow() { AllocationResult::Grow } else { AllocationResult::Full };
         };
         assert!(next < self.existing, "segment {next} is opened beyond the end of the storage");

@@ -333,7 +333,13 @@ impl CoreMailbox {
 /// Whether the request is so cheap that sharing an envelope gains more than an early start. Shard
 /// I/O is not: it has to overlap with the coding that fills the rest of the turn.
 fn may_wait_for_turn(request: &Request) -> bool {
-    matches!(request, Request::Digest { .. } | Request::Accept { .. } | Request::Certify { .. })
+    matches!(
+        request,
+        Request::Digest { .. }
+            | Request::ReadCopy { bytes_max: 0, .. }
+            | Request::Accept { .. }
+            | Request::Certify { .. }
+    )
 }
 
 impl CoreMailbox {

@@ -59,7 +59,10 @@ impl LatencyClass {
     pub fn of(request: &Request) -> Self {
         let sized = |bytes: u64, small, large| if bytes <= SMALL_BYTES { small } else { large };
         match request {
-            Request::Digest { .. } => Self::Look,
+            Request::Digest { .. } | Request::ReadCopy { bytes_max: 0, .. } => Self::Look,
+            Request::ReadCopy { bytes_max, .. } => {
+                sized(u64::from(*bytes_max), Self::ReadSmall, Self::ReadLarge)
+            }
             Request::ReadSmall { .. } | Request::DigestWithShard { .. } => Self::ReadSmall,
             Request::ReadRun { blocks, .. } => {
                 sized(blocks * BLOCK_BYTES as u64, Self::ReadSmall, Self::ReadLarge)

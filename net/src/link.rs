@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
+use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Digest, ListEntry, Reply};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
@@ -336,6 +337,7 @@ fn length(reply: &Reply) -> usize {
     match reply {
         Reply::Run(run) => run.buffer.len(),
         Reply::Small(shard) | Reply::Digest(Digest { copy: Some(shard), .. }) => shard.bytes.len(),
+        Reply::ReadCopy(ReadCopyState::Attached(copy)) => copy.bytes.len(),
         Reply::Listed(page) => page.entries.iter().map(listed_length).sum(),
         _ => 0,
     }

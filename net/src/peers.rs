@@ -622,6 +622,8 @@ fn carries_payload(request: &Request) -> bool {
             | Request::ReadRun { .. }
             | Request::ReadSmall { .. }
             | Request::DigestWithShard { .. }
+            | Request::ReadCopy { .. }
+            | Request::OfferReadCopy { .. }
             | Request::List(_)
             | Request::Scan { .. }
             | Request::Spent { .. }
@@ -643,6 +645,8 @@ fn cost(request: &Request) -> u64 {
             Request::StageSmall { shard, .. } => shard.bytes.len() as u64,
             Request::ReadSmall { .. } => SMALL_SHARD_BYTES_MAX,
             Request::DigestWithShard { shard_bytes_max, .. } => u64::from(*shard_bytes_max),
+            Request::ReadCopy { bytes_max, .. } => u64::from(*bytes_max),
+            Request::OfferReadCopy { copy, .. } => copy.bytes.len() as u64,
             Request::Accept { copy: Some(copy), .. } | Request::Learn { copy: Some(copy), .. } => {
                 copy.bytes.len() as u64
             }

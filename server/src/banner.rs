@@ -272,6 +272,7 @@ mod tests {
                 permits_root: true,
                 has_s3_lifecycle: false,
                 compat: Default::default(),
+                has_read_copies: true,
             },
             environment: Environment::of(&[]),
             sets,

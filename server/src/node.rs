@@ -419,6 +419,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 core_messages: basalt_net::cores::messages_received(),
                 index_bytes: drives().iter().map(|drive| drive.index_memory_bytes()).sum(),
                 index_bytes_max: drives().len() as u64 * index_bytes_max,
+                read_copy_bytes: drives().iter().map(|drive| drive.read_copy_bytes()).sum(),
                 ..server.counts()
             })),
             CoreQuery::Traces { wanted, after, until } => {

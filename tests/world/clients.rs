@@ -104,6 +104,11 @@ impl Client {
             0 => self.put(bucket, key, false).await,
             1 => self.put(bucket, key, true).await,
             2 => self.delete(bucket, key).await,
+            3 if self.shared.options.rereads_samples => {
+                for _ in 0..2 + self.prng.below(8) {
+                    self.get(bucket, key.clone(), true).await;
+                }
+            }
             3 => self.get(bucket, key, true).await,
             4 => self.get(bucket, key, false).await,
             5 => self.list(bucket).await,
@@ -313,7 +318,11 @@ impl Client {
 
     async fn get(&mut self, bucket: usize, key: Bytes, with_body: bool) {
         let name = key.clone();
-        let draw = (self.prng.next_u64(), self.prng.next_u64(), self.prng.below(3));
+        let mut draw = (self.prng.next_u64(), self.prng.next_u64(), self.prng.below(3));
+        if self.shared.options.rereads_samples && self.prng.below(8) > 0 {
+            draw.2 = bodies::WHOLE;
+        }
+        let shared = Rc::clone(&self.shared);
         let is_slow = !self.shared.options.rest_max.is_zero();
         let (start, answer) = self
             .ask(move |store| async move {
@@ -331,9 +340,14 @@ impl Client {
                 let mut body = body.expect("a span was asked for");
                 let mut bytes = BytesMut::new();
                 let mut whole = Ok(());
+                let hits = || store.payload_io().windows().from_read_copies;
+                let hits_before = hits();
                 loop {
                     match body.next().await {
                         Ok(Some(piece)) => {
+                            if bytes.is_empty() && hits() > hits_before {
+                                shared.read_copy_hits.update(|hits| hits + 1);
+                            }
                             bytes.extend_from_slice(&piece);
                             if is_slow && (draw.0 ^ bytes.len() as u64).is_multiple_of(3) {
                                 body.release().await;
@@ -505,8 +519,8 @@ impl Client {
                         let select = |info: &basalt_store::ObjectInfo| {
                             Some(Span { start: 0, end: info.size })
                         };
-                        let found =
-                            store.objects().download(bucket_name, &name, None, select).await;
+                        // Unlike a download, this uses no read copy, which could hide lost shards.
+                        let found = store.objects().get(bucket_name, &name, None, select).await;
                         let Ok((_, Some(mut body))) = found else { return Ok(()) };
                         while body.next().await.expect("every byte is readable").is_some() {}
                         Ok(())

@@ -193,6 +193,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         pause: Duration::from_millis([1, 20, 500][prng.index(3)]),
         bytes_max: [COPY, COPY, 70_000, 700_000, 4 << 20][prng.index(5)],
         rest_max: Duration::ZERO,
+        rereads_samples: false,
         reduced_redundancy: prng.coin(),
         upload_expiry: None,
         weights,

@@ -42,6 +42,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.digest(&key, Attachments { copy, shard_bytes_max }).await
             }
             Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
+            Request::ReadCopy { key, bytes_max } => {
+                self.read_copier.read(self, &key, bytes_max).await
+            }
             // Their futures are long, and every read would be moved about with room for them.
             request => match Demand::of(&request) {
                 Some(demand) => Box::pin(demand.serve(self, request)).await,
@@ -72,7 +75,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let reply = match request {
             Request::Digest { .. }
             | Request::DigestWithShard { .. }
-            | Request::ReadSmall { .. } => unreachable!("it was answered"),
+            | Request::ReadSmall { .. }
+            | Request::ReadCopy { .. } => unreachable!("it was answered"),
+            Request::OfferReadCopy { key, copy } => {
+                self.read_copier.offer(self, &key, copy);
+                Ok(Reply::Done)
+            }
             Request::Prepare { epoch, key, slot, ballot, base } => {
                 self.prepare(epoch, key, slot, ballot, base).await
             }

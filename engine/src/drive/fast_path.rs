@@ -62,6 +62,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.try_digest(key, Attachments { copy, shard_bytes_max })
             }
             Request::ReadSmall { payload } => self.state.borrow().try_read_small(*payload),
+            Request::ReadCopy { key, bytes_max } => {
+                Some(PendingReply::new(self.read_copier.try_read(self, key, *bytes_max)?, 0))
+            }
             Request::StageSmall { shard, .. } if is_direct(shard) => None,
             _ if self.compactor.is_urgent() && Demand::of(request).is_some() => None,
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {

@@ -125,6 +125,23 @@ impl<R: Runtime> Space<R> {
         }
     }
 
+    /// Grows the storage, if it can, so that it has an empty segment beyond the reserve.
+    pub(super) async fn make_spare_segment(
+        &self,
+        drive: &Rc<Drive<R, impl Storage>>,
+    ) -> Result<()> {
+        let lacks_spare = || {
+            let state = drive.state.borrow();
+            state.segments.empty_here() <= state.reserve_segments() && state.segments.can_grow()
+        };
+        while lacks_spare() && !self.growth_just_failed() {
+            drive.check_writable()?;
+            self.start_growth(drive);
+            self.growth.next_step().await?;
+        }
+        Ok(())
+    }
+
     /// Tells a device that wants to know which segments have become empty.
     pub(super) fn discard_emptied(&self, drive: &Rc<Drive<R, impl Storage>>) {
         if !drive.storage.geometry().discards {
@@ -383,7 +400,7 @@ impl State {
         self.segments.empty_here() < self.reserve_segments()
     }
 
-    fn reserve_segments(&self) -> usize {
+    pub(super) fn reserve_segments(&self) -> usize {
         self.checkpoint_reserve().0.div_ceil(self.segments.segment_length().0) as usize
     }
 

@@ -11,6 +11,7 @@ use super::format1::Format1State;
 use super::free_space::announced;
 use super::page_loader::Reader;
 use super::panics::contained;
+use super::read_copies::ReadCopier;
 use super::read_leases::Readers;
 use super::truncation::{TruncationCheck, restore_length};
 use super::{
@@ -29,6 +30,7 @@ use crate::index::counts::Counts;
 use crate::journal::replay::{ReplayReport, replay};
 use crate::journal::{Boundary, Journal, Mutation};
 use crate::level::FeatureLevel;
+use crate::read_copy::table::ReadCopyTable;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Segments;
@@ -180,7 +182,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             head,
         );
         let jobs = std::array::from_fn(|_| Job::new(runtime.clone()));
-        let [growth, discards, compactions, merges, checkpoints] = jobs.clone();
+        let [growth, discards, compactions, merges, checkpoints, read_copies] = jobs.clone();
         Rc::new(Self {
             flushes: Flushes::new(runtime.clone(), Rc::clone(&storage)),
             superblock_writer: SuperblockWriter::new(Rc::clone(&storage)),
@@ -194,6 +196,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             compactor: Compactor::new(compactions),
             merger: Merger::new(merges),
             checkpointer: Checkpointer::new(checkpoints),
+            read_copier: ReadCopier::new(read_copies),
             jobs,
             scrubber: Scrubber::resume(superblock.scrub_at),
             truncation: TruncationCheck::default(),
@@ -411,6 +414,7 @@ impl State {
             closing: false,
             claims: BTreeMap::new(),
             readers: Readers::default(),
+            read_copies: ReadCopyTable::new(memory_bytes),
             superblock,
         }
     }

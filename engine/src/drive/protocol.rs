@@ -324,6 +324,9 @@ impl State {
             }
             !is_read
         });
+        if updated.changed {
+            self.read_copies.forget_key(key);
+        }
         if updated.changed && !before.is_empty() {
             self.superseded.note(key, before, self.index.key(key));
         }

@@ -5,6 +5,7 @@
 //! | changes since the last checkpoint, with small payloads | checkpoint at 1/4, writes wait at 5/8 |
 //! | recently used keys and payloads | 1/8, and hardly more entries than the drive has |
 //! | checksum blocks of recent ranges | 1/16 |
+//! | table of read copies | 1/16 |
 //! | pieces being built, borrowed pages | 1/8 |
 //! | page cache | the remainder |
 
@@ -202,10 +203,16 @@ impl Index {
         self.bytes_beside_pages() + self.tree.cache().bytes()
     }
 
+    /// Counts the table of read copies, so that the page cache leaves room for it.
+    pub(crate) fn set_read_copy_memory(&mut self, bytes: u64) {
+        self.is_within_limit &= bytes <= self.read_copy_memory;
+        self.read_copy_memory = bytes;
+    }
+
     fn bytes_beside_pages(&self) -> u64 {
         let pieces = self.tree.runs().piece_count() as u64 * BYTES_OF_PIECE;
         let recent = self.keys.bytes() + self.payloads.bytes() + self.checksums.bytes();
-        self.changed_bytes() + recent + pieces + self.counts.memory_bytes()
+        self.changed_bytes() + recent + pieces + self.counts.memory_bytes() + self.read_copy_memory
     }
 
     /// Memory of what a checkpoint has yet to write, which takes no more on the drive.

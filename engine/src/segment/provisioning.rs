@@ -30,6 +30,7 @@ impl Segments {
         let Some(last) = self.number_of(BlockIndex(range.end().0 - 1)) else { return };
         for index in self.number_of(range.start).unwrap_or(0)..self.existing.min(last + 1) {
             self.table[index].unreserved = true;
+            self.take_back(index);
             if self.empty.remove(&index) {
                 self.emptied.remove(&index);
                 self.returned.insert(index);

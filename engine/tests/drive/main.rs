@@ -20,6 +20,7 @@ mod model;
 mod panics;
 mod purge;
 mod random;
+mod read_copies;
 mod salvage;
 mod scrub;
 mod space;

@@ -35,7 +35,7 @@ use basalt_engine::request::{Reply, Request};
 /// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
 /// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
 /// Since 11, nodes recognise erasure sets that were given up, and drives stage a shard in one
-/// request and attach small shards to digests.
+/// request, attach small shards to digests and keep read copies.
 pub const VERSION: u8 = 11;
 /// The oldest version that a deployment accepts once it has given up an erasure set.
 pub const VERSION_LOST_SETS: u8 = 11;
@@ -47,6 +47,8 @@ pub const VERSION_MINIO_ORDER: u8 = 11;
 pub const VERSION_STAGE_WHOLE: u8 = 11;
 /// From this version on, a drive attaches a small shard to its digest on request.
 pub const VERSION_DIGEST_WITH_SHARD: u8 = 11;
+/// From this version on, drives keep read copies.
+pub const VERSION_READ_COPIES: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -387,6 +387,11 @@ impl NodeMetricsWriter<'_> {
             ("basalt_node_frames_sent_total", "Frames to other nodes.", counts.frames),
             ("basalt_core_messages_total", "Messages between cores.", counts.core_messages),
             ("basalt_read_windows_total", "Windows of object data read.", counts.windows.read),
+            (
+                "basalt_read_copy_hits_total",
+                "GETs served from a read copy.",
+                counts.windows.from_read_copies,
+            ),
         ] {
             text.family(name, help, "counter");
             text.sample(name, &[server], count);
@@ -401,6 +406,11 @@ impl NodeMetricsWriter<'_> {
                 "basalt_index_memory_limit_bytes",
                 "Memory limit of the drives' indexes.",
                 counts.index_bytes_max,
+            ),
+            (
+                "basalt_read_copy_bytes",
+                "Free space that holds read copies.",
+                counts.read_copy_bytes,
             ),
         ] {
             text.family(name, help, "gauge");

@@ -262,6 +262,11 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         .of(Span)],
     },
     Subsystem {
+        name: READ_COPIES,
+        description: "whole copies of small objects that are read repeatedly, in the drives' free space",
+        settings: &[here("enable", "on", "off neither writes nor uses read copies").of(Switch)],
+    },
+    Subsystem {
         name: "identity_openid",
         description: "sign-in through an OpenID Connect provider",
         settings: &[
@@ -526,8 +531,10 @@ impl Setting {
     }
 }
 
-/// The subsystem that MinIO does not have.
 pub const COMPAT: &str = "compat";
+pub const READ_COPIES: &str = "read_copies";
+/// The subsystems that MinIO and release 0.2.0 do not have.
+pub const OWN_SUBSYSTEMS: [&str; 2] = [COMPAT, READ_COPIES];
 
 /// The subsystem of settings that has the targets.
 pub const SUBSYSTEM: &str = "notify_webhook";

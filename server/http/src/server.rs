@@ -206,6 +206,7 @@ impl Server {
         self.inner.auth.authenticator.set_region(dynamic.region.as_deref());
         self.inner.auth.authenticator.set_root_access(dynamic.permits_root);
         self.inner.auth.compat.set(dynamic.compat);
+        self.store().payload_io().enable_read_copies(dynamic.has_read_copies);
         self.inner.origins.replace(dynamic.origins.clone());
         self.inner.limit.requests_max.set(dynamic.requests_max);
         let (audits, deployment) =

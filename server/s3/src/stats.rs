@@ -73,6 +73,8 @@ pub struct Counts {
     /// Memory that the indexes of drives take, and what they may take.
     pub index_bytes: u64,
     pub index_bytes_max: u64,
+    /// Free space that holds read copies.
+    pub read_copy_bytes: u64,
     /// Accounts of requests that were sent to webhooks, by target.
     pub audits: BTreeMap<String, DeliveryStats>,
     /// Likewise lines of the log, and events.
@@ -133,6 +135,7 @@ impl Counts {
         }
         self.index_bytes += other.index_bytes;
         self.index_bytes_max += other.index_bytes_max;
+        self.read_copy_bytes += other.read_copy_bytes;
         for (sums, others) in [
             (&mut self.audits, &other.audits),
             (&mut self.reports, &other.reports),

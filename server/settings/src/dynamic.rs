@@ -43,6 +43,7 @@ pub struct DynamicConfig {
     /// Whether buckets from MinIO get S3's evaluation of lifecycle rules.
     pub has_s3_lifecycle: bool,
     pub compat: Compat,
+    pub has_read_copies: bool,
 }
 
 /// The behaviour of MinIO that differs from S3: the settings of the subsystem `compat`.
@@ -100,6 +101,9 @@ impl DynamicConfig {
                 .get("COMPAT_S3_LIFECYCLE")
                 .is_some_and(|it| is_on(it.value.trim()) == Ok(true)),
             compat: Compat::decide(environment),
+            has_read_copies: parse_or_warn(environment, "READ_COPIES_ENABLE", |text| {
+                is_on(text).ok()
+            }) != Some(false),
         })
     }
 }

@@ -16,6 +16,7 @@ use admission::Admission;
 use manifest_cache::ManifestCache;
 use pace::Pace;
 use read::WindowCounts;
+use read::read_copy::ReadCopyPolicy;
 use tier::TierTransport;
 use tier::budgets::TierBudgets;
 use tier::stats::TierStats;
@@ -49,6 +50,7 @@ pub struct PayloadState {
     released_at: Cell<Option<Moment>>,
     windows: RefCell<WindowCounts>,
     manifests: RefCell<ManifestCache>,
+    read_copies: ReadCopyPolicy,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
     tier_stats: RefCell<BTreeMap<String, TierStats>>,
@@ -66,6 +68,7 @@ impl PayloadState {
             released_at: Cell::default(),
             windows: RefCell::default(),
             manifests: RefCell::default(),
+            read_copies: ReadCopyPolicy::default(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
             tier_stats: RefCell::default(),

@@ -61,9 +61,12 @@ impl Source for Sent {
     }
 }
 
+/// The kind of span that covers the whole object.
+pub(super) const WHOLE: u64 = 0;
+
 /// A span of an object: all of it, its end, or anything.
 pub(super) fn span(size: u64, (one, other, kind): (u64, u64, u64)) -> Span {
-    if kind == 0 || size == 0 {
+    if kind == WHOLE || size == 0 {
         return Span { start: 0, end: size };
     }
     let (a, b) = (one % (size + 1), other % (size + 1));
@@ -72,6 +75,10 @@ pub(super) fn span(size: u64, (one, other, kind): (u64, u64, u64)) -> Span {
 
 impl Client {
     pub(super) fn size(&mut self) -> u64 {
+        if self.shared.options.rereads_samples && self.prng.below(8) > 0 {
+            return COPY_BYTES_MAX
+                + self.prng.below(self.shared.options.bytes_max - COPY_BYTES_MAX);
+        }
         let unit = 128 * 1024;
         let run = 1 << 20;
         let edges = [

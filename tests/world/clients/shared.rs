@@ -26,6 +26,8 @@ pub struct Shared {
     pub rest: Cell<Duration>,
     /// Things that went wrong.
     pub strikes: Cell<u64>,
+    /// GETs that a read copy served.
+    pub read_copy_hits: Cell<u64>,
     pub(super) history: RefCell<History>,
     pub(super) unknown: Cell<u64>,
     pub(super) lost: Cell<u64>,
@@ -42,6 +44,8 @@ pub struct Workload {
     pub bytes_max: u64,
     /// The longest that a client rests between two pieces of a body. Without, none does.
     pub rest_max: Duration,
+    /// Bodies have the sizes of training samples, and each GET is repeated, so that read copies are made.
+    pub rereads_samples: bool,
     /// Some objects are of the storage class with less parity.
     pub reduced_redundancy: bool,
     /// How long uploads may rest until nodes end them; some are neither completed nor aborted then.
@@ -60,6 +64,7 @@ impl Workload {
             pause: Duration::ZERO,
             bytes_max: 0,
             rest_max: Duration::ZERO,
+            rereads_samples: false,
             reduced_redundancy: false,
             upload_expiry: None,
             weights: Weights::default(),
@@ -120,6 +125,7 @@ impl Shared {
             versions: Versions::default(),
             rest: Cell::new(Duration::ZERO),
             strikes: Cell::new(0),
+            read_copy_hits: Cell::new(0),
             history: RefCell::new(History::default()),
             unknown: Cell::new(0),
             lost: Cell::new(0),

@@ -1,5 +1,6 @@
 //! Wire types shared by requests and replies: slots, records, certificates and maps.
 
+use basalt_engine::read_copy;
 use basalt_engine::record::Record;
 use basalt_engine::request as engine;
 use basalt_engine::units;
@@ -126,6 +127,30 @@ impl Open for ArchivedSmallShard {
     fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
         let checksum = self.checksum.to_native();
         Ok(engine::SmallShard { checksum, bytes: bytes(body, &self.bytes) })
+    }
+}
+
+#[derive(Archive, Serialize)]
+pub(super) struct ReadCopy {
+    payload: u128,
+    checksum: u64,
+    bytes: Bytes,
+}
+
+impl From<read_copy::ReadCopy> for ReadCopy {
+    fn from(copy: read_copy::ReadCopy) -> Self {
+        Self { payload: copy.payload.0, checksum: copy.checksum, bytes: copy.bytes }
+    }
+}
+
+impl Open for ArchivedReadCopy {
+    type Meaning = read_copy::ReadCopy;
+    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
+        Ok(read_copy::ReadCopy {
+            payload: units::PayloadId(self.payload.to_native()),
+            checksum: self.checksum.to_native(),
+            bytes: bytes(body, &self.bytes),
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::{Buffer, SharedBuffer};
+use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request as engine;
 use basalt_engine::units::{
     BLOCK_BYTES, BlockIndex, DriveId, Epoch, Incarnation, OperationId, PayloadId,
@@ -15,7 +16,8 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::parts::{
-    Accepted, Ballot, Digest, ListAfter, Open, SetMap, Slot, SmallShard, key, pack_key, record,
+    Accepted, Ballot, Digest, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, key, pack_key,
+    record,
 };
 use crate::wire::Malformed;
 
@@ -70,6 +72,10 @@ pub(super) enum Reply {
     Closed(Vec<u64>),
     // Since version 11.
     NotCached,
+    ReadCopyAbsent,
+    ReadCopyWanted,
+    ReadCopyPresent,
+    ReadCopy(ReadCopy),
 }
 
 #[derive(Archive, Serialize)]
@@ -175,6 +181,10 @@ impl Reply {
             }
             From::Done => Self::Done,
             From::NotCached => Self::NotCached,
+            From::ReadCopy(ReadCopyState::Absent) => Self::ReadCopyAbsent,
+            From::ReadCopy(ReadCopyState::Wanted) => Self::ReadCopyWanted,
+            From::ReadCopy(ReadCopyState::Present) => Self::ReadCopyPresent,
+            From::ReadCopy(ReadCopyState::Attached(copy)) => Self::ReadCopy(copy.into()),
             From::Closed(buckets) => Self::Closed(buckets.iter().map(|bucket| bucket.0).collect()),
             From::Run(run) => {
                 let blocks = run.checksums.len();
@@ -236,6 +246,10 @@ impl ArchivedReply {
             }
             Self::Done => To::Done,
             Self::NotCached => To::NotCached,
+            Self::ReadCopyAbsent => To::ReadCopy(ReadCopyState::Absent),
+            Self::ReadCopyWanted => To::ReadCopy(ReadCopyState::Wanted),
+            Self::ReadCopyPresent => To::ReadCopy(ReadCopyState::Present),
+            Self::ReadCopy(copy) => To::ReadCopy(ReadCopyState::Attached(copy.open(body)?)),
             Self::Closed(buckets) => {
                 To::Closed(buckets.iter().map(|bucket| Incarnation(bucket.to_native())).collect())
             }

@@ -9,9 +9,10 @@ use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 
 use super::parts::{
-    Ballot, Certificate, ListAfter, Open, SetMap, Slot, SmallShard, bytes, key, pack_key, record,
+    Ballot, Certificate, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, bytes, key, pack_key,
+    record,
 };
-use super::{VERSION_DIGEST_WITH_SHARD, VERSION_STAGE_WHOLE};
+use super::{VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES, VERSION_STAGE_WHOLE};
 use crate::wire::Malformed;
 
 #[derive(Archive, Serialize)]
@@ -186,6 +187,14 @@ pub(super) enum Request {
         shard_bytes_max: u32,
         if_cached: bool,
     },
+    ReadCopy {
+        key: Bytes,
+        bytes_max: u32,
+    },
+    OfferReadCopy {
+        key: Bytes,
+        copy: ReadCopy,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -231,6 +240,14 @@ impl Request {
             }
             From::DigestWithShard { key, payload, shard_bytes_max, if_cached } => {
                 Self::DigestWithShard { key: pack_key(&key), payload, shard_bytes_max, if_cached }
+            }
+            // The sender takes the reply for an absent copy.
+            From::ReadCopy { .. } | From::OfferReadCopy { .. } if version < VERSION_READ_COPIES => {
+                Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
+            From::ReadCopy { key, bytes_max } => Self::ReadCopy { key: pack_key(&key), bytes_max },
+            From::OfferReadCopy { key, copy } => {
+                Self::OfferReadCopy { key: pack_key(&key), copy: copy.into() }
             }
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
                 epoch: epoch.0,
@@ -379,6 +396,12 @@ impl ArchivedRequest {
                     shard_bytes_max: shard_bytes_max.to_native(),
                     if_cached: *if_cached,
                 }
+            }
+            Self::ReadCopy { key: of, bytes_max } => {
+                To::ReadCopy { key: key(of)?, bytes_max: bytes_max.to_native() }
+            }
+            Self::OfferReadCopy { key: of, copy } => {
+                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)? }
             }
             Self::Prepare { epoch, key: of, slot, ballot, base } => To::Prepare {
                 epoch: Epoch(epoch.to_native()),

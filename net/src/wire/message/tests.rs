@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::SharedBuffer;
+use basalt_engine::read_copy::{ReadCopy, ReadCopyState};
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{
@@ -124,7 +125,13 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::RecordRemovedPools(Box::new(removed_pools())),
         Request::StageWhole { payload, key: key("a"), operation, buffer: buffer(4, 3).into() },
         digest_with_shard(),
+        Request::ReadCopy { key: key("a"), bytes_max: 9000 },
+        Request::OfferReadCopy { key: key("a"), copy: read_copy() },
     ]
+}
+
+fn read_copy() -> ReadCopy {
+    ReadCopy::new(PayloadId(3), Bytes::from_static(b"a whole payload"))
 }
 
 fn digest_with_shard() -> Request {
@@ -210,6 +217,10 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Usage { buckets: vec![(Incarnation(7), usage)], more: true },
         Reply::Closed(vec![Incarnation(7)]),
         Reply::NotCached,
+        Reply::ReadCopy(ReadCopyState::Absent),
+        Reply::ReadCopy(ReadCopyState::Wanted),
+        Reply::ReadCopy(ReadCopyState::Present),
+        Reply::ReadCopy(ReadCopyState::Attached(read_copy())),
         Reply::Failed(Error::Full { free_bytes: 1, capacity_bytes: 2 }),
         Reply::Failed(Error::PayloadMissing { payload: PayloadId(3) }),
         Reply::Failed(Error::FlushFailed { errno: 5 }),
@@ -495,6 +506,10 @@ fn earlier_releases_are_asked_what_they_understand() {
     assert!(matches!(heard(4, usage.clone()), Request::Status));
     assert!(matches!(heard(5, usage), Request::Usage { after: None, limit: 1 }));
     assert!(matches!(heard(10, digest_with_shard()), Request::Digest { payload: true, .. }));
+    let offer = Request::OfferReadCopy { key: key("a"), copy: read_copy() };
+    for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer] {
+        assert!(matches!(heard(10, request), Request::Holds { payloads } if payloads.is_empty()));
+    }
     let reopen = Request::ReopenBucket { incarnation, by: Some(by) };
     assert!(matches!(heard(2, reopen.clone()), Request::ReopenBucket { by: None, .. }));
     assert!(matches!(heard(3, reopen), Request::ReopenBucket { by: Some(OperationId(10)), .. }));

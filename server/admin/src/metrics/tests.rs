@@ -106,6 +106,7 @@ fn requests_are_told_by_operation_and_bucket() {
         rejected,
         index_bytes: 6,
         index_bytes_max: 7,
+        read_copy_bytes: 8,
         ..Counts::default()
     };
     let mut api = ApiCounts { requests: 9, errors_4xx: 2, errors_5xx: 1, ..ApiCounts::default() };
@@ -139,6 +140,7 @@ fn requests_are_told_by_operation_and_bucket() {
     for (sample, expected) in [
         (format!("basalt_index_memory_bytes{{{server}}}"), "6"),
         (format!("basalt_index_memory_limit_bytes{{{server}}}"), "7"),
+        (format!("basalt_read_copy_bytes{{{server}}}"), "8"),
         (format!("minio_notify_target_total_events{events}"), "12"),
         (format!("minio_notify_events_skipped_total{{{server}}}"), "2"),
         (format!("minio_cluster_webhook_failed_messages{logs}"), "5"),

@@ -33,6 +33,7 @@ impl Kind {
         match request {
             Request::ReadSmall { .. }
             | Request::ReadRun { .. }
+            | Request::ReadCopy { .. }
             | Request::DigestWithShard { .. } => Self::Read,
             Request::StageSmall { .. }
             | Request::StageWrite { .. }

@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use super::Stored;
 use crate::catalog::{
-    self, COMMENT, COMPAT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent,
+    self, COMMENT, COMPAT, Effect, OWN_SUBSYSTEMS, SUBSYSTEMS, Section, Setting, Subsystem,
+    is_absent,
 };
 use crate::environment::Environment;
 
@@ -181,8 +182,9 @@ impl Stored {
     }
 
     pub fn export(&self, environment: &Environment) -> String {
-        // MinIO and earlier releases import no export that names this subsystem.
-        let shown = SUBSYSTEMS.iter().filter(|it| it.name != COMPAT || self.has(COMPAT));
+        // MinIO and earlier releases import no export that names these subsystems.
+        let shown =
+            SUBSYSTEMS.iter().filter(|it| !OWN_SUBSYSTEMS.contains(&it.name) || self.has(it.name));
         let lines = shown.map(|subsystem| self.lines(subsystem.name, environment));
         lines.collect::<Result<_, _>>().expect("they are there")
     }
@@ -396,7 +398,10 @@ mod tests {
     fn an_import_keeps_the_settings_of_a_takeover() {
         let (none, environment) = (Stored::default(), Environment::default());
         let export = none.export(&environment);
-        assert!(!export.contains(COMPAT), "{export}");
+        assert!(OWN_SUBSYSTEMS.iter().all(|name| !export.contains(name)), "{export}");
+        let off = none.with("read_copies enable=off").unwrap();
+        assert_eq!(off.get("read_copies", "enable"), Some("off"));
+        assert_eq!(none.replaced_by(&off.export(&environment)), Ok(off));
         let on = none.with("compat drop_leading_slash=on").unwrap();
         assert_eq!(on.with("site region=eu").unwrap().replaced_by(&export), Ok(on.clone()));
         assert_eq!(none.replaced_by(&on.export(&environment)), Ok(on.clone()));

@@ -24,7 +24,8 @@ use crate::format::tier_stub::{Stub, restore_of};
 use crate::minio::awaits_import;
 use crate::minio::records::take_restore_status;
 use crate::payload::body::ObjectBody;
-use crate::payload::read::early::EarlyShards;
+use crate::payload::read::early::EarlyRequests;
+use crate::payload::read::read_copy;
 use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
 use crate::register::head::KeyRead;
@@ -38,8 +39,9 @@ enum Attach<'a> {
     Nothing,
     /// A payload that is stored with its record.
     Copy,
-    /// A copy, or small shards if the bucket's history suggests them. The shards are put here.
-    CopyOrShards(&'a Cell<Option<Box<EarlyShards>>>),
+    /// That, and small shards or a read copy if the bucket's history suggests them. Their requests
+    /// are put here.
+    CopyOrShards(&'a Cell<EarlyRequests>),
 }
 
 impl Attach<'_> {
@@ -88,7 +90,7 @@ impl Objects {
         version: Option<VersionName>,
         select: impl FnOnce(&ObjectInfo) -> Option<Span>,
     ) -> Result<(ObjectInfo, Option<ObjectBody>)> {
-        let early = Cell::new(None);
+        let early = Cell::default();
         let object = self.find(bucket, key, version, Attach::CopyOrShards(&early)).await?;
         let info = self.info_of(&object);
         let span = select(&info);
@@ -99,24 +101,29 @@ impl Objects {
         Ok((info, Some(body)))
     }
 
-    /// Adds a download to its bucket's history. Returns `early` if the body can continue from it.
+    /// Adds a download to its bucket's history. Returns the requests that the body can continue.
     fn check_guess(
         &self,
         object: &Object,
         span: Option<Span>,
-        early: Option<Box<EarlyShards>>,
-    ) -> Option<Box<EarlyShards>> {
+        early: EarlyRequests,
+    ) -> EarlyRequests {
         let is_on_drives = matches!(object.location, DataLocation::Drives);
         let layout = object.record.small_shard_layout().filter(|_| is_on_drives);
-        let reads_whole_head = object.key.space() == Keyspace::Objects
-            && span == Some(Span { start: 0, end: object.record.size() });
+        let is_head = object.key.space() == Keyspace::Objects;
+        let reads_whole_head =
+            is_head && span == Some(Span { start: 0, end: object.record.size() });
         let used = match &layout {
             Some(layout) if reads_whole_head => ShardUse::All { shard_bytes: layout.shard_bytes() },
             Some(_) => ShardUse::Wasted,
             None => ShardUse::NoShards,
         };
         self.state.shard_guesses.note(object.key.bucket(), used);
-        early.filter(|early| layout.is_some_and(|layout| early.fit(&layout)))
+        let Some(layout) = layout else { return EarlyRequests::default() };
+        EarlyRequests {
+            shards: early.shards.filter(|shards| shards.fit(&layout)),
+            read_copy: early.read_copy.filter(|_| is_head && read_copy::qualifies(&layout)),
+        }
     }
 
     /// Makes every download on this core request shards, so that simulations reach wrong guesses.
@@ -318,14 +325,18 @@ impl Objects {
 
     async fn read_head(&self, home: &RoutedKey, key: &Key, attach: Attach<'_>) -> Result<KeyRead> {
         let (registers, set, first) = (home.registers(), home.place.set, home.place.first_drive);
-        if let Attach::CopyOrShards(early) = attach
-            && let Some(bytes_max) = self.state.shard_guesses.guess(key.bucket())
-        {
-            let (read, shards) = registers.read_head_and_shards(set, key, first, bytes_max).await?;
-            early.set(shards);
-            return Ok(read);
-        }
-        registers.read_head(set, key, first, attach.has_copy()).await
+        let guess = self.state.shard_guesses.guess(key.bucket());
+        let (Attach::CopyOrShards(early), Some(bytes_max)) = (attach, guess) else {
+            return registers.read_head(set, key, first, attach.has_copy()).await;
+        };
+        let read_copy = self.payload_io().request_read_copy((set, first), key, bytes_max);
+        let (read, shards) = match read_copy.as_ref().is_some_and(|it| it.fetches_copy()) {
+            true => (registers.read_head(set, key, first, true).await?, None),
+            false => registers.read_head_and_shards(set, key, first, bytes_max).await?,
+        };
+        let has_small_shards = read.live().is_some_and(|it| it.small_shard_layout().is_some());
+        early.set(EarlyRequests { shards, read_copy: read_copy.filter(|_| has_small_shards) });
+        Ok(read)
     }
 
     /// Opens `span` of an object. Every read of an object's bytes starts here.

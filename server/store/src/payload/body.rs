@@ -15,7 +15,7 @@ use futures_util::future::{Either, join};
 use super::PayloadIo;
 use super::minio::{MinioBody, StoredObserver};
 use super::prefetch::Prefetched;
-use super::read::early::EarlyShards;
+use super::read::early::EarlyRequests;
 use super::read::{PayloadReader, ReadAdmission};
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
@@ -48,8 +48,8 @@ pub struct ObjectBody {
     /// Where it is on a tier.
     fetching: Option<Box<TieredDataReader>>,
     minio: Option<Box<MinioBody>>,
-    /// The shards of the only payload, if they were requested with the digests.
-    pub(crate) early: Option<Box<EarlyShards>>,
+    /// What was requested of the only payload with the digests.
+    pub(crate) early: EarlyRequests,
 }
 
 impl ObjectBody {
@@ -85,7 +85,7 @@ impl ObjectBody {
             decryptor: None,
             fetching: None,
             minio: None,
-            early: None,
+            early: EarlyRequests::default(),
         }
     }
 
@@ -269,7 +269,7 @@ impl ObjectBody {
             (None, None) => {
                 let (payload_io, key) = (self.payload_io.clone(), self.key.clone());
                 PayloadReader::new(payload_io, key, layout, span, self.turn.clone())
-                    .continuing(self.early.take())
+                    .continuing(std::mem::take(&mut self.early))
             }
         });
         if !self.later.is_empty() {

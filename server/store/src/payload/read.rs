@@ -9,6 +9,7 @@
 //! with a short window, and its windows grow for as long as the client keeps up.
 
 pub(crate) mod early;
+pub(crate) mod read_copy;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,6 +29,7 @@ use super::window::{ShardFault, Window};
 use crate::error::{Error, Result};
 use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
 use crate::span::Span;
+use read_copy::ReadCopyRequest;
 
 /// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
 /// checksums.
@@ -51,6 +53,8 @@ pub struct WindowCounts {
     pub rebuilt_missing: u64,
     /// None was, as far as is known.
     pub rebuilt_slow: u64,
+    /// Payloads that came from a read copy, and needed no window.
+    pub from_read_copies: u64,
 }
 
 impl std::ops::AddAssign for WindowCounts {
@@ -58,6 +62,7 @@ impl std::ops::AddAssign for WindowCounts {
         self.read += other.read;
         self.rebuilt_missing += other.rebuilt_missing;
         self.rebuilt_slow += other.rebuilt_slow;
+        self.from_read_copies += other.from_read_copies;
     }
 }
 
@@ -83,6 +88,7 @@ pub struct PayloadReader {
     avoid: ShardSet,
     /// Shards that were reported to their drives as corrupt.
     reported: ShardSet,
+    read_copy: Option<Box<ReadCopyRequest>>,
 }
 
 /// Whether a reader is subject to admission, and whether it has started. A started read is not
@@ -154,6 +160,7 @@ impl PayloadReader {
             turn,
             avoid,
             reported,
+            read_copy: None,
         }
     }
 
@@ -194,6 +201,7 @@ impl PayloadReader {
     /// Drops what was read ahead. The drives must keep the payload, because it is read again.
     pub(super) fn release(&mut self) {
         (self.current, self.following, self.ready) = (None, None, VecDeque::new());
+        self.read_copy = None;
         (self.ahead.start, self.resumed_bytes) = (self.position, Some(0));
         self.payload_io.state.released_at.set(Some(self.payload_io.runtime().now()));
     }
@@ -212,6 +220,9 @@ impl PayloadReader {
     }
 
     async fn next_piece(&mut self) -> Result<Option<Bytes>> {
+        if self.awaits_read_copy() {
+            Box::pin(self.receive_read_copy()).await;
+        }
         if let Some(bytes) = self.ready.pop_front() {
             return Ok(Some(bytes));
         }
@@ -232,6 +243,7 @@ impl PayloadReader {
                     verified += more.len();
                     self.ready.push_back(more);
                 }
+                self.offer_read_copy(&bytes);
                 self.current = Some(reading);
                 self.turn.has_begun = true;
                 return Ok(Some(bytes));

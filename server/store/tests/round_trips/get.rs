@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use crate::set::{BUCKET, Cost, KIB, Set, compare, get, on_new_set, open, put};
 
-const SAMPLE_BYTES: u64 = 110 * KIB;
+pub(crate) const SAMPLE_BYTES: u64 = 110 * KIB;
 
 /// Stores samples under the keys 0, 1 and so on.
-async fn put_samples(set: &Set, store: &Store, count: usize) -> Vec<Bytes> {
+pub(crate) async fn put_samples(set: &Set, store: &Store, count: usize) -> Vec<Bytes> {
     let samples: Vec<Bytes> = (0..count).map(|_| set.random_body(SAMPLE_BYTES)).collect();
     for (key, sample) in samples.iter().enumerate() {
         put(store, &key.to_string(), sample).await;
@@ -30,7 +30,7 @@ async fn expecting(set: &Set, samples: &[Bytes]) -> Store {
 }
 
 /// The drive with data shard `shard` of key 1.
-fn drive_of(store: &Store, shard: u8) -> DriveIndex {
+pub(crate) fn drive_of(store: &Store, shard: u8) -> DriveIndex {
     DriveIndex((store.registers().place(BUCKET, b"1").first_drive.0 + shard) % 16)
 }
 

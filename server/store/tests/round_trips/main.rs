@@ -3,4 +3,5 @@
 
 mod get;
 mod put;
+mod read_copies;
 mod set;

@@ -35,6 +35,8 @@ type Serve = dyn Fn(DriveIndex, SimDrive, Request) -> LocalBoxFuture<'static, Re
 #[derive(Clone)]
 pub(crate) struct Set {
     pub(crate) runtime: SimRuntime,
+    /// Applies to stores that are created later. Off by default, so that repeated GETs read shards.
+    pub(crate) has_read_copies: bool,
     disks: Vec<SimDisk>,
     drives: Vec<SimDrive>,
     serve: Rc<RefCell<Rc<Serve>>>,
@@ -63,6 +65,8 @@ fn kind(request: &Request) -> &'static str {
     match request {
         Request::DigestWithShard { .. } => "DigestWithShard",
         Request::ReadSmall { .. } => "ReadSmall",
+        Request::ReadCopy { .. } => "ReadCopy",
+        Request::OfferReadCopy { .. } => "OfferReadCopy",
         Request::DoubtShard { .. } => "DoubtShard",
         Request::StageWhole { .. } => "StageWhole",
         Request::StageOpen { .. } => "StageOpen",
@@ -135,7 +139,7 @@ impl Set {
         }
         let (round_trips, requests) = Default::default();
         let serve = Rc::new(RefCell::new(serve_normally()));
-        Self { runtime, disks, drives, serve, round_trips, requests }
+        Self { runtime, has_read_copies: false, disks, drives, serve, round_trips, requests }
     }
 
     /// Restarts the drives, with this much memory for each index. Earlier stores become useless.
@@ -165,7 +169,9 @@ impl Set {
             lost_after: LOST_AFTER,
             admitted_bytes_max,
         };
-        Store::new(self.clone(), self.runtime.clone(), deployment)
+        let store = Store::new(self.clone(), self.runtime.clone(), deployment);
+        store.payload_io().enable_read_copies(self.has_read_copies);
+        store
     }
 
     /// Has `serve` answer all requests, until [`Self::end_faults`].
@@ -199,6 +205,10 @@ impl Set {
         let (round_trips, requests) = (self.round_trips.get(), self.requests.take());
         self.pause().await;
         Cost { round_trips, requests, drive_reads: drive_reads() - reads_before }
+    }
+
+    pub(crate) fn read_copy_bytes(&self) -> u64 {
+        self.drives.iter().map(|drive| drive.read_copy_bytes()).sum()
     }
 
     /// Lets the drives finish the requests that no caller waits for, in virtual time.

@@ -34,6 +34,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("misreading", 1, "wrong_reads_that_pass_lose_nothing"),
     store("slow-requests", 2, "what_lasts_for_minutes_holds_the_invariants"),
     store("slow-clients", 3, "slow_clients_hold_the_invariants"),
+    store("read-copies", 3, "read_copies_return_only_current_data"),
     store("nearly-full", 3, "nearly_full_drives_take_every_overwrite"),
     store("healing", 1, "a_node_is_healed_under_load"),
     store("restored", 1, "restored_drives_serve_no_old_data"),
@@ -63,6 +64,7 @@ pub(super) const KINDS: &[Kind] = &[
         2,
         "capacity::overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills",
     ),
+    drive("lent-segments", 1, "read_copies::data_takes_the_space_of_copies_under_load"),
     drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
     // One seed takes minutes. As the last kind, it cannot use up the time of others.
     store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),

@@ -15,6 +15,7 @@ use basalt_net::lag::Lag;
 use basalt_net::lookup::{Lookup, ShardRequests};
 use basalt_net::wire::message::VERSION_DIGEST_WITH_SHARD;
 
+use super::read_copy::ReadCopyRequest;
 use super::{PayloadReader, WindowRead};
 use crate::api::StorageClass;
 use crate::payload::PayloadIo;
@@ -22,6 +23,13 @@ use crate::payload::admission::Permit;
 use crate::payload::decode::WindowShards;
 use crate::payload::window::Window;
 use crate::sets::query::DriveQuery;
+
+/// What a download has requested of its payload before it knew the record.
+#[derive(Default)]
+pub(crate) struct EarlyRequests {
+    pub(crate) shards: Option<Box<EarlyShards>>,
+    pub(crate) read_copy: Option<Box<ReadCopyRequest>>,
+}
 
 /// What a lookup with [`ShardRequests`] has received, and what is still to come.
 pub(crate) struct EarlyShards {
@@ -87,8 +95,9 @@ impl EarlyShards {
 
 impl PayloadReader {
     /// Starts the payload's only window from `early` instead of requesting it.
-    pub(in crate::payload) fn continuing(mut self, early: Option<Box<EarlyShards>>) -> Self {
-        let Some(early) = early else { return self };
+    pub(in crate::payload) fn continuing(mut self, early: EarlyRequests) -> Self {
+        self.read_copy = early.read_copy;
+        let Some(early) = early.shards else { return self };
         assert!(early.fit(&self.layout), "the GET has checked the layout");
         let EarlyShards { received, outstanding, admitted_bytes, room, .. } = *early;
         let window = Window::first(&self.layout, self.ahead, u64::MAX);
