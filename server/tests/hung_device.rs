@@ -16,19 +16,21 @@ const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const CLIENTS: usize = 8;
 
 /// Mounts ext4 at `hanging`, on a loop device with a short queue whose file is in `backing`. Freezing
-/// `backing` hangs the device. The script prints the device's folder in sysfs, and undoes everything
-/// when its standard input ends, however the test does.
+/// `backing` hangs the device. The script prints a line once it could mount, and then the device's
+/// folder in sysfs. It undoes everything when its standard input ends, however the test does.
 const MOUNT: &str = r#"
 set -e
-trap 'set +e; fsfreeze -u backing; [ "$depth" ] && echo "$depth" >"$queue"; umount --lazy hanging backing' EXIT
+trap 'set +e; fsfreeze -u backing 2>/dev/null; [ "$depth" ] && echo "$depth" >"$queue"; umount --lazy hanging backing' EXIT
 mount_new() {
     mkdir "$1"
     truncate --size "$3" "$2"
-    mkfs.ext4 -q "$2"
+    mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$2"
     mount -o loop "$2" "$1"
 }
 mount_new backing backing.image 2G
+echo mounted
 mount_new hanging backing/hanging.image 1G
+dd if=/dev/zero of=hanging/filler bs=32M count=1 conv=fsync status=none
 queue=/sys/dev/block/$(mountpoint --fs-devno hanging)/queue/nr_requests
 depth=$(cat "$queue")
 echo 4 >"$queue"
@@ -46,11 +48,13 @@ impl Device {
         let mut command = Command::new("sh");
         // In its own process group, it outlives an interrupted test.
         command.args(["-c", MOUNT]).current_dir(cluster.path("")).process_group(0);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut script = command.spawn().expect("a shell");
-        let said = BufReader::new(script.stdout.take().expect("a pipe")).lines().next();
-        let device = Self { sysfs: said.and_then(Result::ok).unwrap_or_default().into(), script };
-        device.sysfs.exists().then_some(device)
+        let mut lines = BufReader::new(script.stdout.take().expect("a pipe")).lines();
+        let mut device = Self { sysfs: PathBuf::new(), script };
+        lines.next()?.ok()?;
+        device.sysfs = lines.next().expect("the script sets up the device").expect("text").into();
+        Some(device)
     }
 
     /// Runs `test` while the device hangs and its queue is full.
@@ -67,6 +71,7 @@ impl Device {
                 "bs=32M",
                 "count=1",
                 "oflag=direct",
+                "conv=notrunc",
                 "status=none",
             ])
             .current_dir(cluster.path(""))

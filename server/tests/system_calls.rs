@@ -1,7 +1,7 @@
 //! Bounds the system calls of a GET on a node with many cores, most of which it has to wake.
 //!
-//! strace logs the calls of all threads. Requests are sent one at a time. Background work only adds
-//! to the counts, so the cheapest request is compared.
+//! strace logs the calls of all threads. Requests are sent one at a time, and the median is compared.
+//! The counts include background work.
 
 use std::fs::{self, Permissions};
 use std::io::Write;
@@ -51,7 +51,9 @@ fn a_lone_get_on_16_cores_stays_within_its_system_calls() {
     let counts: Vec<usize> = log.split("\"GET /samples/").skip(1).map(count_calls).collect();
     assert!(counts.len() >= OBJECTS, "{counts:?}");
     println!("system calls of each GET: {counts:?}");
-    assert!(counts[1..OBJECTS - 1].iter().any(|count| *count <= CALLS_MAX), "{counts:?}");
+    let mut sorted = counts[1..OBJECTS - 1].to_vec();
+    sorted.sort_unstable();
+    assert!(sorted[sorted.len() / 2] <= CALLS_MAX, "{counts:?}");
 }
 
 fn new_node() -> Cluster {

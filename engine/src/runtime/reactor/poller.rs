@@ -58,16 +58,19 @@ impl Poller {
         if timeout != Some(Duration::ZERO) && self.backlog.is_empty() {
             self.enter(1, timeout);
         }
-        // One call posts only a limited number of deferred completions.
+        // One call posts only a limited number of deferred completions. The kernel may leave its flag
+        // set with nothing to post, so a call that posts nothing ends the loop.
+        let mut may_have_more = true;
         loop {
             self.collect(&mut report);
             self.fill();
             let queue = self.ring.submission();
-            if queue.is_empty() && !queue.taskrun() && !queue.cq_overflow() {
+            if queue.is_empty() && !(may_have_more && (queue.taskrun() || queue.cq_overflow())) {
                 return;
             }
             drop(queue);
             self.enter(0, None);
+            may_have_more = !self.ring.completion().is_empty();
         }
     }
 
