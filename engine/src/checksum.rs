@@ -56,6 +56,14 @@ const _: () = assert!(CHECKSUMS_AT + RUN_BLOCKS as usize * 8 <= OWN_CRC_AT);
 
 /// Plain CRC64-NVME, for records and the journal; also the S3 checksum of that name.
 pub fn crc64(bytes: &[u8]) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(crc) = folding::crc(bytes) {
+        return crc;
+    }
+    portable_crc64(bytes)
+}
+
+fn portable_crc64(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
 }
 
@@ -65,11 +73,7 @@ pub fn block_crcs(blocks: &[u8]) -> impl Iterator<Item = u64> {
 }
 
 fn block_crc(block: &[u8]) -> u64 {
-    let block: &[u8; BLOCK_BYTES] = block.try_into().expect("a whole block");
-    #[cfg(target_arch = "x86_64")]
-    if let Some(crc) = folding::crc(block) {
-        return crc;
-    }
+    assert_eq!(block.len(), BLOCK_BYTES, "a whole block");
     crc64(block)
 }
 

@@ -1,9 +1,9 @@
-//! The CRC64-NVME of one block by carry-less multiplication of 256 bits, for processors that have
+//! The CRC64-NVME of blocks and shards by carry-less multiplication of 256 bits, for processors that have
 //! that and no AVX-512 (Zen 3, Alder Lake): crc-fast multiplies 128 bits there, at half the rate.
 //! This module uses `unsafe` for vector loads and for the call that needs these instructions.
 //!
 //! Sixteen bytes times x^n, reduced, may be added to those n bits further on without changing the
-//! CRC. So the block is folded into its last sixteen bytes, which Barrett's method divides (Gopal
+//! CRC. So the input is folded into its last sixteen bytes, which Barrett's method divides (Gopal
 //! and others, "Fast CRC computation for generic polynomials using PCLMULQDQ instruction", 2009).
 //! The highest power is in the lowest bit throughout.
 
@@ -15,36 +15,47 @@ use std::arch::x86_64::{
 };
 
 use super::crc64::POLYNOMIAL;
-use crate::units::BLOCK_BYTES;
+use super::portable_crc64;
 
 /// Vectors that are folded side by side, so that no multiplication waits for another.
 const WAYS: usize = 4;
+/// The library is as fast for shorter inputs.
+const BYTES_MIN: usize = 1024;
 /// What a drive has read is in no cache, and blocks follow each other.
 const AHEAD_BYTES: usize = 2048;
 /// The polynomial with its highest power, and without its lowest.
 const DIVISOR: u64 = POLYNOMIAL << 1 | 1;
 
 /// `None` where this is not the fastest way.
-pub(super) fn crc(block: &[u8; BLOCK_BYTES]) -> Option<u64> {
-    if is_x86_feature_detected!("avx512vl") { None } else { where_possible(block) }
+#[inline]
+pub(super) fn crc(bytes: &[u8]) -> Option<u64> {
+    if is_x86_feature_detected!("avx512vl") { None } else { where_possible(bytes) }
 }
 
-fn where_possible(block: &[u8; BLOCK_BYTES]) -> Option<u64> {
-    let is_possible = is_x86_feature_detected!("avx2") && is_x86_feature_detected!("vpclmulqdq");
-    // SAFETY: the processor has what the function is compiled for.
-    is_possible.then(|| unsafe { folded(block) })
+#[inline]
+fn where_possible(bytes: &[u8]) -> Option<u64> {
+    let is_possible = bytes.len() >= BYTES_MIN
+        && is_x86_feature_detected!("avx2")
+        && is_x86_feature_detected!("vpclmulqdq");
+    is_possible.then(|| {
+        let (head, rows) = bytes.split_at(bytes.len() % (32 * WAYS));
+        let before = if head.is_empty() { 0 } else { portable_crc64(head) };
+        // SAFETY: the processor has what the function is compiled for.
+        unsafe { folded(before, rows) }
+    })
 }
 
+/// Continues the CRC `before` over `rows`, which are whole rows of [`WAYS`] vectors.
 #[target_feature(enable = "avx2,vpclmulqdq")]
-fn folded(block: &[u8; BLOCK_BYTES]) -> u64 {
+fn folded(before: u64, rows: &[u8]) -> u64 {
     // SAFETY: the reference is to as many bytes as are read.
     let load = |bytes: &[u8; 32]| unsafe { _mm256_loadu_si256(bytes.as_ptr().cast()) };
-    let (rows, _) = block.as_chunks::<32>().0.as_chunks::<WAYS>();
+    let (rows, _) = rows.as_chunks::<32>().0.as_chunks::<WAYS>();
     let mut sums = [_mm256_set_epi64x(0, 0, 0, 0); WAYS];
     for (sum, bytes) in sums.iter_mut().zip(&rows[0]) {
         *sum = load(bytes);
     }
-    sums[0] = _mm256_xor_si256(sums[0], _mm256_set_epi64x(0, 0, 0, -1));
+    sums[0] = _mm256_xor_si256(sums[0], _mm256_set_epi64x(0, 0, 0, !before as i64));
     for row in &rows[1..] {
         for line in [0, 64] {
             _mm_prefetch::<_MM_HINT_T0>(row.as_ptr().cast::<i8>().wrapping_add(AHEAD_BYTES + line));
@@ -105,17 +116,30 @@ const fn reciprocal() -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checksum::crc64;
+    use crate::units::BLOCK_BYTES;
 
     /// Both are affine: what holds for no bit and for each single one holds for every block.
     #[test]
     fn every_bit_counts_as_the_library_has_it() {
         let mut block = [0; BLOCK_BYTES];
         let Some(of_zeros) = where_possible(&block) else { return };
-        assert_eq!(of_zeros, crc64(&block));
+        assert_eq!(of_zeros, portable_crc64(&block));
         for bit in 0..8 * BLOCK_BYTES {
             block[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(where_possible(&block), Some(crc64(&block)), "bit {bit}");
+            assert_eq!(where_possible(&block), Some(portable_crc64(&block)), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn every_length_and_alignment_agrees_with_the_library() {
+        let bytes: Vec<u8> = (0..2 * BLOCK_BYTES).map(|at| (at * at / 7) as u8).collect();
+        for start in 0..bytes.len() {
+            let expected = portable_crc64(&bytes[start..]);
+            assert_eq!(
+                where_possible(&bytes[start..]).unwrap_or(expected),
+                expected,
+                "from {start}"
+            );
         }
     }
 }
