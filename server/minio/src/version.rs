@@ -183,6 +183,11 @@ impl Version {
         (self.record.coding.data.max(1), self.record.coding.parity)
     }
 
+    /// Whether several drives each hold all of the data, so that no parity can reveal a stale copy.
+    pub fn is_mirrored(&self) -> bool {
+        self.record.coding.data == 1 && self.record.coding.parity > 0
+    }
+
     /// The ETag that clients see: its digest, and the number after its dash or else 0. One that has
     /// another form is replaced by its hash, with a number so that no client takes it for an MD5.
     pub fn etag(&self, keys: &Keys) -> Result<([u8; 16], u32)> {

@@ -339,16 +339,20 @@ pub struct ObjectInfo {
     /// That has its bytes.
     pub tier: Option<String>,
     pub restore: Option<RestoreStatus>,
+    /// The data is read from MinIO's shards, whose hashes do not reveal a stale or misplaced one.
+    pub is_unconverted: bool,
 }
 
 impl ObjectInfo {
     /// The MD5 of the data, if the ETag is known to be that. Under SSE-KMS it is not if MinIO wrote
-    /// the object or its original.
+    /// the object or its original. A replica's ETag was never checked, and neither was MinIO's data.
     pub fn md5(&self) -> Option<[u8; 16]> {
         let encryption = self.envelope.as_ref().map(Envelope::encryption);
         let is_md5 = matches!(encryption, None | Some(Encryption::Server))
             && self.etag.parts == 0
-            && !self.etag.may_be_random();
+            && !self.etag.may_be_random()
+            && !self.is_unconverted
+            && !crate::format::replication_status::is_replica(&self.metadata);
         is_md5.then_some(self.etag.md5)
     }
 }

@@ -222,10 +222,11 @@ impl VersionCopy<'_> {
         }
         let is_plain = records::is_plain(version);
         let of_parts = || digests.iter().fold(Md5::new(), |all, one| all.chain_update(one.md5));
+        // With `--no-compat`, MinIO gave objects random ETags. Parity then has to confirm the data.
+        let may_be_excused = |md5| Etag { md5, parts: 0 }.may_be_random() && !version.is_mirrored();
         match (version.etag(deployment.keys())?, digests) {
             ((md5, 0), [only]) if is_plain && md5 == only.md5 => return Ok(()),
-            // With `--no-compat`, MinIO gave objects random ETags.
-            ((md5, 0), [_]) if is_plain && !(Etag { md5, parts: 0 }).may_be_random() => {
+            ((md5, 0), [_]) if is_plain && !may_be_excused(md5) => {
                 return Err(doubt("the data does not match its ETag"));
             }
             // Old releases gave parts random ETags, so a difference proves nothing here.

@@ -145,7 +145,8 @@ impl ObjectApi {
         let put = self.destination(copy, &source).await?;
         let metadata = put.metadata.clone();
         let kept = copy.algorithm.or(source.checksums.first().map(|checksum| checksum.algorithm));
-        let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT), source.md5());
+        let etag = source.md5().or_else(|| self.random_etag(&request.headers));
+        let mut copied = CopyStream::new(body, kept.unwrap_or(Algorithm::DEFAULT), etag);
         let preview = Rc::default();
         let uploads = copy.store.uploads().with_preview(&preview);
         let write = Box::pin(uploads.put(put, extension, &mut copied));
@@ -212,7 +213,8 @@ impl ObjectApi {
         check_size(size)?;
         let sum = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
         let md5 = info.md5().filter(|_| size == info.size);
-        let mut copied = CopyStream::new(body, sum.algorithm, md5);
+        let etag = md5.or_else(|| self.random_etag(&request.headers));
+        let mut copied = CopyStream::new(body, sum.algorithm, etag);
         let uploads = self.store_to_write(&request.headers)?.uploads();
         let write = Box::pin(uploads.put_part(bucket, key, id, number, size, &mut copied));
         let head = async || {

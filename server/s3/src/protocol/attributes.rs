@@ -392,6 +392,7 @@ mod tests {
             envelope: None,
             tier: None,
             restore: None,
+            is_unconverted: false,
             operation: OperationId(1),
             size,
             etag: Etag { md5: [0xab; 16], parts: 0 },

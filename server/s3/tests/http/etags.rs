@@ -89,16 +89,22 @@ fn a_copy_without_md5_still_verifies_its_source() {
 }
 
 #[test]
-fn a_copy_of_parts_or_of_a_random_etag_gets_the_md5_of_its_data() {
+fn a_copy_of_parts_or_of_a_random_etag_gets_the_md5_of_its_data_except_with_no_compat() {
     let (world, data) = (world(true), bytes(SIZE));
+    let compatible = world.beside_with(|settings| settings.skips_md5 = false);
+    let check_copies = || {
+        assert_eq!(copy(&compatible, "/bucket/copy", &[]), (etag(&data), SIZE));
+        let (random, hashed) = copy(&world, "/bucket/copy", &[]);
+        assert!(random != etag(&data) && hashed == 0, "{random} after {hashed} bytes");
+    };
     put(&world, &[], &data);
-    assert_eq!(copy(&world, "/bucket/copy", &[]), (etag(&data), SIZE));
+    check_copies();
 
     let id = begin(&world, "key", &[]);
     let (part, hashed) = measured(&world, || put_part(&world, "key", &id, 1, &data));
     assert_eq!(hashed, 0);
     assert!(complete(&world, "key", &id, &[(1, &part)]).element("ETag").contains("-1"));
-    assert_eq!(copy(&world, "/bucket/copy", &[]), (etag(&data), SIZE));
+    check_copies();
 }
 
 #[test]

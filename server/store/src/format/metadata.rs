@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 const TAG_PREFIX: &str = "tag:";
 /// The status follows.
 const TARGETS_PREFIX: &str = "replication:";
-const STATUS: &str = "x-amz-replication-status";
+pub(super) const STATUS: &str = "x-amz-replication-status";
 /// In the place of an algorithm: the part table follows.
 const PARTS_FOLLOW: u8 = 255;
 /// In the place of the first algorithm. Earlier releases read it as no checksums.

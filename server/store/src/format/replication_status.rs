@@ -7,7 +7,7 @@
 use basalt_engine::record::{ExternalVersionId, Fields, PendingFlags};
 use bytes::Bytes;
 
-use super::metadata::{replication_in, with_replication};
+use super::metadata::{STATUS, replication_in, with_replication};
 use crate::rules::merge::Stamps;
 use crate::rules::replication::{TargetId, Targets};
 
@@ -18,6 +18,11 @@ const STAMPED: &str = "stamped";
 const LATE: &str = "late";
 const IMPORTING: &str = "importing";
 const RELEASED: &str = "released";
+
+/// Whether decoded metadata is that of a replica.
+pub(crate) fn is_replica(metadata: &[(String, String)]) -> bool {
+    metadata.iter().any(|(name, value)| name == STATUS && value == REPLICA)
+}
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct VersionReplication {

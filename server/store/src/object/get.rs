@@ -120,9 +120,13 @@ impl Objects {
         };
         self.state.shard_guesses.note(object.key.bucket(), used);
         let Some(layout) = layout else { return EarlyRequests::default() };
+        let may_have_copy = is_head && read_copy::qualifies(&layout);
+        if !may_have_copy && early.read_copy.is_some() {
+            self.payload_io().note_no_read_copy(object.key.bucket());
+        }
         EarlyRequests {
             shards: early.shards.filter(|shards| shards.fit(&layout)),
-            read_copy: early.read_copy.filter(|_| is_head && read_copy::qualifies(&layout)),
+            read_copy: early.read_copy.filter(|_| may_have_copy),
         }
     }
 
@@ -461,6 +465,7 @@ impl Object {
             checksums,
             checksum_parts,
             only_part_checksums,
+            is_unconverted: matches!(self.location, DataLocation::Minio(_)),
         }
     }
 }

@@ -173,6 +173,20 @@ fn a_random_etag_is_no_reason_to_keep_files_but_a_wrong_md5_is() {
 }
 
 #[test]
+fn a_random_etag_does_not_excuse_swapped_shards() {
+    run(async |mut test| {
+        let put = Put { etag: Some(Etag::random(7).md5), ..Put::new(content(9_000)) };
+        test.minio.put(PLAIN, "swapped", &put);
+        let mut paths = object_files(&test.drive(0)).into_iter();
+        let part = paths.find(|path| path.ends_with(b"part.1")).unwrap();
+        let shards = [0, 1, 2, 3].map(|drive| test.drive(drive).content(&part).unwrap());
+        (0..4).for_each(|at| test.drive(at).write(&part, shards[usize::from(at ^ 1)].clone()));
+        test.try_to_convert().await;
+        assert_eq!(test.kept().await, ["swapped"]);
+    });
+}
+
+#[test]
 fn a_bucket_whose_record_is_missing_keeps_its_files() {
     run(async |mut test| {
         test.minio.put(PLAIN, "key", &Put::new("a"));

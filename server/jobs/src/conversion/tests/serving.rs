@@ -70,7 +70,12 @@ fn every_kind_of_version_looks_the_same_in_files_imported_and_converted() {
                 assert!(read(&test.store, VERSIONED, "key", *version).await.unwrap().1 == body);
                 assert_eq!(parts.len(), info.etag.parts as usize);
                 seen.push((
-                    ObjectInfo { operation: OperationId(0), stamps: Default::default(), ..info },
+                    ObjectInfo {
+                        operation: OperationId(0),
+                        stamps: Default::default(),
+                        is_unconverted: false,
+                        ..info
+                    },
                     parts,
                 ));
             }

@@ -119,6 +119,7 @@ fn describe(document: &str, modified_ms: u64) -> ObjectInfo {
         envelope: None,
         tier: None,
         restore: None,
+        is_unconverted: false,
     }
 }
 

@@ -69,6 +69,8 @@ impl MultipartReplica<'_> {
         };
         let verified = match self.send_parts(&mut upload).await {
             Ok(()) if self.has_same_etag(&upload.checkpoint) => Ok(true),
+            // Reading a stale shard again would confirm nothing. Conversion checks it against parity.
+            Ok(()) if self.info.is_unconverted => Ok(false),
             Ok(()) => Box::pin(self.verify_parts(&mut upload)).await,
             Err(error) => Err(error),
         };
