@@ -222,7 +222,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Reads blocks of one run, with their checksums. A read from the start of the run never uses
-    /// cached checksums. Healing and verification read that way, so they see what the device holds.
+    /// cached checksums. Healing reads that way, so it sees what the device holds.
     pub(super) async fn read_run(
         self: &Rc<Self>,
         payload: PayloadId,

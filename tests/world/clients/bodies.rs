@@ -101,7 +101,8 @@ impl Client {
             run,
             run + 1,
             2 * run + 4097,
-            // Just beyond one stripe of 12+4.
+            // Around one stripe of 12+4.
+            3 * run - 1,
             3 * run + 4095,
         ];
         let drawn = match self.prng.below(10) {

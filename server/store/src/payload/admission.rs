@@ -43,6 +43,8 @@ pub struct Admission {
 struct State {
     limit_bytes: u64,
     admitted_bytes: u64,
+    /// See [`Permit::overdraw`].
+    overdrawn_bytes: u64,
     line: VecDeque<(u64, Waker)>,
     next_ticket: u64,
 }
@@ -51,13 +53,14 @@ struct State {
 pub struct Permit {
     state: Rc<RefCell<State>>,
     bytes: u64,
+    overdrawn_bytes: u64,
     of_whole: Option<Box<Permit>>,
 }
 
 impl Admission {
     pub fn new(limit_bytes: u64) -> Self {
         let (line, next_ticket) = (VecDeque::new(), 0);
-        let state = State { limit_bytes, admitted_bytes: 0, line, next_ticket };
+        let state = State { limit_bytes, admitted_bytes: 0, overdrawn_bytes: 0, line, next_ticket };
         Self {
             state: Rc::new(RefCell::new(state)),
             whole: None,
@@ -169,12 +172,12 @@ impl Admission {
     fn take(&self, bytes: u64) -> Option<Permit> {
         let state = &mut *self.state.borrow_mut();
         let bytes = bytes.min(state.limit_bytes);
-        if state.admitted_bytes + bytes > state.limit_bytes {
+        if state.admitted_bytes + state.overdrawn_bytes + bytes > state.limit_bytes {
             return None;
         }
         state.admitted_bytes += bytes;
         assert!(state.admitted_bytes <= state.limit_bytes, "I20: more was admitted than there is");
-        Some(Permit { state: self.state.clone(), bytes, of_whole: None })
+        Some(Permit { state: self.state.clone(), bytes, overdrawn_bytes: 0, of_whole: None })
     }
 
     fn wake_first(&self) {
@@ -188,8 +191,19 @@ fn wake_first(state: &RefCell<State>) {
     }
 }
 
+impl Permit {
+    /// Charges memory that the holder needs beyond its permit and must not wait for, such as the
+    /// shards for an unforeseen rebuild. New requests wait until there is room beside it.
+    pub(crate) fn overdraw(&mut self, bytes: u64) {
+        self.overdrawn_bytes += bytes;
+        self.state.borrow_mut().overdrawn_bytes += bytes;
+        self.of_whole.iter_mut().for_each(|whole| whole.overdraw(bytes));
+    }
+}
+
 impl Drop for Permit {
     fn drop(&mut self) {
+        self.state.borrow_mut().overdrawn_bytes -= self.overdrawn_bytes;
         self.state.borrow_mut().admitted_bytes -= self.bytes;
         wake_first(&self.state);
     }

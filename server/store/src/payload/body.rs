@@ -290,6 +290,8 @@ impl ObjectBody {
         let set = SetIndex(reader.layout().set);
         let (first, are_kept) = join(reader.next(), keeping).await;
         let first = first?;
+        let needs_keeping = self.later.is_empty() && reader.needs_keeping();
+        let are_kept = are_kept && (!needs_keeping || self.keep().await);
         if are_kept { Ok(first) } else { Err(Error::Unreadable { set, short_by: 1 }) }
     }
 }

@@ -127,7 +127,7 @@ struct WindowRead {
     /// The drives whose next reply belongs to the key's lookup ([`early`]).
     in_lookup: DriveSet,
     bytes: u64,
-    _room: Option<Permit>,
+    room: Option<Permit>,
 }
 
 /// The shards to request first for a window, and the memory that they take.
@@ -173,6 +173,14 @@ impl PayloadReader {
 
     pub(super) fn has_requested_all(&self) -> bool {
         self.ahead.start == self.ahead.end
+    }
+
+    /// Whether later windows need drives that the current one has not reached. Only a drive that has
+    /// served a part of the payload keeps it unasked.
+    pub(super) fn needs_keeping(&self) -> bool {
+        let data_shards = usize::from(self.layout.data_shards);
+        !self.has_requested_all()
+            && self.current.as_ref().is_some_and(|it| it.gathered.wanted.len() < data_shards)
     }
 
     /// The memory of each window that it holds.
@@ -326,7 +334,7 @@ impl PayloadReader {
         Ok(())
     }
 
-    fn begin(&mut self, WindowPlan { gathered, shards, bytes }: WindowPlan, _room: Option<Permit>) {
+    fn begin(&mut self, WindowPlan { gathered, shards, bytes }: WindowPlan, room: Option<Permit>) {
         self.ahead.start = gathered.window.span.end;
         self.payload_io.count_windows(|counts| counts.read += 1);
         let asked = self.ask(&gathered, shards);
@@ -337,7 +345,7 @@ impl PayloadReader {
             away: ShardSet::EMPTY,
             in_lookup: DriveSet::EMPTY,
             bytes,
-            _room,
+            room,
         }));
     }
 
@@ -456,6 +464,11 @@ impl PayloadReader {
         let (came, coming) = (reading.gathered.came(), self.layout.shards_on(reading.asked.open));
         let short = reading.gathered.prepare_rebuild(&self.layout, lacking);
         let shards = more | (short & came);
+        let bytes = reading.gathered.bytes_of(&self.layout, came | coming | more);
+        if let Some(room) = &mut reading.room {
+            room.overdraw(bytes.saturating_sub(reading.bytes));
+        }
+        reading.bytes = reading.bytes.max(bytes);
         match short.is_disjoint(coming) {
             true => reading.asked.add(self.ask(&reading.gathered, shards)),
             // Outstanding requests are replaced, because a reply does not say which blocks it holds.

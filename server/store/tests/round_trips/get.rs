@@ -7,7 +7,9 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockIndex, DriveIndex};
 use basalt_store::Store;
+use basalt_store::api::Body;
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::set::{BUCKET, Cost, KIB, Set, compare, get, on_new_set, open, put};
 
@@ -256,5 +258,44 @@ fn shards_are_requested_only_with_spare_memory_which_they_hold_until_they_are_re
         let _taken = budget.admit_at_last(budget.limit_bytes() / 4 * 3).await;
         let cost = set.cost(get(&store, "1", &samples[1])).await;
         assert_eq!((cost.round_trips, cost.requests("DigestWithShard")), (2, 0));
+    });
+}
+
+#[test]
+fn a_started_get_survives_an_overwrite_although_its_first_window_reached_few_drives() {
+    on_new_set(async |set, _| {
+        let (store, old) = (set.store_within(8 << 20), set.random_body(10 << 20));
+        for key in ["slow", "key"] {
+            put(&store, key, &old).await;
+        }
+        // After a slow client, readers start with a short window.
+        let mut slow = open(&store, "slow", 0..old.len()).await;
+        slow.next().await.expect("readable");
+        assert!(slow.release().await);
+        let mut body = open(&store, "key", 0..old.len()).await;
+        let first = body.next().await.expect("readable").expect("bytes");
+        set.cost(put(&store, "key", &set.random_body(1))).await;
+        compare(body, &old[first.len()..]).await;
+    });
+}
+
+#[test]
+fn an_unforeseen_rebuild_of_a_range_counts_towards_the_read_memory() {
+    on_new_set(async |set, _| {
+        let (store, object) = (set.store_within(3 << 20), set.random_body(6 << 20));
+        put(&store, "1", &object).await;
+        let blank = drive_of(&store, 0);
+        set.inject(async move |index, drive, request| match request {
+            Request::ReadRun { payload, .. } if index == blank => {
+                Reply::Failed(Error::PayloadMissing { payload })
+            }
+            request => drive.handle(request).await,
+        });
+        let mut body = open(&store, "1", 0..256 << 10).await;
+        body.next().await.expect("readable");
+        let budget = store.payload_io().read_budget().clone();
+        assert!(budget.admit_at_last(1 << 20).now_or_never().is_none());
+        drop(body);
+        assert!(budget.admit_at_last(1 << 20).now_or_never().is_some());
     });
 }

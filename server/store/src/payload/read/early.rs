@@ -110,7 +110,7 @@ impl PayloadReader {
             failed: ShardSet::EMPTY,
             away: ShardSet::EMPTY,
             bytes: admitted_bytes,
-            _room: Some(room),
+            room: Some(room),
         });
         for (drive, (payload, shard)) in received {
             if payload == self.layout.payload {
