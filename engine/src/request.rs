@@ -180,11 +180,12 @@ pub enum Request {
         key: Key,
         bytes_max: u32,
     },
-    /// Offers a read copy, which replaces the key's earlier one. The reply is immediate, and does not
-    /// say whether the drive stores it.
+    /// Offers a read copy. The reply is immediate, and does not say whether the drive stores it.
     OfferReadCopy {
         key: Key,
         copy: ReadCopy,
+        /// The sender got an unusable copy from the drive. Otherwise the drive keeps the one that it has.
+        replaces: bool,
     },
     /// Which of these payloads are here, durably.
     Holds {

@@ -60,10 +60,9 @@ impl LatencyClass {
         let sized = |bytes: u64, small, large| if bytes <= SMALL_BYTES { small } else { large };
         match request {
             Request::Digest { .. } | Request::ReadCopy { bytes_max: 0, .. } => Self::Look,
-            Request::ReadCopy { bytes_max, .. } => {
-                sized(u64::from(*bytes_max), Self::ReadSmall, Self::ReadLarge)
-            }
-            Request::ReadSmall { .. } | Request::DigestWithShard { .. } => Self::ReadSmall,
+            Request::ReadSmall { .. }
+            | Request::DigestWithShard { .. }
+            | Request::ReadCopy { .. } => Self::ReadSmall,
             Request::ReadRun { blocks, .. } => {
                 sized(blocks * BLOCK_BYTES as u64, Self::ReadSmall, Self::ReadLarge)
             }

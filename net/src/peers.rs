@@ -622,7 +622,7 @@ fn carries_payload(request: &Request) -> bool {
             | Request::ReadRun { .. }
             | Request::ReadSmall { .. }
             | Request::DigestWithShard { .. }
-            | Request::ReadCopy { .. }
+            | Request::ReadCopy { bytes_max: 1.., .. }
             | Request::OfferReadCopy { .. }
             | Request::List(_)
             | Request::Scan { .. }

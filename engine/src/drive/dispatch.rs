@@ -77,8 +77,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             | Request::DigestWithShard { .. }
             | Request::ReadSmall { .. }
             | Request::ReadCopy { .. } => unreachable!("it was answered"),
-            Request::OfferReadCopy { key, copy } => {
-                self.read_copier.offer(self, &key, copy);
+            Request::OfferReadCopy { key, copy, replaces } => {
+                self.read_copier.offer(self, &key, copy, replaces);
                 Ok(Reply::Done)
             }
             Request::Prepare { epoch, key, slot, ballot, base } => {

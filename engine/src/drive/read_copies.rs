@@ -91,12 +91,17 @@ impl<R: Runtime> ReadCopier<R> {
         Ok(Reply::ReadCopy(ReadCopyState::Attached(ReadCopy { payload, checksum, bytes })))
     }
 
-    /// Queues `copy` for writing, unless it is corrupt or the queue is full.
-    pub(super) fn offer(&self, drive: &Rc<Drive<R, impl Storage>>, key: &Key, copy: ReadCopy) {
+    /// Queues `copy` for writing, unless it is corrupt or redundant, or the queue is full.
+    pub(super) fn offer(
+        &self,
+        drive: &Rc<Drive<R, impl Storage>>,
+        key: &Key,
+        copy: ReadCopy,
+        replaces: bool,
+    ) {
         let key = KeyHash::of(key);
         let mut state = drive.state.borrow_mut();
-        // The sender has found no usable copy.
-        if state.read_copies.get(key).is_some() {
+        if replaces {
             state.read_copies.forget(key);
         }
         let mut queue = self.queue.borrow_mut();
@@ -105,6 +110,7 @@ impl<R: Runtime> ReadCopier<R> {
             && blocks_of(&copy) <= state.segments.segment_length()
             && queued_blocks + blocks_of(&copy).0 <= QUEUED_BLOCKS_MAX.0
             && queue.iter().all(|(queued, _)| *queued != key)
+            && state.read_copy(key).is_none()
             && !self.has_failed.get()
             && copy.is_intact();
         if is_accepted {
@@ -134,10 +140,10 @@ impl<R: Runtime> ReadCopier<R> {
 
     async fn run(&self, drive: &Rc<Drive<R, impl Storage>>) -> Result<()> {
         loop {
-            drive.check_writable()?;
             if self.is_eviction_due(drive) {
                 self.evict(drive).await;
             }
+            drive.check_writable()?;
             let Some(length) = self.queue.borrow().front().map(|(_, copy)| blocks_of(copy)) else {
                 return Ok(());
             };
@@ -202,6 +208,7 @@ impl<R: Runtime> ReadCopier<R> {
         let written = drive.storage.write(extent.start, buffer, WriteSync::Cached).await;
         let state = &mut *drive.state.borrow_mut();
         state.segments.end_lent_write(written.is_ok());
+        drive.journal.check()?;
         if let Err(error) = &written {
             self.has_failed.set(true);
             tracing::warn!(
@@ -216,6 +223,8 @@ impl<R: Runtime> ReadCopier<R> {
             let at = extent.start.plus(BlockCount(copy.at.0));
             state.read_copies.insert(key, StoredCopy { at, ..copy }, drive.runtime.now());
         }
+        // Other readers may have offered the same keys during the write.
+        self.queue.borrow_mut().retain(|(key, _)| state.read_copy(*key).is_none());
         state.index.set_read_copy_memory(state.read_copies.memory_bytes());
         Ok(())
     }

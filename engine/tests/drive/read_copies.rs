@@ -32,7 +32,8 @@ async fn read(drive: &Rc<SimDrive>, id: u128) -> ReadCopyState {
 }
 
 async fn offer(drive: &Rc<SimDrive>, id: u128, copy: ReadCopy) {
-    let reply = drive.handle(Request::OfferReadCopy { key: key(&id.to_string()), copy }).await;
+    let offer = Request::OfferReadCopy { key: key(&id.to_string()), copy, replaces: false };
+    let reply = drive.handle(offer).await;
     assert!(matches!(reply, Reply::Done), "{reply:?}");
 }
 
@@ -132,6 +133,23 @@ fn a_change_of_the_key_drops_its_copy_and_its_earlier_reads() {
         put_ok(drive, "7", 70).await;
         assert_eq!(read(drive, 7).await, ReadCopyState::Absent);
         assert_eq!(read(drive, 7).await, ReadCopyState::Wanted);
+    });
+}
+
+#[test]
+fn concurrent_readers_of_one_key_cause_one_write() {
+    on_new_drive(async |drive, clock, disk| {
+        for _ in 0..2 {
+            scan(drive, clock, 0..1).await;
+        }
+        let written = disk.counts().written_bytes;
+        for _ in 0..1000 {
+            offer(drive, 1, copy_of(1)).await;
+            clock.sleep(Duration::from_micros(10)).await;
+        }
+        pause(clock).await;
+        assert_eq!(scan(drive, clock, 1..2).await, 1);
+        assert!(disk.counts().written_bytes - written < 2 * COPY_BYTES as u64);
     });
 }
 

@@ -194,6 +194,7 @@ pub(super) enum Request {
     OfferReadCopy {
         key: Bytes,
         copy: ReadCopy,
+        replaces: bool,
     },
 }
 
@@ -246,8 +247,8 @@ impl Request {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
             }
             From::ReadCopy { key, bytes_max } => Self::ReadCopy { key: pack_key(&key), bytes_max },
-            From::OfferReadCopy { key, copy } => {
-                Self::OfferReadCopy { key: pack_key(&key), copy: copy.into() }
+            From::OfferReadCopy { key, copy, replaces } => {
+                Self::OfferReadCopy { key: pack_key(&key), copy: copy.into(), replaces }
             }
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
                 epoch: epoch.0,
@@ -400,8 +401,8 @@ impl ArchivedRequest {
             Self::ReadCopy { key: of, bytes_max } => {
                 To::ReadCopy { key: key(of)?, bytes_max: bytes_max.to_native() }
             }
-            Self::OfferReadCopy { key: of, copy } => {
-                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)? }
+            Self::OfferReadCopy { key: of, copy, replaces } => {
+                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)?, replaces: *replaces }
             }
             Self::Prepare { epoch, key: of, slot, ballot, base } => To::Prepare {
                 epoch: Epoch(epoch.to_native()),

@@ -126,7 +126,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::StageWhole { payload, key: key("a"), operation, buffer: buffer(4, 3).into() },
         digest_with_shard(),
         Request::ReadCopy { key: key("a"), bytes_max: 9000 },
-        Request::OfferReadCopy { key: key("a"), copy: read_copy() },
+        Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
     ]
 }
 
@@ -506,7 +506,7 @@ fn earlier_releases_are_asked_what_they_understand() {
     assert!(matches!(heard(4, usage.clone()), Request::Status));
     assert!(matches!(heard(5, usage), Request::Usage { after: None, limit: 1 }));
     assert!(matches!(heard(10, digest_with_shard()), Request::Digest { payload: true, .. }));
-    let offer = Request::OfferReadCopy { key: key("a"), copy: read_copy() };
+    let offer = Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true };
     for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer] {
         assert!(matches!(heard(10, request), Request::Holds { payloads } if payloads.is_empty()));
     }

@@ -53,6 +53,7 @@ fn a_sample_takes_one_drive_read_from_the_third_epoch_on() {
         let first = epoch(&set, &store, &samples).await;
         assert!(first[1..].iter().all(|cost| cost.requests("DigestWithShard") == 12), "{first:?}");
         assert!(first.iter().all(|cost| cost.requests("OfferReadCopy") == 0), "{first:?}");
+        assert!(first[6..].iter().all(|cost| cost.round_trips == 1), "{first:?}");
         assert_eq!(set.read_copy_bytes(), 0);
         epoch(&set, &store, &samples).await;
         // The core's first download taught it the bucket's sizes, and the next three that there are copies.
@@ -72,6 +73,19 @@ fn the_setting_turns_copies_off() {
         for cost in epoch(&set, &store, &samples).await {
             assert_eq!((cost.requests("ReadCopy"), cost.drive_reads), (0, 12));
         }
+    });
+}
+
+#[test]
+fn objects_that_are_too_long_for_a_copy_soon_take_one_round_trip_again() {
+    with_copies(async |set, store, _| {
+        let long = set.random_body(600 << 10);
+        put(&store, "long", &long).await;
+        let mut round_trips = Vec::new();
+        for _ in 0..6 {
+            round_trips.push(set.cost(get(&store, "long", &long)).await.round_trips);
+        }
+        assert_eq!((round_trips[0], round_trips[5]), (2, 1));
     });
 }
 

@@ -69,6 +69,8 @@ pub(crate) struct ReadCopyRequest {
     room: Option<Permit>,
     /// The reply has come, and shows that the drive needs a copy.
     is_wanted: bool,
+    /// That is because its copy is outdated or corrupt.
+    is_unusable: bool,
 }
 
 impl ReadCopyRequest {
@@ -86,6 +88,11 @@ impl PayloadIo {
     /// Applies the setting `read_copies enable`. Existing copies are evicted when they are idle.
     pub fn enable_read_copies(&self, is_enabled: bool) {
         self.state.read_copies.is_enabled.set(is_enabled);
+    }
+
+    /// Notes a download whose shards should have been requested with the digests.
+    pub(crate) fn note_no_read_copy(&self, bucket: Incarnation) {
+        self.state.read_copies.note(bucket, false);
     }
 
     /// Sends the request for a key whose first drive is `drive`, and whose shards probably have at
@@ -113,7 +120,14 @@ impl PayloadIo {
         let room = expects_copy.then(|| self.read_budget().try_admit_spare(bytes)).flatten();
         let bytes_max = if room.is_some() { bytes as u32 } else { 0 };
         let query = sets.ask(set, vec![(drive, Request::ReadCopy { key: key.clone(), bytes_max })]);
-        Some(Box::new(ReadCopyRequest { set, drive, query, room, is_wanted: false }))
+        Some(Box::new(ReadCopyRequest {
+            set,
+            drive,
+            query,
+            room,
+            is_wanted: false,
+            is_unusable: false,
+        }))
     }
 }
 
@@ -158,6 +172,7 @@ impl PayloadReader {
             ReadCopyState::Absent => (false, None),
             ReadCopyState::Wanted | ReadCopyState::Attached(_) => {
                 request.is_wanted = true;
+                request.is_unusable = state != ReadCopyState::Wanted;
                 (false, None)
             }
         };
@@ -182,7 +197,8 @@ impl PayloadReader {
         };
         let bytes = pieces().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
         let copy = ReadCopy::new(self.layout.payload, bytes.into());
-        let offer = Request::OfferReadCopy { key: self.key.clone(), copy };
+        let offer =
+            Request::OfferReadCopy { key: self.key.clone(), copy, replaces: request.is_unusable };
         let sets = self.payload_io.sets().clone();
         let mut replies = sets.mailbox().send(request.set, vec![(request.drive, offer)]);
         let until = self.payload_io.runtime().now().plus(STEP_DEADLINE);
