@@ -148,6 +148,10 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         // A request whose client went away may still be on its way to its end.
         let nodes = shared.serving();
         let stores = nodes.iter().flat_map(|node| &node.stores);
+        let renewed: usize = stores.clone().map(|store| store.registers().renewed_leases()).sum();
+        if renewed > 0 {
+            unrest.push(format!("{renewed} leases are still being renewed"));
+        }
         let admitted: u64 = stores.map(|store| store.admitted_bytes()).sum();
         if admitted > 0 {
             unrest.push(format!("{admitted} bytes of payload in memory"));

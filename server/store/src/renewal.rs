@@ -27,6 +27,10 @@ impl RenewalTimers {
     pub fn new(count: usize) -> Self {
         Self(Rc::new(Cell::new(count)))
     }
+
+    pub(crate) fn free(&self) -> usize {
+        self.0.get()
+    }
 }
 
 /// The renewals of one lease, of which at most one runs at a time.

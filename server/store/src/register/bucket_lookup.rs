@@ -61,6 +61,11 @@ impl Registers {
         lookups.cached.get(self.runtime(), || fetcher()())
     }
 
+    /// How many bucket records and settings this core is renewing between requests.
+    pub fn renewed_leases(&self) -> usize {
+        RENEWAL_TIMERS - self.bucket_timers().free()
+    }
+
     pub(crate) fn bucket_timers(&self) -> &RenewalTimers {
         &self.state.bucket_timers
     }
