@@ -116,9 +116,7 @@ fn report_key(
     let is_without_effect =
         setting.is_some_and(|it| matches!(it.effect, Effect::Nothing | Effect::Retired));
     // Releases before 2021-09 stored this default, which is also Basalt's.
-    let is_unused_ldap = name == "identity_ldap"
-        && (!source.values().contains_key("server_addr")
-            || (key, &**value) == ("sts_expiry", "1h"));
+    let is_unused_ldap = name == "identity_ldap" && !source.values().contains_key("server_addr");
     match key {
         "queue_dir" => findings
             .leave(format!("entries that MinIO queued in {value}"), "they are not delivered"),
@@ -128,6 +126,8 @@ fn report_key(
         }
         // Every value is carried over.
         "root_access" => {}
+        // The default here too.
+        "sts_expiry" if &**value == "1h" => {}
         _ if is_valid || is_off || is_without_effect => {}
         _ if WITHOUT_RESPONSES.contains(&name) || RETIRED_KEYS.contains(&key) || is_unused_ldap => {
             findings.leave(with_origin(&format!("setting {name} {key}"), variable), UNSUPPORTED);

@@ -161,7 +161,7 @@ impl SetConversion {
             self.converter.survey(&bucket, keys, progress).await?;
             progress.after = Some(last.to_vec());
             self.converter.save(self.set, progress).await?;
-            // Until the operator waits for it, the survey leaves most of the time to clients.
+            // Until the conversion is confirmed, the survey leaves most of the time to clients.
             let took = self.converter.store.runtime().now().since(began);
             return Ok(if self.is_confirmed { Duration::ZERO } else { took * 3 });
         }
