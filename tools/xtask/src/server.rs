@@ -65,6 +65,7 @@ pub(crate) struct Launch {
     pub(crate) drives: Vec<String>,
     /// A program with arguments that starts the server's in its own place, as `nsenter` does.
     pub(crate) within: Vec<String>,
+    pub(crate) flags: Vec<&'static str>,
     /// Beside the credentials.
     pub(crate) environment: Vec<(&'static str, String)>,
     pub(crate) layout: Layout,
@@ -82,6 +83,7 @@ impl Launch {
             program: program.to_owned(),
             drives: vec![format!("{}/d{{1...{}}}", folder.display(), layout.drives)],
             within: Vec::new(),
+            flags: Vec::new(),
             environment: Vec::new(),
             folder,
             layout,
@@ -133,6 +135,7 @@ impl Launch {
             command.arg("--certs-dir").arg(&authority.server_folder);
         }
         command
+            .args(&self.flags)
             .args(&self.drives)
             .env("MINIO_ROOT_USER", &self.credentials.access)
             .env("MINIO_ROOT_PASSWORD", &self.credentials.secret)

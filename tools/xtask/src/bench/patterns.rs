@@ -4,6 +4,7 @@
 //! divides it into one slice for each round, and the servers take turns at each slice. Every part
 //! gets new servers, whose drives are removed afterwards.
 
+mod copies;
 mod duckdb;
 mod figures;
 mod usage;
@@ -57,6 +58,8 @@ pub(super) enum Part {
     Checkpoint,
     /// GET and PUT of 10 MiB, and PUT of 4 KiB
     Objects,
+    /// Copies and a single upload, with MD5 and with --no-compat
+    Copies,
     /// HEAD and GET with more keys than Basalt's index has memory for
     Index,
 }
@@ -70,6 +73,7 @@ impl Part {
             Self::Epochs => ("Epochs", "sample"),
             Self::Checkpoint => ("Checkpoint", "MiB"),
             Self::Objects => ("Objects", "request"),
+            Self::Copies => ("Copies", "MiB"),
             Self::Index => ("Large index", "request"),
         }
     }
@@ -131,16 +135,21 @@ impl<'a> Comparison<'a> {
     fn start(&mut self, part: Part, programs: &'a [Program]) -> Result<()> {
         let Options { memory_limit, cgroup: parent, drives, .. } = self.options;
         let layout = drives.unwrap_or(Layout::SIXTEEN);
-        for (number, program @ Program { name, .. }) in programs.iter().enumerate() {
+        let mut variants = Vec::from_iter(programs.iter().map(|it| (it, &*it.name, Vec::new())));
+        if part == Part::Copies {
+            variants.insert(1, (&programs[0], "with --no-compat", vec!["--no-compat"]));
+        }
+        for (number, (program, name, flags)) in variants.into_iter().enumerate() {
             let create = |bytes| Cgroup::create(parent.as_deref(), number, bytes);
             let cgroup = memory_limit.map(create).transpose()?;
             let confinement = Confinement {
                 launcher: cgroup.as_ref().map(Cgroup::launcher).unwrap_or_default(),
                 budget: (part == Part::Index).then_some(INDEX_BUDGET),
+                flags,
             };
             let folder = self.folder.join(number.to_string());
             let running = Running::start(program, &folder, Setup::Plain, layout, &confinement);
-            let running = running.with_context(|| name.clone())?;
+            let running = running.with_context(|| name.to_owned())?;
             if part == Part::Index && memory_limit.is_none() && !running.is_basalt() {
                 println!("{name} is left out: only --memory-limit bounds its cached metadata");
                 continue;
@@ -162,6 +171,7 @@ impl<'a> Comparison<'a> {
             |objects, object_bytes| Shape { objects: keys.unwrap_or(objects), object_bytes };
         let (passes, shape) = match part {
             Part::Duckdb => return duckdb::run(self),
+            Part::Copies => return copies::run(self),
             Part::Objects => return self.run_objects(window),
             Part::Parquet => for_each_round(Pattern::Parquet, sized(1280 << 20, 24 << 20)),
             Part::Checkpoint => for_each_round(Pattern::Checkpoint, sized(1 << 30, 32 << 20)),
@@ -189,13 +199,15 @@ impl<'a> Comparison<'a> {
         amount: f64,
     ) -> Result<()> {
         let (rounds, connections) = (self.rounds, self.options.connections);
-        ensure!(
-            rounds <= order.len(),
-            "{} operations are too few for {rounds} rounds",
-            order.len()
-        );
+        let objects = data.shape.objects;
+        ensure!(rounds as u64 <= objects, "{objects} objects are too few for {rounds} rounds");
+        // Each round has its own objects, so that it gains nothing from another's read-ahead.
+        let mut slices = vec![Vec::new(); rounds];
+        for &number in order {
+            slices[(number % objects) as usize % rounds].push(number);
+        }
         let perform = |target: &Target, clients: &mut Vec<Client>, round: usize| {
-            let slice = &order[order.len() * round / rounds..order.len() * (round + 1) / rounds];
+            let slice = &slices[round];
             let next = AtomicUsize::new(0);
             let load = load::run(clients, Duration::MAX, &|client, _, _| {
                 let Some(&number) = slice.get(next.fetch_add(1, Ordering::Relaxed)) else {

@@ -24,13 +24,14 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 /// SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
 const SEAWEEDFS_REPEATS: u32 = 10;
 
-/// Limits the memory of a server.
+/// The memory limits and further flags of a server.
 #[derive(Default)]
 pub(in crate::bench) struct Confinement {
     /// A command that executes the server's command line, which is appended to it.
     pub(in crate::bench) launcher: Vec<String>,
     /// `BASALT_MEMORY`.
     pub(in crate::bench) budget: Option<&'static str>,
+    pub(in crate::bench) flags: Vec<&'static str>,
 }
 
 pub(in crate::bench) struct Running {
@@ -133,12 +134,13 @@ fn erasure_coded(
     folder: &Path,
     setup: Setup,
     layout: Layout,
-    Confinement { launcher, budget }: &Confinement,
+    Confinement { launcher, budget, flags }: &Confinement,
 ) -> Result<Deployment> {
     let count = if setup == Setup::Nodes { 4 } else { 1 };
     let mut fleet = deployment::plan(program, folder, count, layout)?;
     for launch in &mut fleet.launches {
         launch.within.clone_from(launcher);
+        launch.flags.clone_from(flags);
         launch.environment.extend(budget.map(|budget| ("BASALT_MEMORY", budget.to_owned())));
     }
     match setup {
