@@ -21,6 +21,7 @@ use basalt_wire::secret::Secret;
 use futures_util::future::{join, select};
 
 const SECOND: Duration = Duration::from_secs(1);
+const NETWORK_DELAY: Duration = Duration::from_millis(2);
 const DENIAL: &str = r#"{"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}}"#;
 
 struct Core {
@@ -124,7 +125,7 @@ fn run<const CORES: usize>(
     body: impl AsyncFnOnce([Core; CORES], TemporaryCredentials) + 'static,
 ) {
     let test = TestStore::with_small_sets(sets as u8, BlockCount(1 << 16)).upgraded();
-    let cores = [(); CORES].map(|()| Core::new(test.distant_core(SECOND / 500)));
+    let cores = [(); CORES].map(|()| Core::new(test.distant_core(NETWORK_DELAY)));
     test.simulation.block_on(&test.runtime, async move {
         cores[0].store.buckets().create(BUCKET).await.unwrap();
         let session = cores[0].grant().await;
@@ -143,6 +144,8 @@ fn access_ends_in_every_outage_that_leaves_the_records_readable() {
             admin.take_offline(&[]);
             assert_eq!(restarted.access(&session).await, [false; 8], "{outage:?}");
             join(restarted.finish(), busy.finish()).await;
+            // A drive lists a removed restriction until the accept and the certificate reach it. No writer waits for all.
+            idle.store.runtime().sleep(2 * NETWORK_DELAY).await;
             assert_eq!(idle.store.values().records().has_restrictions().await, Ok(false));
             assert_eq!(idle.access(&session).await, [false; 8], "{outage:?}");
         });

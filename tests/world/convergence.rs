@@ -26,6 +26,8 @@ const EXCHANGE_DAMAGED_AFTER: Duration = Duration::from_secs(90);
 const TASKS_MAX: (usize, usize) = (8, 32);
 /// At its two ends.
 const TASKS_OF_LANE: usize = 3;
+/// Shorter than the product's timeouts, so that a task which waits for one is noticed.
+const REQUESTS_END_WITHIN: Duration = Duration::from_secs(2);
 
 /// I15: nothing is live but in the buckets that are there.
 pub(super) async fn judge_buckets(runtime: &SimRuntime, shared: &Rc<Shared>) {
@@ -129,6 +131,18 @@ async fn ask<T: 'static, F: Future<Output = T> + 'static>(
     }
 }
 
+/// Checks that no tasks have leaked (I20). Each simulated drive request is a task too, so a background
+/// task may exceed the limit while its requests are in flight.
+async fn check_tasks(runtime: &SimRuntime, drives: usize, machine: &Machine) {
+    let (each, more) = TASKS_MAX;
+    let limit = each * drives + more * machine.nodes() + machine.lanes() * TASKS_OF_LANE;
+    let deadline = runtime.now().plus(REQUESTS_END_WITHIN);
+    while runtime.task_count() > limit {
+        assert!(runtime.now() < deadline, "I20: {} tasks at rest", runtime.task_count());
+        runtime.sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Waits until nothing is left to do, and exchanges drives that ask for it.
 pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, machine: &Machine) {
     let healed = runtime.now();
@@ -158,9 +172,7 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         }
         if unrest.is_empty() {
             shared.rest.set(runtime.now().since(healed));
-            let (each, more) = TASKS_MAX;
-            let (tasks, most) = (runtime.task_count(), each * hosts.len() + more * machine.nodes());
-            assert!(tasks <= most + machine.lanes() * TASKS_OF_LANE, "I20: {tasks} tasks at rest");
+            check_tasks(runtime, hosts.len(), machine).await;
             let spoiled = machine.wires.fleet.network.streams.spoiled();
             assert_eq!(spoiled, 0, "connections go on over which a changed bit has come");
             return;
