@@ -369,6 +369,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.set_shared_memory(shared.config.shared_memory.clone());
+    store.minio().allow_random_etags(shared.config.settings.skips_md5);
     store.stager().hashing().share_lanes(shared.md5_lanes.clone(), store.runtime().clone());
     store.sets().learn_stored_level(level);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);

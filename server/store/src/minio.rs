@@ -69,6 +69,7 @@ pub struct MinioState {
     values: Rc<ValuesState>,
     attached: OnceCell<(Deployment, Rc<dyn FileRemover>)>,
     is_converted: Cell<bool>,
+    allows_random_etags: Cell<bool>,
     phase_checked_at: Cell<Option<Moment>>,
 }
 
@@ -84,6 +85,7 @@ impl MinioState {
             values: values.clone(),
             attached: OnceCell::new(),
             is_converted: Cell::default(),
+            allows_random_etags: Cell::default(),
             phase_checked_at: Cell::default(),
         })
     }
@@ -136,6 +138,15 @@ impl Minio {
     /// Gives this core access to MinIO's drives. It must precede all requests and workers.
     pub fn attach(&self, deployment: Deployment, remover: Rc<dyn FileRemover>) {
         assert!(self.state.attached.set((deployment, remover)).is_ok(), "a core is attached once");
+    }
+
+    /// Applies the flag `--no-compat`, with which MinIO gave objects ETags that are not their MD5.
+    pub fn allow_random_etags(&self, is_allowed: bool) {
+        self.state.allows_random_etags.set(is_allowed);
+    }
+
+    pub fn allows_random_etags(&self) -> bool {
+        self.state.allows_random_etags.get()
     }
 
     pub fn is_attached(&self) -> bool {

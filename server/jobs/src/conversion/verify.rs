@@ -222,8 +222,10 @@ impl VersionCopy<'_> {
         }
         let is_plain = records::is_plain(version);
         let of_parts = || digests.iter().fold(Md5::new(), |all, one| all.chain_update(one.md5));
-        // With `--no-compat`, MinIO gave objects random ETags. Parity then has to confirm the data.
-        let may_be_excused = |md5| Etag { md5, parts: 0 }.may_be_random() && !version.is_mirrored();
+        // One MD5 in 64 looks like a random ETag too, and parity does not reveal every misplaced shard.
+        let allows_random =
+            self.of.converter.store.minio().allows_random_etags() && !version.is_mirrored();
+        let may_be_excused = |md5| allows_random && Etag { md5, parts: 0 }.may_be_random();
         match (version.etag(deployment.keys())?, digests) {
             ((md5, 0), [only]) if is_plain && md5 == only.md5 => return Ok(()),
             ((md5, 0), [_]) if is_plain && !may_be_excused(md5) => {

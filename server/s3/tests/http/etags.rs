@@ -96,6 +96,7 @@ fn a_copy_of_parts_or_of_a_random_etag_gets_the_md5_of_its_data_except_with_no_c
         assert_eq!(copy(&compatible, "/bucket/copy", &[]), (etag(&data), SIZE));
         let (random, hashed) = copy(&world, "/bucket/copy", &[]);
         assert!(random != etag(&data) && hashed == 0, "{random} after {hashed} bytes");
+        assert_eq!((random.len(), &random[13..14]), (34, "4"), "{random} is no UUID of version 4");
     };
     put(&world, &[], &data);
     check_copies();

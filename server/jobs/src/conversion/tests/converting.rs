@@ -161,19 +161,22 @@ fn doubtful_keys_are_kept_and_stop_no_others() {
 }
 
 #[test]
-fn a_random_etag_is_no_reason_to_keep_files_but_a_wrong_md5_is() {
+fn with_no_compat_a_random_etag_is_no_reason_to_keep_files_but_a_wrong_md5_is() {
     run(async |mut test| {
+        test.store.minio().allow_random_etags(true);
         for (key, etag) in [("random", Etag::random(7).md5), ("wrong", [7; 16])] {
             test.minio.put(PLAIN, key, &Put { etag: Some(etag), ..Put::new(content(9_000)) });
         }
+        let mirrored = Put { parity: Some(3), ..Put::new(content(9_000)) };
+        test.minio.put(PLAIN, "mirrored", &Put { etag: Some(Etag::random(7).md5), ..mirrored });
         test.try_to_convert().await;
-        assert_eq!(test.kept().await, ["wrong"]);
+        assert_eq!(test.kept().await, ["mirrored", "wrong"]);
         assert!(read(&test.store, PLAIN, "random", None).await.unwrap().1 == content(9_000));
     });
 }
 
 #[test]
-fn a_random_etag_does_not_excuse_swapped_shards() {
+fn by_default_an_etag_that_looks_random_does_not_excuse_swapped_shards() {
     run(async |mut test| {
         let put = Put { etag: Some(Etag::random(7).md5), ..Put::new(content(9_000)) };
         test.minio.put(PLAIN, "swapped", &put);
