@@ -99,8 +99,7 @@ impl Admission {
 
     /// As [`Self::try_admit`], for read-ahead: it leaves a quarter of the budget to other readers.
     pub(crate) fn try_admit_spare(&self, bytes: u64) -> Option<Permit> {
-        let has_spare =
-            |budget: &Self| budget.admitted_bytes() + bytes <= budget.limit_bytes() / 4 * 3;
+        let has_spare = |budget: &Self| budget.used_bytes() + bytes <= budget.limit_bytes() / 4 * 3;
         (has_spare(self) && self.whole.as_deref().is_none_or(has_spare))
             .then(|| self.try_admit(bytes))?
     }
@@ -152,7 +151,7 @@ impl Admission {
 
     /// Whether half of the room would be left after so many bytes.
     pub(crate) fn has_plenty(&self, bytes: u64) -> bool {
-        self.admitted_bytes() + bytes <= self.limit_bytes() / 2
+        self.used_bytes() + bytes <= self.limit_bytes() / 2
             && self.whole.as_ref().is_none_or(|whole| whole.has_plenty(bytes))
     }
 
@@ -167,6 +166,14 @@ impl Admission {
     pub(crate) fn admitted_bytes(&self) -> u64 {
         self.state.borrow().admitted_bytes
             + self.small.as_ref().map_or(0, |small| small.admitted_bytes())
+    }
+
+    /// Includes what is overdrawn.
+    fn used_bytes(&self) -> u64 {
+        let state = self.state.borrow();
+        state.admitted_bytes
+            + state.overdrawn_bytes
+            + self.small.as_deref().map_or(0, Self::used_bytes)
     }
 
     fn take(&self, bytes: u64) -> Option<Permit> {

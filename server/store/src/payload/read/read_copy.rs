@@ -171,6 +171,14 @@ impl PayloadReader {
             ReadCopyState::Present => (true, None),
             ReadCopyState::Absent => (false, None),
             ReadCopyState::Wanted | ReadCopyState::Attached(_) => {
+                if matches!(&state, ReadCopyState::Attached(copy) if !copy.is_intact()) {
+                    tracing::warn!(
+                        set = request.set.0,
+                        position = request.drive.0,
+                        key = ?self.key,
+                        "read copy is corrupt; the shards are read instead"
+                    );
+                }
                 request.is_wanted = true;
                 request.is_unusable = state != ReadCopyState::Wanted;
                 (false, None)
