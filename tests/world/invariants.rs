@@ -284,6 +284,18 @@ impl InvariantChecker {
         self.acknowledged.insert(version);
     }
 
+    /// Whether a later record of its key has replaced the version, and no archive keeps it.
+    pub fn is_overwritten(&self, version: VersionId) -> bool {
+        let operations = &self.operations[&version];
+        let mut own = self.decided.iter().filter(|(_, decided)| operations.contains(decided));
+        let is_replaced = |(set, key, slot): &Place| {
+            let later = self.decided.range((*set, key.clone(), *slot)..);
+            let mut later = later.take_while(|((at, of, _), _)| (at, of) == (set, key));
+            later.any(|(_, decided)| !operations.contains(decided))
+        };
+        own.all(|(place, _)| archived(place).is_none() && is_replaced(place))
+    }
+
     /// What a drive tells of a key, held against what it `said`.
     fn note_digest(&mut self, speaker: Speaker, key: &Key, said: &Said, digest: &Digest) {
         let drive = speaker.drive;

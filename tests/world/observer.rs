@@ -157,6 +157,15 @@ impl Observer {
         }
     }
 
+    /// A completion of `version` is answered with success. It may have been decided by an earlier
+    /// attempt and overwritten since, and then has no shards left to count.
+    pub fn completed(&self, version: VersionId) {
+        self.judge.borrow_mut().acknowledged(version);
+        if !self.judge.borrow().is_overwritten(version) {
+            self.acknowledged(version);
+        }
+    }
+
     /// A write of `version` is answered with success.
     pub fn acknowledged(&self, version: VersionId) {
         self.judge.borrow_mut().acknowledged(version);

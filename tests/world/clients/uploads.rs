@@ -88,12 +88,16 @@ impl Client {
         let mut began = None;
         for _ in 0..4 {
             let (name, id, parts) = (key.clone(), id.clone(), parts.clone());
+            let observer = self.shared.observer.clone();
             let (start, answer) = self
-                .ask_write(move |store| async move {
+                .ask(move |store| async move {
                     let bucket = BUCKETS[bucket];
                     let claims = CompletionClaims::default();
                     let condition = Condition::None;
-                    store.uploads().complete(bucket, &name, &id, &parts, condition, &claims).await
+                    let uploads = store.uploads();
+                    let written =
+                        uploads.complete(bucket, &name, &id, &parts, condition, &claims).await;
+                    written.inspect(|written| observer.completed(written.version))
                 })
                 .await;
             let began = *began.get_or_insert(start);
