@@ -369,6 +369,14 @@ impl Record {
         let is_single = self.form() == PayloadForm::Inline && self.payload_count() == 1;
         is_single.then(|| self.payload(0)).filter(|it| it.is_small() && !it.is_co_staged())
     }
+    /// The operation under which healing stages this record's shards. Only that links the parts of a
+    /// manifest to it on a drive, so it must stay the same when the metadata is updated.
+    pub fn healing_operation(&self) -> OperationId {
+        match self.form() {
+            PayloadForm::Manifest => OperationId(self.version().0),
+            _ => self.operation(),
+        }
+    }
     pub fn payloads(&self) -> impl Iterator<Item = Layout> + '_ {
         (0..self.payload_count()).map(|index| self.payload(index))
     }

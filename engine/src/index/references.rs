@@ -21,7 +21,8 @@ pub(super) struct RecordReferences {
 pub fn marks_relocated(state: &KeyState, operation: OperationId) -> bool {
     state.records().any(|record| {
         record.kind() == Kind::Relocated
-            || (record.form() == PayloadForm::Manifest && record.operation() == operation)
+            || (record.form() == PayloadForm::Manifest
+                && (record.operation() == operation || record.healing_operation() == operation))
     })
 }
 

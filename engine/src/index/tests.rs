@@ -163,6 +163,20 @@ fn what_is_staged_before_its_part_is_relocated_is_no_orphan_afterwards() {
 }
 
 #[test]
+fn a_healed_part_stays_linked_to_its_manifest_after_a_metadata_update() {
+    let with_manifest = |operation| {
+        let fields = record(Kind::Data, operation, &[100], 0).fields();
+        Record::encode(&Fields { form: PayloadForm::Manifest, version: VersionId(7), ..fields })
+    };
+    let (mut index, key) = (index(), key("k"));
+    assert_eq!(with_manifest(20).healing_operation(), OperationId(7));
+    learn(&mut index, &key, ONE.next(), &with_manifest(21));
+    // The second payload is that of a PUT in progress.
+    [7, 8].into_iter().for_each(|payload| hold(&mut index, payload, &key));
+    assert_eq!([7, 8].map(|payload| index.is_relocated(PayloadId(payload))), [true, false]);
+}
+
+#[test]
 fn only_shards_of_this_drive_count() {
     let (mut index, key) = (index(), key("k"));
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[7], 5));

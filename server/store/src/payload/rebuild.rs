@@ -108,7 +108,7 @@ impl Rebuild<'_> {
             Request::StageSmall {
                 payload: layout.payload,
                 key: self.key.clone(),
-                operation: record.operation(),
+                operation: record.healing_operation(),
                 shard: SmallShard { checksum, bytes },
             }
         })
@@ -118,7 +118,7 @@ impl Rebuild<'_> {
     async fn run_by_run(&mut self, record: &Record) {
         let (layout, payload) = (self.layout, self.layout.payload);
         let length_blocks = layout.shard_blocks().0;
-        let (key, operation) = (self.key, record.operation());
+        let (key, operation) = (self.key, record.healing_operation());
         self.have_done(|_| Request::StageOpen {
             payload,
             key: key.clone(),
