@@ -370,7 +370,8 @@ impl Record {
         is_single.then(|| self.payload(0)).filter(|it| it.is_small() && !it.is_co_staged())
     }
     /// The operation under which healing stages this record's shards. Only that links the parts of a
-    /// manifest to it on a drive, so it must stay the same when the metadata is updated.
+    /// manifest to it on a drive, so it must stay the same when the metadata is updated. Stage only
+    /// payloads that a decided record lists under it: relocated payloads are released without a fence.
     pub fn healing_operation(&self) -> OperationId {
         match self.form() {
             PayloadForm::Manifest => OperationId(self.version().0),

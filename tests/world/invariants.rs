@@ -293,7 +293,8 @@ impl InvariantChecker {
             let mut later = later.take_while(|((at, of, _), _)| (at, of) == (set, key));
             later.any(|(_, decided)| !operations.contains(decided))
         };
-        own.all(|(place, _)| archived(place).is_none() && is_replaced(place))
+        own.clone().next().is_some()
+            && own.all(|(place, _)| archived(place).is_none() && is_replaced(place))
     }
 
     /// What a drive tells of a key, held against what it `said`.
