@@ -165,7 +165,7 @@ fn what_is_staged_before_its_part_is_relocated_is_no_orphan_afterwards() {
 #[test]
 fn a_healed_part_stays_linked_to_its_manifest_after_a_metadata_update() {
     let with_manifest = |operation| {
-        let fields = record(Kind::Data, operation, &[100], 0).fields();
+        let fields = record(Kind::Data, operation, &[9], 0).fields();
         Record::encode(&Fields { form: PayloadForm::Manifest, version: VersionId(7), ..fields })
     };
     let (mut index, key) = (index(), key("k"));
