@@ -1,32 +1,28 @@
-//! The production runtime: an executor and a reactor for each core, a thread with an io_uring ring
-//! for each drive, sockets, signals.
+//! The production runtime: an executor and a reactor for each core, threads for each drive, sockets,
+//! signals.
 //!
+//! - [`backend`] chooses between io_uring and epoll. Only the [`executor`], the reactor's poller and
+//!   the drives' threads differ between the two.
 //! - [`cores`] starts one pinned thread per core and ends them.
-//! - [`tasks`] runs a core's tasks on glommio's executor. Only these two modules use glommio.
+//! - [`tasks`] runs a core's tasks on the [`executor`], the only module that uses glommio.
 //! - [`event_loop`] holds the state of a core. Between tasks it polls the [`reactor`], which waits
 //!   for sockets, timers and the core's [`doorbell`].
-//! - [`ring`] and [`storage`] are drive I/O, each drive's on a thread of its own; other blocking
+//! - [`ring`] and [`storage`] are drive I/O, each drive's on threads of its own; other blocking
 //!   calls get separate threads, or those of a [`thread_pool`].
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] notices a
 //!   core that is stuck; [`shrinking`] releases memory.
-//!
-//! glommio's own reactor is not used, because each of its sleeps costs about nine `io_uring_enter`
-//! calls and a `membarrier`, which interrupts every running core. This relies on these facts about
-//! glommio 0.9.0:
-//! - It runs the tasks of a queue in the order in which they were woken.
-//! - It enters its reactor only when no task is runnable or its preempt timer fires. The event loop
-//!   is always runnable and the timer never fires, so a running executor makes no system call.
-//! - Only its reactor delivers wake-ups from other threads, so tasks get wakers of our own.
 
 mod affinity;
+pub mod backend;
 pub mod balancer;
 mod blocking;
 pub mod core_queue;
 pub mod cores;
 mod doorbell;
 mod event_loop;
+mod executor;
 pub mod files;
 mod idle_point;
 pub mod limits;

@@ -1,5 +1,5 @@
 //! The traits that abstract the machine: storage, clock, randomness, spawning and blocking calls.
-//! `runtime` implements them with glommio and io_uring, and `sim` with one thread, virtual time and
+//! `runtime` implements them with io_uring or epoll, and `sim` with one thread, virtual time and
 //! a seed.
 //!
 //! Dispatch is static. Nothing is `Send`, because nothing leaves its core. The mailbox trait is in

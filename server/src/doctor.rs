@@ -11,12 +11,11 @@ use basalt_cluster::drives::{self, DriveRequirements, State};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::topology::{self, Topology};
-use basalt_engine::runtime::limits;
 use basalt_machine::doctor::{self, DriveFacts, Finding, Severity, count};
 use basalt_machine::{Limits, Mount, SystemFiles};
 
 use crate::cli::Doctor;
-use crate::machine;
+use crate::{io_backend, machine};
 
 /// For drive URLs without a port. No host is contacted.
 const DEFAULT_PORT: u16 = 9000;
@@ -29,7 +28,7 @@ pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandE
         doctor::check_cpus(&machine),
         doctor::check_network(&machine),
         doctor::check_drives(&machine, &drives),
-        vec![check_io_uring()],
+        vec![io_backend::finding(io_backend::select(environment)?)],
         doctor::check_limits(&Limits::read(&files)),
     ]
     .concat();
@@ -93,13 +92,4 @@ fn why_unusable(path: &Path) -> Option<Finding> {
         DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: true };
     let State::Refused(fault) = drives::current_state(path, requirements) else { return None };
     Some(Finding::new(Severity::Error, path.display(), fault.cause).advice(&fault.remedy))
-}
-
-fn check_io_uring() -> Finding {
-    match limits::check_io_uring() {
-        Ok(()) => Finding::new(Severity::Ok, "io_uring", "available"),
-        Err(refusal) => {
-            Finding::new(Severity::Error, "io_uring", refusal.reason).advice(refusal.remedy)
-        }
-    }
 }

@@ -83,7 +83,7 @@ fn target(text: &str) -> Result<Target, CommandError> {
 /// Reads the drive on a core of its own.
 fn ask(question: InspectRequest) -> Result<InspectResult, CommandError> {
     let what = format!("{} cannot be read", question.directory.display());
-    let remedy = "run it as the user of the server, on a machine that allows io_uring";
+    let remedy = "run it as the user of the server";
     let refused = |cause: String| CommandError::machine(what.clone(), cause, remedy);
     let (sender, receiver) = mpsc::channel();
     let running = start(&Options::new(1, ARENA_BYTES), move |runtime| {

@@ -10,6 +10,7 @@ pub mod config;
 pub mod credentials;
 pub mod doctor;
 pub mod inspect;
+pub mod io_backend;
 mod machine;
 pub mod manual;
 pub mod minio;

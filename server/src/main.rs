@@ -12,7 +12,7 @@ use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
-use basalt_server::{bench, doctor, inspect, manual, minio, replace, start};
+use basalt_server::{bench, doctor, inspect, io_backend, manual, minio, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -37,6 +37,10 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
     let environment = Environment::load(std::env::vars_os());
     let filter = environment.as_ref().ok().and_then(|environment| environment.get("LOG"));
     logging::start(cli.global.json, filter)?;
+    if let (Command::Inspect(_) | Command::Minio(_), Ok(environment)) = (&cli.command, &environment)
+    {
+        io_backend::select(environment)?;
+    }
     match &cli.command {
         Command::Server(server) => {
             systemd::notify_status("starting");
@@ -74,6 +78,7 @@ fn serve(
     })?;
     let settings = Settings::decide(server, global, environment, &working_directory)
         .map_err(|refusal| environment.locate(refusal))?;
+    io_backend::select_for_server(environment)?;
     // Asked now: afterwards another release may stand there, which is then the one to start.
     let program = std::env::current_exe();
     match start::serve(start::prepare(settings)?)? {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use basalt_harness::{Cluster, free_address, text};
+use basalt_harness::{Cluster, free_address, has_io_uring, text};
 
 const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const LIMIT: Duration = Duration::from_secs(300);
@@ -41,7 +41,7 @@ fn the_doctor_examines_drives_and_changes_nothing() {
     let output = cluster.run(&["doctor"], &[("MINIO_VOLUMES", &volumes)]);
     let report = text(&output.stdout);
     assert!(output.status.success(), "{report}");
-    assert!(report.contains("io_uring: available"), "{report}");
+    assert_eq!(report.contains("io_uring: available"), has_io_uring(), "{report}");
     assert_eq!(report.matches("it does not exist").count(), 2, "{report}");
     assert_eq!(std::fs::read_dir(cluster.path("")).unwrap().count(), 0);
 

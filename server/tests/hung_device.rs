@@ -1,6 +1,6 @@
 //! Tests the binary with a drive on a block device that hangs. It needs root and loop devices.
 //!
-//! A frozen file system blocks only the kernel's io_uring workers. A hung device with a full queue
+//! A frozen file system blocks only the threads that execute writes. A hung device with a full queue
 //! also blocks the thread that submits to it, so this test fails if a core does that.
 
 use std::fs;

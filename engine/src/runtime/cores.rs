@@ -1,7 +1,7 @@
 //! Starts and stops one executor per core.
 //!
 //! Each core is a thread pinned to the CPUs that the caller chose for it, usually one. All of
-//! them make their rings, doorbells and arenas first; only when every one succeeded do they run, so
+//! them make their reactors, doorbells and arenas first; only when every one succeeded do they run, so
 //! a start either succeeds as a whole or leaves nothing behind.
 
 use std::cell::Cell;
@@ -13,23 +13,17 @@ use std::time::Duration;
 use std::{io, thread};
 
 use futures_util::FutureExt;
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
 use super::affinity::{CoreId, allowed_processors, pin_to};
+use super::backend::{self, Backend};
 use super::doorbell::Doorbell;
 use super::event_loop::Core;
+use super::executor::{Executor, NEVER_PREEMPT};
 use super::limits::{self, Refusal};
 use super::reactor::Reactor;
 use super::tasks::panic_text;
 use super::{GlommioRuntime, shrinking, watchdog};
 use crate::seam::Spawn;
-
-/// glommio's own memory for file I/O, which we do not use; its least.
-const IO_MEMORY_BYTES: usize = 64 << 10;
-/// The size of glommio's own three rings, which only ever hold its timers.
-const UNUSED_RING_ENTRIES: usize = 8;
-/// A preempt timer that never fires, so that glommio stays out of its reactor.
-const NEVER_PREEMPT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -39,6 +33,8 @@ pub struct Options {
     pub arena_bytes: u64,
     /// The CPUs of each core. If it is empty, the cores take the allowed CPUs in turn.
     pub(super) affinity: Vec<BTreeSet<usize>>,
+    /// That of the process, except in tests.
+    pub(super) backend: Backend,
     /// Only the watchdog's test changes it.
     pub(super) preempt_timer: Duration,
     /// Only tests switch it off.
@@ -51,6 +47,7 @@ impl Options {
             cores,
             arena_bytes,
             affinity: Vec::new(),
+            backend: backend::select(None).backend,
             preempt_timer: NEVER_PREEMPT,
             watchdog: true,
         }
@@ -107,7 +104,7 @@ where
     Fut: Future<Output = ()> + 'static,
 {
     assert!(options.cores > 0, "a process has at least one core");
-    limits::prepare(options.cores)?;
+    limits::prepare(options.cores, options.backend)?;
     let processors = allowed_processors()
         .map_err(|error| start_error(CoreId(0), "reading the CPU affinity", error))?;
     let (report_end, ended) = mpsc::channel();
@@ -188,7 +185,7 @@ impl StartingCore {
 impl CorePlacement {
     /// The life of a core. Panics of tasks do not come here; one of the executor or of the
     /// event loop does, and ends the core.
-    fn run<F, Fut>(&self, executor: LocalExecutor, own: Core, main: F)
+    fn run<F, Fut>(&self, executor: Executor, own: Core, main: F)
     where
         F: Fn(GlommioRuntime) -> Fut + 'static,
         Fut: Future<Output = ()> + 'static,
@@ -207,21 +204,17 @@ impl CorePlacement {
 }
 
 /// Everything of a core that can fail, on its own thread.
-fn make(place: &CorePlacement, options: &Options) -> Result<(LocalExecutor, Core), StartError> {
+fn make(place: &CorePlacement, options: &Options) -> Result<(Executor, Core), StartError> {
     let (core, doorbell) = (place.core, Arc::clone(&place.doorbell));
     let failed = |what: &'static str| move |error: io::Error| start_error(core, what, error);
     pin_to(&place.cpus).map_err(failed("pinning its thread"))?;
     // Only a hint for listeners and compute threads, so any one of several will do.
     let cpu = *place.cpus.first().expect("the kernel rejects an empty affinity");
-    let executor = LocalExecutorBuilder::new(Placement::Unbound)
-        .io_memory(IO_MEMORY_BYTES)
-        .ring_depth(UNUSED_RING_ENTRIES)
-        .preempt_timer(options.preempt_timer)
-        .make()
-        .map_err(io::Error::from)
+    let executor = Executor::new(options.backend, options.preempt_timer)
         .map_err(failed("creating its executor"))?;
-    let reactor = Reactor::new(Arc::clone(&doorbell)).map_err(failed("creating its ring"))?;
-    let own = Core::new(core, cpu, doorbell, reactor, options.arena_bytes)
+    let reactor = Reactor::new(options.backend, Arc::clone(&doorbell))
+        .map_err(failed("creating its reactor"))?;
+    let own = Core::new(core, cpu, options.backend, doorbell, reactor, options.arena_bytes)
         .map_err(failed("allocating its memory"))?;
     Ok((executor, own))
 }

@@ -13,6 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::affinity::CoreId;
+use super::backend::Backend;
 use super::doorbell::{Doorbell, DoorbellWaiters};
 use super::idle_point::IdlePoints;
 use super::random::Generator;
@@ -52,6 +53,7 @@ impl Core {
     pub(super) fn new(
         id: CoreId,
         cpu: usize,
+        backend: Backend,
         doorbell: Arc<Doorbell>,
         reactor: Rc<Reactor>,
         arena_bytes: u64,
@@ -63,10 +65,10 @@ impl Core {
             id,
             cpu,
             waiters: DoorbellWaiters::new(Arc::clone(&doorbell)),
-            tasks: Tasks::new(id, Arc::clone(&doorbell)),
+            tasks: Tasks::new(id, backend, Arc::clone(&doorbell)),
             doorbell,
             reactor,
-            rings: Rings::default(),
+            rings: Rings::new(backend),
             idle_points: IdlePoints::default(),
             arena,
             random: Generator::from_kernel()?,

@@ -3,7 +3,7 @@
 //! memory") sends people looking in the wrong place.
 //!
 //! - **io_uring** may be forbidden by the kernel's setting `kernel.io_uring_disabled` or by a
-//!   container's system call filter.
+//!   container's system call filter. The [backend](super::backend) is then epoll, unless it was forced.
 //! - **Locked memory**: no minimum is checked (`engine/rlimit` turns glommio's check off), because
 //!   only the kernel knows whether it counts rings against the limit. One that does counts them for
 //!   all processes of the user together, unless the process has CAP_IPC_LOCK, and answers ENOMEM.
@@ -12,7 +12,9 @@
 
 use std::io;
 
-use io_uring::IoUring;
+use io_uring::{IoUring, Probe, opcode};
+
+use super::backend::Backend;
 
 /// Descriptors of a core: rings, eventfds, a listener, some drives.
 const OPEN_FILES_PER_CORE: u64 = 64;
@@ -20,6 +22,8 @@ const OPEN_FILES_PER_CORE: u64 = 64;
 const OPEN_FILES_BASE: u64 = 64;
 /// Below this many the log says that connections will be few.
 const OPEN_FILES_WANTED: u64 = 16_384;
+/// A ring of this size takes about 400 KiB, as much as those of a small node together.
+const LARGE_RING_ENTRIES: u32 = 4096;
 
 /// Something that the operating system does not grant.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -40,13 +44,13 @@ const OPEN_FILES_REMEDY: &str = "Allow more open files: `ulimit -n 1048576` in t
 const DISABLED_REMEDY: &str = "Allow io_uring: `sysctl kernel.io_uring_disabled=0`, and in a \
     container a system call filter that permits io_uring_setup, io_uring_enter and \
     io_uring_register (`docker run --security-opt seccomp=<profile>`; the default profile of \
-    recent versions forbids them). On Kubernetes, RuntimeDefault forbids them too: use the \
-    Localhost profile that docs/getting-started/install.md describes";
+    recent versions forbids them). On Kubernetes, RuntimeDefault forbids them too: use a \
+    Localhost profile";
 const ABSENT_REMEDY: &str = "Use a Linux kernel of version 5.15 or later that is built with \
     io_uring, and in a container a system call filter that permits it";
 
 /// Raises the soft limits as far as needed and allowed, and checks all that `cores` cores need.
-pub(super) fn prepare(cores: u16) -> Result<(), Refusal> {
+pub(super) fn prepare(cores: u16, backend: Backend) -> Result<(), Refusal> {
     let cores = u64::from(cores);
     raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
     let files = raise(libc::RLIMIT_NOFILE).map_err(|error| unknown("open files", &error))?;
@@ -57,15 +61,37 @@ pub(super) fn prepare(cores: u16) -> Result<(), Refusal> {
             "the open file limit is low, and connections beyond it will wait. Raise it with `ulimit -n` or LimitNOFILE"
         );
     }
-    check_io_uring()
+    match backend {
+        Backend::IoUring => check_io_uring(),
+        Backend::Epoll => Ok(()),
+    }
 }
 
-/// Checks that this process can create a ring.
+/// Checks that this process can create and use a ring.
 pub fn check_io_uring() -> Result<(), Refusal> {
-    match IoUring::new(2) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(explain(&error).unwrap_or_else(|| unknown("io_uring", &error))),
+    check_ring(2)
+}
+
+/// As [`check_io_uring`], and that a low limit of locked memory will not refuse the next rings.
+pub(super) fn check_io_uring_for_many_rings() -> Result<(), Refusal> {
+    raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
+    check_ring(LARGE_RING_ENTRIES)
+}
+
+/// Makes each of io_uring's three system calls, because a filter may forbid any of them.
+fn check_ring(entries: u32) -> Result<(), Refusal> {
+    let mut operations = Probe::new();
+    let used = IoUring::new(entries).and_then(|ring| {
+        ring.submitter().register_probe(&mut operations)?;
+        ring.submit()
+    });
+    used.map_err(|error| explain(&error).unwrap_or_else(|| unknown("io_uring", &error)))?;
+    // The operation is not used, but it came with Linux 5.15.
+    if !operations.is_supported(opcode::MkDirAt::CODE) {
+        let reason = "this kernel's io_uring is too old".to_owned();
+        return Err(Refusal { reason, remedy: ABSENT_REMEDY });
     }
+    Ok(())
 }
 
 /// The refusal behind an error of making a ring, if it is one of those that mislead.
@@ -115,7 +141,7 @@ mod tests {
     use std::os::unix::process::CommandExt;
     use std::process::Command;
 
-    use super::super::{Options, start};
+    use super::super::{Options, backend, start};
     use super::*;
 
     const ROLE: &str = "BASALT_TEST_LIMITS";
@@ -163,9 +189,15 @@ mod tests {
 
     /// In the child: start, and say how it went.
     fn start_and_say() -> bool {
+        start_on(None)
+    }
+
+    fn start_on(forced: Option<Backend>) -> bool {
         if std::env::var_os(ROLE).is_none() {
             return false;
         }
+        let selection = backend::select(forced);
+        println!("backend: {} {:?}", selection.backend, selection.fallback_cause);
         match start(&Options::new(CORES, 4 << 20), |_| async {}) {
             Ok(running) => println!("said: {:?}", running.join()),
             Err(error) => println!("said: {error}"),
@@ -192,33 +224,33 @@ mod tests {
     }
 
     #[test]
-    fn cores_start_with_64_kib_of_locked_memory_unless_the_kernel_counts_rings() {
+    fn cores_start_with_64_kib_of_locked_memory_on_epoll_if_the_kernel_counts_rings() {
         if std::env::var_os(ROLE).is_some() {
             println!("rings are not counted: {}", rings_are_not_counted());
         }
         if start_and_say() {
             return;
         }
-        let name = "cores_start_with_64_kib_of_locked_memory_unless_the_kernel_counts_rings";
+        let name = "cores_start_with_64_kib_of_locked_memory_on_epoll_if_the_kernel_counts_rings";
         let root = is_root();
         for user in [None, Some(NOBODY)] {
             if user.is_some() && !root {
                 continue;
             }
             let said = child(name, user, (65536, 65536), FILES);
-            let has_started = said.contains("said: Ok(())");
+            assert!(said.contains("said: Ok(())"), "{said}");
             let is_counted = said.contains("rings are not counted: false");
-            assert!(has_started || (is_counted && said.contains(MEMLOCK_REMEDY)), "{said}");
+            assert_eq!(said.contains("backend: epoll"), is_counted, "{said}");
         }
     }
 
     #[test]
     fn a_kernel_that_refuses_memory_for_rings_is_explained() {
-        if start_and_say() {
+        if start_on(Some(Backend::IoUring)) {
             return;
         }
         let name = "a_kernel_that_refuses_memory_for_rings_is_explained";
-        let said = child_after(name, None, || fail_io_uring_setup(libc::ENOMEM));
+        let said = child_after(name, None, || fail_call(libc::SYS_io_uring_setup, libc::ENOMEM));
         for remedy in ["ulimit -l", "LimitMEMLOCK=infinity", "memlock=-1", "Kubernetes"] {
             assert!(said.contains(remedy), "{said}");
         }
@@ -251,19 +283,19 @@ mod tests {
         assert!(said.contains("LimitNOFILE=1048576"), "{said}");
     }
 
-    /// Makes io_uring_setup fail with `errno` from now on, as a container's filter does.
-    fn fail_io_uring_setup(errno: i32) -> io::Result<()> {
+    /// Makes a system call fail with `errno` from now on, as a container's filter does.
+    fn fail_call(number: libc::c_long, errno: i32) -> io::Result<()> {
         let statement = |code: u32, jump_if: u8, otherwise: u8, k: u32| libc::sock_filter {
             code: u16::try_from(code).expect("a small constant"),
             jt: jump_if,
             jf: otherwise,
             k,
         };
-        let setup = u32::try_from(libc::SYS_io_uring_setup).expect("a small constant");
+        let number = u32::try_from(number).expect("a small constant");
         let refuse = libc::SECCOMP_RET_ERRNO | errno.unsigned_abs();
         let mut filter = [
             statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
-            statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, setup),
+            statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, number),
             statement(libc::BPF_RET | libc::BPF_K, 0, 0, refuse),
             statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
         ];
@@ -282,13 +314,30 @@ mod tests {
 
     #[test]
     fn a_filter_that_forbids_io_uring_is_explained() {
-        if start_and_say() {
+        if start_on(Some(Backend::IoUring)) {
             return;
         }
         let name = "a_filter_that_forbids_io_uring_is_explained";
-        let said = child_after(name, None, || fail_io_uring_setup(libc::EPERM));
+        let said = child_after(name, None, || fail_call(libc::SYS_io_uring_setup, libc::EPERM));
         assert!(said.contains("io_uring is forbidden"), "{said}");
         assert!(said.contains("kernel.io_uring_disabled=0") && said.contains("seccomp"), "{said}");
+    }
+
+    #[test]
+    fn cores_start_on_epoll_if_any_call_of_io_uring_fails() {
+        if start_and_say() {
+            return;
+        }
+        let name = "cores_start_on_epoll_if_any_call_of_io_uring_fails";
+        for call in
+            [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register]
+        {
+            for errno in [libc::EPERM, libc::ENOSYS, libc::ENOMEM] {
+                let said = child_after(name, None, move || fail_call(call, errno));
+                assert!(said.contains("backend: epoll Some("), "{said}");
+                assert!(said.contains("said: Ok(())"), "{said}");
+            }
+        }
     }
 
     #[test]

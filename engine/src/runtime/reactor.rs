@@ -4,7 +4,7 @@
 //! so the kernel never holds a task's memory and every wait can be dropped. No file is given to
 //! it: a submission for a file can block, so drives have [their own threads](super::ring).
 //!
-//! [`Poller`] is the only part that depends on io_uring.
+//! [`Poller`] is the only part that depends on the backend.
 
 mod poller;
 
@@ -19,6 +19,7 @@ use std::time::Duration;
 use ahash::RandomState;
 use hashbrown::HashMap;
 
+use super::backend::Backend;
 use super::doorbell::Doorbell;
 use super::timer::{self, Timers};
 use poller::Poller;
@@ -57,10 +58,10 @@ struct Watch {
 
 impl Reactor {
     /// Creates the reactor of the calling thread.
-    pub(super) fn new(doorbell: Arc<Doorbell>) -> io::Result<Rc<Self>> {
+    pub(super) fn new(backend: Backend, doorbell: Arc<Doorbell>) -> io::Result<Rc<Self>> {
         let reactor = Rc::new(Self {
             timers: Timers::default(),
-            poller: RefCell::new(Poller::new(doorbell.descriptor())?),
+            poller: RefCell::new(Poller::new(backend, doorbell.descriptor())?),
             doorbell,
             watches: RefCell::default(),
             last_issued: Cell::new(0),
@@ -157,7 +158,7 @@ impl Drop for Readiness {
         let token = self.token.get();
         let watch = self.reactor.watches.borrow_mut().remove(&token);
         if watch.is_some() && token <= self.reactor.last_submitted.get() {
-            self.reactor.poller.borrow_mut().cancel(token);
+            self.reactor.poller.borrow_mut().cancel(token, self.socket);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The core's table of one drive's queued and in-flight operations, and of the memory that the
-//! kernel uses for them. A dedicated thread submits them ([`submitter`]); the core makes no system
+//! kernel uses for them. The drive's own [`threads`] make the calls; the core makes no system
 //! call on a drive's file system, so none can block it.
 //!
 //! Invariants
@@ -14,8 +14,11 @@
 //! - A ring with operations in flight stays alive and keeps the file open and locked. The drive
 //!   therefore cannot be reopened, here or in another process, while an old write may still land.
 
+mod call;
 mod operation;
 mod submitter;
+mod threads;
+mod workers;
 
 use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
@@ -28,10 +31,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{io, thread};
 
+use super::backend::Backend;
 use super::blocking::on_thread;
 use super::doorbell::{Doorbell, DoorbellWaiters};
 use operation::{Slot, Step, length_u32};
-use submitter::{PendingWakeups, Submitter};
+use threads::{AT_ONCE_MAX, DriveThreads, PendingWakeups};
 
 pub(super) use operation::{Finished, Operation};
 
@@ -44,13 +48,13 @@ const RING_CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An open file and its operations.
 pub(super) struct Ring {
-    /// Open for as long as the submitter is there.
+    /// Open for as long as its threads run.
     file: RawFd,
     table: RefCell<Table>,
 }
 
 struct Table {
-    submitter: Submitter,
+    threads: DriveThreads,
     wakeups: Rc<PendingWakeups>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
@@ -84,24 +88,25 @@ impl Ring {
         T: Send + 'static,
         E: Send + 'static,
     {
-        let home = waiters.doorbell();
+        let (backend, home) = (rings.backend, waiters.doorbell());
         let opened = on_thread(waiters, name, move |report| {
             let (file, facts) = match open() {
                 Ok(opened) => opened,
                 Err(error) => return drop(report.send(Ok(Err(error)))),
             };
-            let (submitter, submitter_thread) = match submitter::make(home) {
+            let descriptor = file.as_raw_fd();
+            let (threads, serve) = match DriveThreads::new(backend, file, home) {
                 Ok(made) => made,
                 Err(error) => return drop(report.send(Err(error))),
             };
-            // Where nobody waits any more, the submitter is dropped and this thread ends.
-            drop(report.send(Ok(Ok((submitter, file.as_raw_fd(), facts)))));
-            submitter_thread.serve(file);
+            // Where nobody waits any more, the handle is dropped and this thread ends.
+            drop(report.send(Ok(Ok((threads, descriptor, facts)))));
+            serve();
         });
-        Ok(opened.await??.map(|(submitter, file, facts)| {
+        Ok(opened.await??.map(|(threads, file, facts)| {
             let ring = Rc::new(Self {
                 file,
-                table: RefCell::new(Table::new(submitter, Rc::clone(&rings.wakeups))),
+                table: RefCell::new(Table::new(threads, Rc::clone(&rings.wakeups))),
             });
             rings.all.borrow_mut().push(Rc::downgrade(&ring));
             (ring, facts)
@@ -116,7 +121,7 @@ impl Ring {
     /// Begins `operation`; it runs to its end whether or not the future is kept.
     pub(super) fn begin(self: &Rc<Self>, operation: Operation) -> Pending {
         let mut table = self.table.borrow_mut();
-        let id = table.begin(self.file, operation);
+        let id = table.begin(operation);
         if table.in_flight > 0 && table.kept.is_none() {
             table.kept = Some(Rc::clone(self));
         }
@@ -150,7 +155,7 @@ impl Ring {
     /// Takes in what the kernel answered.
     fn turn(&self) {
         let mut table = self.table.borrow_mut();
-        table.turn(self.file);
+        table.turn();
         let kept = if table.in_flight == 0 { table.kept.take() } else { None };
         wake(table);
         drop(kept);
@@ -198,13 +203,17 @@ fn wake(mut table: RefMut<'_, Table>) {
 }
 
 /// The rings of a core that are still there.
-#[derive(Default)]
 pub(super) struct Rings {
+    backend: Backend,
     all: RefCell<Vec<Weak<Ring>>>,
     wakeups: Rc<PendingWakeups>,
 }
 
 impl Rings {
+    pub(super) fn new(backend: Backend) -> Self {
+        Self { backend, all: RefCell::default(), wakeups: Rc::default() }
+    }
+
     /// Wakes the sleeping threads of the drives that were given operations.
     pub(super) fn wake_threads(&self) {
         self.wakeups.wake();
@@ -250,9 +259,9 @@ impl Rings {
 }
 
 impl Table {
-    fn new(submitter: Submitter, wakeups: Rc<PendingWakeups>) -> Self {
+    fn new(threads: DriveThreads, wakeups: Rc<PendingWakeups>) -> Self {
         Self {
-            submitter,
+            threads,
             wakeups,
             slots: Vec::new(),
             free: Vec::new(),
@@ -268,7 +277,7 @@ impl Table {
         }
     }
 
-    fn begin(&mut self, file: RawFd, operation: Operation) -> u32 {
+    fn begin(&mut self, operation: Operation) -> u32 {
         let transfer = operation.is_transfer();
         self.begun += 1;
         let id = self.insert(Slot::new(operation, self.begun));
@@ -279,7 +288,7 @@ impl Table {
         } else {
             self.transfers += usize::from(transfer);
             self.backlog.push_back(id);
-            self.hand_over(file);
+            self.hand_over();
         }
         id
     }
@@ -308,26 +317,26 @@ impl Table {
         self.slots[id as usize].take().expect("the slot of a known operation")
     }
 
-    fn hand_over(&mut self, file: RawFd) {
-        while self.in_flight < submitter::AT_ONCE_MAX {
+    fn hand_over(&mut self) {
+        while self.in_flight < AT_ONCE_MAX {
             let Some(id) = self.backlog.pop_front() else { return };
-            let entry = self.slot(id).entry(file).user_data(u64::from(id));
-            // SAFETY: all memory that the entry points to is owned by the slot, which stays in the
+            let call = self.slot(id).call();
+            // SAFETY: all memory that the call points to is owned by the slot, which stays in the
             // table, and does not move, until the answer was taken in.
-            unsafe { self.submitter.hand_over(entry, &self.wakeups) };
+            unsafe { self.threads.hand_over(id, call, &self.wakeups) };
             self.in_flight += 1;
         }
     }
 
-    fn turn(&mut self, file: RawFd) {
-        while let Some((id, answer)) = self.submitter.answer() {
+    fn turn(&mut self) {
+        while let Some((id, answer)) = self.threads.answer() {
             self.in_flight -= 1;
             match self.slot(id).step(answer) {
                 Step::Again => self.backlog.push_back(id),
                 Step::Ended(result) => self.end(id, result),
             }
         }
-        self.hand_over(file);
+        self.hand_over();
     }
 
     fn end(&mut self, id: u32, result: Result<(), i32>) {

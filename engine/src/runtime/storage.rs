@@ -101,7 +101,7 @@ impl DirectStorage {
         let (ring, facts) = opened.map_err(|error| {
             let known = super::limits::explain(&error);
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
-            refused(path, format!("its io_uring ring cannot be created: {error}"), remedy)
+            refused(path, format!("its I/O thread cannot start: {error}"), remedy)
         })??;
         let FileProperties { place, length, file_max, is_device, discards } = facts;
         Ok(Self {

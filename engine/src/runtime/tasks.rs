@@ -1,12 +1,12 @@
-//! The tasks of a core, on glommio's executor. Each runs on its own, and ends alone if it panics.
+//! The tasks of a core. Each runs on its own, and ends alone if it panics.
 //!
-//! glommio decides only the order of polls. This module owns the futures and their wakers:
+//! The [`executor`] decides only the order of polls. This module owns the futures and their wakers:
 //! - The event loop must know whether any task is runnable before it sleeps.
 //! - A wake-up from another thread must ring the core's doorbell.
-//! - glommio does not drop the tasks that still wait when an executor ends: their connections would
+//! - The executor does not drop the tasks that still wait when it ends: their connections would
 //!   stay open and their drives locked. [`Tasks::close`] drops them on their core.
-//! - A task must not begin inside the call that spawns it. glommio would run it at once, while the
-//!   caller may have borrowed what the task needs.
+//! - A task must not begin inside the call that spawns it. The executor would run it at once, while
+//!   the caller may have borrowed what the task needs.
 //!
 //! A waker belongs to a slot of the task table and is reused with it. One that outlives its task
 //! can therefore cause a spurious poll of a later task, which every future must tolerate.
@@ -24,7 +24,9 @@ use crossbeam_queue::SegQueue;
 use futures_util::future::LocalBoxFuture;
 
 use super::affinity::CoreId;
+use super::backend::Backend;
 use super::doorbell::Doorbell;
+use super::executor;
 
 thread_local! {
     static CURRENT: RefCell<Weak<Tasks>> = const { RefCell::new(Weak::new()) };
@@ -32,6 +34,7 @@ thread_local! {
 
 pub(super) struct Tasks {
     core: CoreId,
+    backend: Backend,
     remote: Arc<RemoteWakeups>,
     /// Empty after [`Self::close`].
     slots: RefCell<Vec<Slot>>,
@@ -48,7 +51,7 @@ struct Slot {
 struct Task {
     /// `None` while it is being polled.
     future: Option<LocalBoxFuture<'static, ()>>,
-    /// Puts the task into glommio's queue. It never leaves the core.
+    /// Puts the task into the executor's queue. It never leaves the core.
     schedule: Waker,
     is_runnable: bool,
 }
@@ -85,9 +88,10 @@ impl Wake for SlotWaker {
 
 impl Tasks {
     /// Creates the task table of the calling thread.
-    pub(super) fn new(core: CoreId, doorbell: Arc<Doorbell>) -> Rc<Self> {
+    pub(super) fn new(core: CoreId, backend: Backend, doorbell: Arc<Doorbell>) -> Rc<Self> {
         let tasks = Rc::new(Self {
             core,
+            backend,
             remote: Arc::new(RemoteWakeups { slots: SegQueue::new(), doorbell }),
             slots: RefCell::default(),
             free: RefCell::default(),
@@ -106,18 +110,18 @@ impl Tasks {
         let index = self.free.borrow_mut().pop().unwrap_or_else(|| self.add_slot());
         let waker = Waker::from(Arc::clone(&self.slots.borrow()[index].waker));
         let (tasks, mut future) = (Rc::clone(self), Some(future));
-        glommio::spawn_local(poll_fn(move |context| {
+        let task = poll_fn(move |context| {
             if future.is_none() {
                 return tasks.poll(index, &waker);
             }
-            // This first poll is inside `spawn_local`.
+            // This first poll is inside `executor::spawn`.
             let schedule = context.waker().clone();
             let task = Task { future: future.take(), schedule, is_runnable: false };
             tasks.slots.borrow_mut()[index].task = Some(task);
             tasks.wake(index);
             Poll::Pending
-        }))
-        .detach();
+        });
+        executor::spawn(self.backend, task);
     }
 
     pub(super) fn any_runnable(&self) -> bool {
@@ -139,7 +143,7 @@ impl Tasks {
         self.is_closed.set(true);
         for task in self.slots.take().into_iter().filter_map(|slot| slot.task) {
             self.drop_future(task.future);
-            task.schedule.wake(); // So that glommio, too, frees its part.
+            task.schedule.wake(); // So that the executor, too, frees its part.
         }
     }
 

@@ -102,6 +102,7 @@ mod tests {
 
     use super::super::{Options, start};
     use super::*;
+    use crate::runtime::backend::{self, Backend};
     use crate::runtime::tests::HANG_TIMEOUT;
     use crate::seam::{Clock, Spawn};
 
@@ -124,6 +125,11 @@ mod tests {
             Ok("with") => return short_bursts(true),
             Ok("without") => return short_bursts(false),
             _ => {}
+        }
+        if backend::select(None).backend != Backend::IoUring {
+            // The test harness would hide what `println!` prints.
+            let skipped = b"SKIPPED: the watchdog's cure of glommio. It needs io_uring.\n";
+            return std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
         }
         for _ in 0..BATCHES_WITH {
             assert_eq!(count_hung("with", HANG_TIMEOUT), 0, "the watchdog missed a lost wake-up");

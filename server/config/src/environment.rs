@@ -62,6 +62,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("API_STALE_UPLOADS_EXPIRY", "Idle time until a multipart upload is aborted [default: 24h]"),
     ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "Interval between scans for idle uploads [default: 6h]"),
     ("CORES", "Number of worker threads [default: one per available CPU]"),
+    ("IO_BACKEND", "`io_uring` or `epoll` [default: auto, which is io_uring where it works]"),
     ("MEMORY", "Memory budget, such as 16GiB [default: half of the machine's memory]"),
     ("FILE_SIZE_MAX", "Maximum size of a drive's data file [default: file system limit]"),
     ("SCRUB_BANDWIDTH", "Maximum scrub read rate per drive, in MiB/s [default: 16]"),

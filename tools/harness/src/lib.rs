@@ -9,9 +9,11 @@ mod client;
 mod cluster;
 mod log;
 mod ports;
+mod seccomp;
 mod server;
 
 pub use client::{Client, expect_ok, text};
 pub use cluster::{Cluster, ROOT, SECRET, USER, Variables};
 pub use ports::free_address;
+pub use seccomp::{Denial, forbid_io_uring, has_io_uring};
 pub use server::{KillOnDrop, Server, bytes_of};

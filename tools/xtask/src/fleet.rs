@@ -71,6 +71,14 @@ impl Fleet {
         Ok(Self { shape, ground, launches, servers })
     }
 
+    /// Puts every second node on the epoll backend.
+    pub(crate) fn with_both_backends(mut self) -> Self {
+        for launch in self.launches.iter_mut().skip(1).step_by(2) {
+            launch.environment.push(("BASALT_IO_BACKEND", "epoll".to_owned()));
+        }
+        self
+    }
+
     pub(crate) fn nodes(&self) -> std::ops::Range<usize> {
         0..self.shape.nodes
     }

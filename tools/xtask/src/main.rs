@@ -33,6 +33,7 @@ mod soak;
 mod upgrade;
 mod verdict;
 mod volume;
+mod without_io_uring;
 mod workspace;
 
 use std::process::ExitCode;
@@ -79,6 +80,8 @@ enum Task {
     Bench(bench::Options),
     /// Make the Debian package, the rpm and archives, with checksums and the list of dependencies
     Package(package::Options),
+    /// Run a command under a seccomp filter that forbids io_uring, as in a container
+    WithoutIoUring(without_io_uring::Options),
 }
 
 fn main() -> ExitCode {
@@ -98,6 +101,7 @@ fn main() -> ExitCode {
         Task::Images(options) => images::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Package(options) => package::run(&options),
+        Task::WithoutIoUring(options) => without_io_uring::run(&options),
     };
     match outcome {
         Ok(verdict) if verdict.is_success() => ExitCode::SUCCESS,

@@ -103,7 +103,8 @@ fn soak(
     length: Duration,
     levels: &mut Levels,
 ) -> Result<String> {
-    let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?;
+    let mut fleet =
+        Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?.with_both_backends();
     ensure!(fleet.ground.can_be_cut(), "partitions need network namespaces");
     let mut volumes = Vec::new();
     for launch in &mut fleet.launches {

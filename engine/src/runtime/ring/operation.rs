@@ -1,12 +1,9 @@
 //! One ring operation: its parameters, its memory, and the handling of each completion.
 
 use std::ffi::CString;
-use std::os::fd::RawFd;
 use std::task::Waker;
 
-use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{opcode, squeue};
-
+use super::call::Call;
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::seam::WriteSync;
 use crate::units::{BLOCK_BYTES, BlockIndex};
@@ -52,39 +49,29 @@ impl Operation {
         matches!(self, Self::Read { .. } | Self::Write { .. })
     }
 
-    /// The submission for what is left after `done_bytes`.
-    fn entry(&mut self, fd: RawFd, done_bytes: usize) -> squeue::Entry {
-        let fd = Fd(fd);
+    /// The call for what is left after `done_bytes`.
+    fn call(&mut self, done_bytes: usize) -> Call {
         match self {
             Self::Read { at, buffer } => {
-                let rest = &mut buffer[done_bytes..];
-                opcode::Read::new(fd, rest.as_mut_ptr(), length_u32(rest.len()))
-                    .offset(at.offset_bytes() + done_bytes as u64)
-                    .build()
+                let (offset, rest) =
+                    (at.offset_bytes() + done_bytes as u64, &mut buffer[done_bytes..]);
+                Call::Read { offset, into: rest.as_mut_ptr(), length: length_u32(rest.len()) }
             }
             Self::Write { at, buffer, sync } => {
-                let rest = &buffer[done_bytes..];
-                let flags = match sync {
-                    WriteSync::Cached => 0,
-                    WriteSync::Durable => libc::RWF_DSYNC,
-                };
-                opcode::Write::new(fd, rest.as_ptr(), length_u32(rest.len()))
-                    .offset(at.offset_bytes() + done_bytes as u64)
-                    .rw_flags(flags)
-                    .build()
+                let (offset, rest) = (at.offset_bytes() + done_bytes as u64, &buffer[done_bytes..]);
+                Call::Write {
+                    offset,
+                    from: rest.as_ptr(),
+                    length: length_u32(rest.len()),
+                    sync: *sync,
+                }
             }
-            Self::Sync { metadata } => {
-                let flags = if *metadata { FsyncFlags::empty() } else { FsyncFlags::DATASYNC };
-                opcode::Fsync::new(fd).flags(flags).build()
-            }
+            Self::Sync { metadata } => Call::Sync { metadata: *metadata },
             Self::Allocate { from_bytes, length_bytes, mode } => {
-                opcode::Fallocate::new(fd, *length_bytes).offset(*from_bytes).mode(*mode).build()
+                Call::Allocate { offset: *from_bytes, length: *length_bytes, mode: *mode }
             }
             Self::Stat { path, answer } => {
-                let answer: *mut libc::statx = &raw mut **answer;
-                opcode::Statx::new(Fd(libc::AT_FDCWD), path.as_ptr(), answer.cast())
-                    .mask(libc::STATX_INO | libc::STATX_TYPE | libc::STATX_SIZE)
-                    .build()
+                Call::Stat { path: path.as_ptr(), answer: &raw mut **answer }
             }
         }
     }
@@ -133,9 +120,9 @@ impl Slot {
         }
     }
 
-    /// The submission for what is left to do.
-    pub(super) fn entry(&mut self, file: RawFd) -> squeue::Entry {
-        self.operation.entry(file, self.done_bytes)
+    /// The call for what is left to do.
+    pub(super) fn call(&mut self) -> Call {
+        self.operation.call(self.done_bytes)
     }
 
     /// What follows from the kernel's answer to the last submission.

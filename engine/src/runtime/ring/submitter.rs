@@ -1,4 +1,4 @@
-//! The thread that submits one drive's operations to the kernel.
+//! The thread that submits one drive's operations to io_uring.
 //!
 //! Only this thread opens the drive's file, owns its io_uring ring, and closes both. Per-thread
 //! blocking and limits in the kernel (a submission that waits for the file system, the ring's
@@ -6,15 +6,13 @@
 //!
 //! The core and the thread share two lock-free queues. The thread sleeps only in the kernel,
 //! waiting for a completion. The core wakes it through a descriptor that the ring polls, only if
-//! the thread has flagged itself asleep, and only after the core's other tasks have run
-//! ([`PendingWakeups`]). Both run on one CPU, so an immediate wake-up would preempt the core for every
-//! operation.
+//! the thread has flagged itself asleep.
 
-use std::cell::RefCell;
 use std::fs::File;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
 use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
@@ -23,9 +21,9 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 
 use super::super::doorbell::{Doorbell, add_to_eventfd, eventfd};
 use super::super::uring::{NO_MEMORY_PAUSE, new_ring};
+use super::call::Call;
+use super::threads::AT_ONCE_MAX;
 
-/// Operations of a drive that its thread and the kernel have at a time.
-pub(super) const AT_ONCE_MAX: usize = 256;
 /// In the place of an operation's number.
 const BELL: u64 = u64::MAX;
 
@@ -44,19 +42,19 @@ struct Shared {
 
 /// The core's end. When it is dropped, the thread closes the file and ends.
 pub(super) struct Submitter {
+    file: RawFd,
     shared: Arc<Shared>,
 }
 
 impl Submitter {
-    /// Hands over an operation; at most [`AT_ONCE_MAX`] may be without an answer.
+    /// Returns a waker if the thread sleeps.
     ///
     /// # Safety
-    /// All memory that the entry points to stays valid, and in its place, until the answer was taken.
-    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, wakeups: &PendingWakeups) {
+    /// All memory that the call points to stays valid, and in its place, until the answer was taken.
+    pub(super) unsafe fn hand_over(&self, id: u32, call: Call) -> Option<Waker> {
+        let entry = call.submission(self.file).user_data(u64::from(id));
         self.shared.entries.push(entry).expect("no more than fit");
-        if self.shared.is_to_be_woken() {
-            wakeups.threads.borrow_mut().push(Arc::clone(&self.shared));
-        }
+        self.shared.is_to_be_woken().then(|| Arc::clone(&self.shared).into())
     }
 
     pub(super) fn answer(&self) -> Option<(u32, i32)> {
@@ -78,15 +76,9 @@ impl Shared {
     }
 }
 
-/// Sleeping submitter threads for which the core has queued work.
-#[derive(Default)]
-pub(super) struct PendingWakeups {
-    threads: RefCell<Vec<Arc<Shared>>>,
-}
-
-impl PendingWakeups {
-    pub(super) fn wake(&self) {
-        self.threads.borrow_mut().drain(..).for_each(|thread| add_to_eventfd(&thread.bell, 1));
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        add_to_eventfd(&self.bell, 1);
     }
 }
 
@@ -99,7 +91,7 @@ pub(super) struct SubmitterThread {
 }
 
 /// Must be called on the thread that is to serve.
-pub(super) fn make(home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThread)> {
+pub(super) fn make(file: RawFd, home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThread)> {
     let shared = Arc::new(Shared {
         entries: ArrayQueue::new(AT_ONCE_MAX),
         answers: ArrayQueue::new(AT_ONCE_MAX),
@@ -110,7 +102,7 @@ pub(super) fn make(home: Arc<Doorbell>) -> io::Result<(Submitter, SubmitterThrea
     });
     let submitter_thread =
         SubmitterThread { shared: Arc::clone(&shared), kernel: new_ring()?, listening: false };
-    Ok((Submitter { shared }, submitter_thread))
+    Ok((Submitter { file, shared }, submitter_thread))
 }
 
 impl SubmitterThread {

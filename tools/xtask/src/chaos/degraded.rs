@@ -90,7 +90,8 @@ pub(super) fn run(
 impl Scenario {
     fn run_in(&self, program: &Path, folder: &Path, settings: Settings) -> Result<String> {
         let mut fleet =
-            Fleet::new(program, folder, self.shape, Ground::of_ports(self.shape.nodes)?)?;
+            Fleet::new(program, folder, self.shape, Ground::of_ports(self.shape.nodes)?)?
+                .with_both_backends();
         for launch in &mut fleet.launches {
             launch.environment.push(("MINIO_BROWSER", "off".to_owned()));
         }

@@ -58,7 +58,8 @@ fn walk(
     seed: u64,
     verdict: &mut Verdict,
 ) -> Result<()> {
-    let mut fleet = Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?;
+    let mut fleet =
+        Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?.with_both_backends();
     let complaints = Complaints::default();
     let ways = fleet.launches.clone();
     let field = Field { ways: &ways, bucket: BUCKET, register, complaints: &complaints };

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::aarch64;
 use crate::upgrade::released;
 use crate::workspace::{self, Workspace};
-use crate::{clients, command, console, package, server};
+use crate::{clients, command, console, package, server, without_io_uring};
 
 /// The steps of a queue start in order. `Build` and `Early` run side by side, and then the other three.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,11 +61,17 @@ impl Step {
 }
 
 const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
+const SHORT_PROGRAMS_ON_EPOLL: &str =
+    "--test cli --test devices --test exhaustion --test hung_device --test storage";
+/// The unit tests that use the production runtime.
+const ON_REAL_CORES: &str = "runtime:: cores::tests http_transport:: tcp_dialer:: resolver::";
+const NEED_IO_URING: &str = "--skip lost_wakeups_happen --skip nodes_of_both_backends";
 /// The further arguments of the short forms. Seeded tests read `BASALT_SHORT` instead.
 const SHORT_FORMS: &[(&str, &str)] = &[
     ("programs", "--skip with_any_one_missing --skip of_four_sets --skip unfinished_anonymous"),
     ("programs", "--skip 90_percent_full --skip images::four_drives --skip images::plain_files"),
     ("chaos", "--cycles 3"),
+    ("chaos-epoll", "--cycles 3 --phase kill --phase hang"),
     ("chaos-of-nodes", "--phase quorum --phase heal --phase faults"),
     ("chaos-of-nodes", "--fault kill-all --fault cut-off --fault remove-drive"),
     ("install", SHORT_CLIENTS),
@@ -103,6 +109,11 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
     let on_server = |name: &str, queue, arguments: &str| {
         Step::new(name, queue, with_path(task(arguments), "--server", &server::built_program()))
     };
+    let on_epoll = |Step { name, queue, command, missing }| {
+        let command = without_io_uring::wrap(&xtask, &command);
+        Step { name: format!("{name}-epoll"), queue, command, missing }
+    };
+    let programs_on_epoll = if is_full { &programs } else { SHORT_PROGRAMS_ON_EPOLL };
     let no_prometheus = command::find_program("prometheus").is_none();
     let clippy = "clippy --workspace --all-targets --release -- -D warnings";
     let inputs = if is_full { 30_000 } else { 3_000 };
@@ -112,7 +123,9 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         Step::new("install", Early, task("clients --short --install-only")),
         Step::new("lint", Early, task("lint")),
         tests("programs", Load, &format!("{programs} --")),
+        on_epoll(tests("programs", Load, &format!("{programs_on_epoll} -- {NEED_IO_URING}"))),
         on_server("chaos", Load, "chaos --short"),
+        on_epoll(on_server("chaos", Load, "chaos --short")),
         on_server("chaos-of-nodes", Load, "chaos --nodes --short"),
         on_server("console", Load, "console").unless(console::missing_program()),
         on_server("dashboards", Waiting, "dashboards")
@@ -125,6 +138,7 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         Step::new("fmt", Background, with(command::cargo(), "fmt --all --check")),
         Step::new("aarch64", Background, aarch64::tests()).unless(aarch64::missing()),
         tests("unit", Background, &format!("--lib --example xtask {others} --")),
+        on_epoll(tests("unit", Background, &format!("--lib -- {ON_REAL_CORES} {NEED_IO_URING}"))),
     ];
     for release in if is_full { &released::RELEASES[..] } else { &released::RELEASES[..1] } {
         let arguments = format!("upgrade --release {release}");

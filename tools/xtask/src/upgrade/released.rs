@@ -20,8 +20,11 @@ pub(super) const FIRST: &str = "6e64282";
 const UNOPTIMISED: &str = "#!/bin/sh\nexec \"$@\" -C opt-level=0 -C debug-assertions=off\n";
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
-/// Why the release cannot be built here, if it cannot.
+/// Why the release cannot be built and run here, if it cannot.
 pub(crate) fn hindrance(commit: &str) -> Option<String> {
+    if !basalt_harness::has_io_uring() {
+        return Some(format!("Commit {commit} needs io_uring, which this machine does not allow"));
+    }
     command::output(git().args(["cat-file", "-e", commit]), LIMIT).is_err().then(|| {
         format!(
             "Commit {commit} is not in the history of this checkout. In a shallow clone run \
