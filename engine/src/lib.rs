@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`units`] and [`record`] define the basic types; [`request`] defines a drive's
 //! requests; [`acceptor`] decides its replies in the slot protocol; `drive` makes them durable.
-//! [`seam`] abstracts the machine, and is implemented by `runtime` in production (glommio executors
-//! and dedicated io_uring rings) and by `sim` in tests.
+//! [`seam`] abstracts the machine, and is implemented by `runtime` in production (on io_uring
+//! or epoll) and by `sim` in tests.
 //!
 //! The engine opens no S3 socket, parses no S3 request, and handles one drive at a time.
 
