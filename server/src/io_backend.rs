@@ -6,7 +6,7 @@ use basalt_engine::runtime::backend::{self, Backend, Selection};
 use basalt_engine::runtime::limits;
 use basalt_machine::doctor::{Finding, Severity};
 
-const UNFORCE: &str = "Or unset BASALT_IO_BACKEND, and the server uses epoll";
+const ALTERNATIVE: &str = "Or set BASALT_IO_BACKEND=epoll";
 
 /// Selects the backend of this process. Must precede the start of any core.
 pub fn select(environment: &Environment) -> Result<&'static Selection, CommandError> {
@@ -31,7 +31,7 @@ pub fn select_for_server(environment: &Environment) -> Result<(), CommandError> 
     let selection = select(environment)?;
     match (selection.backend, &selection.fallback_cause) {
         (Backend::IoUring, _) => limits::check_io_uring().map_err(|refusal| {
-            let remedy = format!("{}. {UNFORCE}", refusal.remedy);
+            let remedy = format!("{}. {ALTERNATIVE}", refusal.remedy);
             CommandError::machine("the cores cannot start", refusal.reason, remedy)
         })?,
         (Backend::Epoll, None) => tracing::info!("the I/O backend is epoll, as configured"),
@@ -49,7 +49,7 @@ pub(crate) fn finding(selection: &Selection) -> Finding {
         (Backend::IoUring, _) => match limits::check_io_uring() {
             Ok(()) => new(Severity::Ok, "available"),
             Err(refusal) => {
-                new(Severity::Error, &refusal.reason).advice(refusal.remedy).advice(UNFORCE)
+                new(Severity::Error, &refusal.reason).advice(refusal.remedy).advice(ALTERNATIVE)
             }
         },
         (Backend::Epoll, None) => new(Severity::Skipped, "BASALT_IO_BACKEND selects epoll"),

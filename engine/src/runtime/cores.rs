@@ -221,7 +221,8 @@ fn make(place: &CorePlacement, options: &Options) -> Result<(Executor, Core), St
 
 /// The error as it is, or what is behind it.
 fn start_error(core: CoreId, what: &'static str, source: io::Error) -> StartError {
-    limits::explain(&source).map_or(StartError::Core { core, what, source }, StartError::Refused)
+    limits::explain_start(&source)
+        .map_or(StartError::Core { core, what, source }, StartError::Refused)
 }
 
 async fn run<F, Fut>(own: Core, main: F) -> Result<(), String>

@@ -14,7 +14,7 @@ use std::io;
 
 use io_uring::{IoUring, Probe, opcode};
 
-use super::backend::Backend;
+use super::backend::{self, Backend};
 
 /// Descriptors of a core: rings, eventfds, a listener, some drives.
 const OPEN_FILES_PER_CORE: u64 = 64;
@@ -22,8 +22,14 @@ const OPEN_FILES_PER_CORE: u64 = 64;
 const OPEN_FILES_BASE: u64 = 64;
 /// Below this many the log says that connections will be few.
 const OPEN_FILES_WANTED: u64 = 16_384;
-/// A ring of this size takes about 400 KiB, as much as those of a small node together.
-const LARGE_RING_ENTRIES: u32 = 4096;
+/// The default limit of current kernels, which is enough for the rings of a node.
+const LOCKED_BYTES_ENOUGH: u64 = 8 << 20;
+/// The largest ring takes about 3 MiB, as much as those of a node with 32 cores and 32 drives.
+const LARGE_RING_ENTRIES: u32 = 32_768;
+/// Where a container sees its limit of threads, with cgroups of version 2 and 1.
+const THREAD_LIMIT_FILES: [&str; 2] = ["/sys/fs/cgroup/pids.max", "/sys/fs/cgroup/pids/pids.max"];
+/// Assumed if no lower limit is found.
+const THREADS_ASSUMED: u64 = 2048;
 
 /// Something that the operating system does not grant.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -61,6 +67,9 @@ pub(super) fn prepare(cores: u16, backend: Backend) -> Result<(), Refusal> {
             "the open file limit is low, and connections beyond it will wait. Raise it with `ulimit -n` or LimitNOFILE"
         );
     }
+    // A file that reaches RLIMIT_FSIZE must give an error, and not end the process.
+    // SAFETY: ignoring a signal needs no handler.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     match backend {
         Backend::IoUring => check_io_uring(),
         Backend::Epoll => Ok(()),
@@ -74,8 +83,16 @@ pub fn check_io_uring() -> Result<(), Refusal> {
 
 /// As [`check_io_uring`], and that a low limit of locked memory will not refuse the next rings.
 pub(super) fn check_io_uring_for_many_rings() -> Result<(), Refusal> {
-    raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
-    check_ring(LARGE_RING_ENTRIES)
+    let locked = raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
+    if locked >= LOCKED_BYTES_ENOUGH { check_io_uring() } else { check_ring(LARGE_RING_ENTRIES) }
+}
+
+/// The number of threads that this process can expect to be allowed.
+pub(super) fn threads_max() -> usize {
+    let of_container = THREAD_LIMIT_FILES
+        .iter()
+        .filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok());
+    of_container.chain(raise(libc::RLIMIT_NPROC).ok()).fold(THREADS_ASSUMED, u64::min) as usize
 }
 
 /// Makes each of io_uring's three system calls, because a filter may forbid any of them.
@@ -94,8 +111,14 @@ fn check_ring(entries: u32) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// The refusal behind an error of starting a core or a drive's threads, if it is a known one.
+pub(super) fn explain_start(error: &io::Error) -> Option<Refusal> {
+    let has_rings = backend::select(None).backend == Backend::IoUring;
+    explain(error).filter(|_| has_rings || error.raw_os_error() == Some(libc::EMFILE))
+}
+
 /// The refusal behind an error of making a ring, if it is one of those that mislead.
-pub(super) fn explain(error: &io::Error) -> Option<Refusal> {
+fn explain(error: &io::Error) -> Option<Refusal> {
     let (reason, remedy) = match error.raw_os_error()? {
         libc::EPERM | libc::EACCES => ("io_uring is forbidden", DISABLED_REMEDY),
         libc::ENOSYS => ("io_uring is not available", ABSENT_REMEDY),
@@ -141,8 +164,12 @@ mod tests {
     use std::os::unix::process::CommandExt;
     use std::process::Command;
 
-    use super::super::{Options, backend, start};
+    use super::super::{Options, start};
     use super::*;
+    use crate::runtime::DirectStorage;
+    use crate::runtime::tests::{fail_call, on_one_core};
+    use crate::seam::Storage;
+    use crate::units::BlockCount;
 
     const ROLE: &str = "BASALT_TEST_LIMITS";
     const CORES: u16 = 2;
@@ -241,6 +268,8 @@ mod tests {
             assert!(said.contains("said: Ok(())"), "{said}");
             let is_counted = said.contains("rings are not counted: false");
             assert_eq!(said.contains("backend: epoll"), is_counted, "{said}");
+            let is_explained = said.contains(MEMLOCK_REMEDY);
+            assert!(is_explained || !is_counted || check_io_uring().is_err(), "{said}");
         }
     }
 
@@ -269,6 +298,7 @@ mod tests {
             }
             let said = child(name, user, (65536, 8 << 20), (32, 4096));
             assert!(said.contains("said: Ok(())"), "{said}");
+            assert_eq!(said.contains("backend: io_uring"), check_io_uring().is_ok(), "{said}");
         }
     }
 
@@ -281,35 +311,6 @@ mod tests {
         let said = child(name, None, (8 << 20, 8 << 20), (64, 64));
         assert!(said.contains("only 64 files may be open, and 192 are needed"), "{said}");
         assert!(said.contains("LimitNOFILE=1048576"), "{said}");
-    }
-
-    /// Makes a system call fail with `errno` from now on, as a container's filter does.
-    fn fail_call(number: libc::c_long, errno: i32) -> io::Result<()> {
-        let statement = |code: u32, jump_if: u8, otherwise: u8, k: u32| libc::sock_filter {
-            code: u16::try_from(code).expect("a small constant"),
-            jt: jump_if,
-            jf: otherwise,
-            k,
-        };
-        let number = u32::try_from(number).expect("a small constant");
-        let refuse = libc::SECCOMP_RET_ERRNO | errno.unsigned_abs();
-        let mut filter = [
-            statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
-            statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, number),
-            statement(libc::BPF_RET | libc::BPF_K, 0, 0, refuse),
-            statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
-        ];
-        let program = libc::sock_fprog { len: 4, filter: filter.as_mut_ptr() };
-        // SAFETY: plain system call.
-        let code = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
-        if code != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the program is valid for the call.
-        let code = unsafe {
-            libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program)
-        };
-        if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
     #[test]
@@ -338,6 +339,22 @@ mod tests {
                 assert!(said.contains("said: Ok(())"), "{said}");
             }
         }
+    }
+
+    #[test]
+    fn a_file_that_reaches_its_size_limit_gives_an_error_on_epoll() {
+        if start_on(Some(Backend::Epoll)) {
+            let grown = on_one_core(|runtime| async move {
+                let folder = tempfile::tempdir().unwrap();
+                let (path, length) = (folder.path().join("data"), BlockCount::covering(2 << 20));
+                let storage = DirectStorage::create(&runtime, &path, length).await.unwrap();
+                storage.grow(length).await.is_ok()
+            });
+            return println!("has grown: {grown}");
+        }
+        let name = "a_file_that_reaches_its_size_limit_gives_an_error_on_epoll";
+        let said = child_after(name, None, || set(libc::RLIMIT_FSIZE, 1 << 20, 1 << 20));
+        assert!(said.contains("has grown: false"), "{said}");
     }
 
     #[test]

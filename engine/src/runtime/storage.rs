@@ -99,7 +99,7 @@ impl DirectStorage {
             })
             .await;
         let (ring, facts) = opened.map_err(|error| {
-            let known = super::limits::explain(&error);
+            let known = super::limits::explain_start(&error);
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its I/O thread cannot start: {error}"), remedy)
         })??;

@@ -29,6 +29,34 @@ pub(super) fn reserve_port() -> (Socket, SocketAddr) {
     (socket, address)
 }
 
+/// Makes a system call fail with `errno` from now on, as a container's filter does.
+pub(super) fn fail_call(number: libc::c_long, errno: i32) -> io::Result<()> {
+    let statement = |code: u32, jump_if: u8, otherwise: u8, k: u32| libc::sock_filter {
+        code: u16::try_from(code).expect("a small constant"),
+        jt: jump_if,
+        jf: otherwise,
+        k,
+    };
+    let number = u32::try_from(number).expect("a small constant");
+    let refuse = libc::SECCOMP_RET_ERRNO | errno.unsigned_abs();
+    let mut filter = [
+        statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
+        statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, number),
+        statement(libc::BPF_RET | libc::BPF_K, 0, 0, refuse),
+        statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    let program = libc::sock_fprog { len: 4, filter: filter.as_mut_ptr() };
+    // SAFETY: plain system call.
+    let code = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
+    if code != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the program is valid for the call.
+    let code =
+        unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Runs `main` on a new core and returns its result.
 pub(super) fn on_one_core<T, F, Fut>(main: F) -> T
 where

@@ -1,6 +1,7 @@
 //! A system call filter that forbids io_uring, as the default profiles of container engines do.
 
 use anyhow::{Context, Result};
+use io_uring::{IoUring, Probe, opcode};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 /// The response to an io_uring call.
@@ -26,7 +27,10 @@ pub fn forbid_io_uring(denial: Denial) -> Result<()> {
     seccompiler::apply_filter(&program).context("installing a seccomp filter")
 }
 
-/// Whether the calling thread may create a ring.
+/// Whether a server that the calling thread starts can use io_uring: it needs that of Linux 5.15, and
+/// more than 64 KiB for its rings.
 pub fn has_io_uring() -> bool {
-    io_uring::IoUring::new(2).is_ok()
+    let mut operations = Probe::new();
+    IoUring::new(1024).is_ok_and(|ring| ring.submitter().register_probe(&mut operations).is_ok())
+        && operations.is_supported(opcode::MkDirAt::CODE)
 }

@@ -71,9 +71,10 @@ impl Fleet {
         Ok(Self { shape, ground, launches, servers })
     }
 
-    /// Puts every second node on the epoll backend.
-    pub(crate) fn with_both_backends(mut self) -> Self {
-        for launch in self.launches.iter_mut().skip(1).step_by(2) {
+    /// Puts every second node on the epoll backend. The seed chooses which half.
+    pub(crate) fn with_both_backends(mut self, seed: u64) -> Self {
+        for launch in self.launches.iter_mut().skip(usize::from(seed.is_multiple_of(2))).step_by(2)
+        {
             launch.environment.push(("BASALT_IO_BACKEND", "epoll".to_owned()));
         }
         self

@@ -104,7 +104,7 @@ fn soak(
     levels: &mut Levels,
 ) -> Result<String> {
     let mut fleet =
-        Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?.with_both_backends();
+        Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?.with_both_backends(seed);
     ensure!(fleet.ground.can_be_cut(), "partitions need network namespaces");
     let mut volumes = Vec::new();
     for launch in &mut fleet.launches {

@@ -24,6 +24,10 @@ pub(super) enum Call {
 unsafe impl Send for Call {}
 
 impl Call {
+    pub(super) fn is_transfer(self) -> bool {
+        matches!(self, Self::Read { .. } | Self::Write { .. })
+    }
+
     pub(super) fn submission(self, file: RawFd) -> squeue::Entry {
         let file = Fd(file);
         match self {
@@ -118,4 +122,33 @@ fn outcome(result: i32) -> i32 {
         return result;
     }
     -io::Error::last_os_error().raw_os_error().expect("the call has set errno")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+    use std::thread;
+
+    use super::*;
+    use crate::runtime::tests::fail_call;
+
+    #[test]
+    fn a_durable_write_is_flushed_also_where_the_kernel_lacks_its_flag() {
+        let file = tempfile::tempfile().unwrap();
+        // SAFETY: the bytes are static.
+        let write = |sync| unsafe {
+            Call::Write { offset: 0, from: b"data".as_ptr(), length: 4, sync }
+                .execute(file.as_raw_fd())
+        };
+        // A filter stays with its thread.
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                fail_call(libc::SYS_pwritev2, libc::EOPNOTSUPP).unwrap();
+                assert_eq!(write(WriteSync::Durable), 4);
+                fail_call(libc::SYS_fdatasync, libc::EIO).unwrap();
+                assert_eq!(write(WriteSync::Durable), -libc::EIO);
+                assert_eq!(write(WriteSync::Cached), 4);
+            });
+        });
+    }
 }

@@ -91,7 +91,7 @@ impl Scenario {
     fn run_in(&self, program: &Path, folder: &Path, settings: Settings) -> Result<String> {
         let mut fleet =
             Fleet::new(program, folder, self.shape, Ground::of_ports(self.shape.nodes)?)?
-                .with_both_backends();
+                .with_both_backends(settings.seed);
         for launch in &mut fleet.launches {
             launch.environment.push(("MINIO_BROWSER", "off".to_owned()));
         }

@@ -109,8 +109,8 @@ pub(crate) fn run(
     let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
-        let mut fleet =
-            Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?.with_both_backends();
+        let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?
+            .with_both_backends(seed);
         // The slow drive alone has a file system of its own.
         fleet.launches[SLOW.0].environment.push(("BASALT_CONFIRM", "mounts".to_owned()));
         fleet.launches[1] = fleet.launches[1].clone().divided();

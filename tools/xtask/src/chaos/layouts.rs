@@ -59,7 +59,7 @@ fn walk(
     verdict: &mut Verdict,
 ) -> Result<()> {
     let mut fleet =
-        Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?.with_both_backends();
+        Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?.with_both_backends(seed);
     let complaints = Complaints::default();
     let ways = fleet.launches.clone();
     let field = Field { ways: &ways, bucket: BUCKET, register, complaints: &complaints };

@@ -28,8 +28,8 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
     let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
-        let fleet =
-            Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?.with_both_backends();
+        let fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?
+            .with_both_backends(seed);
         let ways = fleet.launches.clone();
         let field =
             Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };

@@ -61,15 +61,16 @@ impl Step {
 }
 
 const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
-const SHORT_PROGRAMS_ON_EPOLL: &str =
-    "--test cli --test devices --test exhaustion --test hung_device --test storage";
+const SHORT_PROGRAMS_ON_EPOLL: &str = "--test cli --test devices --test exhaustion --test hung_device --test storage --test system_calls";
 /// The unit tests that use the production runtime.
-const ON_REAL_CORES: &str = "runtime:: cores::tests http_transport:: tcp_dialer:: resolver::";
+const ON_REAL_CORES: &str =
+    "runtime:: cores::tests http_transport:: tcp_dialer:: resolver:: metrics::gather::";
 const NEED_IO_URING: &str = "--skip lost_wakeups_happen --skip nodes_of_both_backends";
 /// The further arguments of the short forms. Seeded tests read `BASALT_SHORT` instead.
 const SHORT_FORMS: &[(&str, &str)] = &[
     ("programs", "--skip with_any_one_missing --skip of_four_sets --skip unfinished_anonymous"),
     ("programs", "--skip 90_percent_full --skip images::four_drives --skip images::plain_files"),
+    ("programs-epoll", "--skip unfinished_anonymous --skip 90_percent_full"),
     ("chaos", "--cycles 3"),
     ("chaos-epoll", "--cycles 3 --phase kill --phase hang"),
     ("chaos-of-nodes", "--phase quorum --phase heal --phase faults"),

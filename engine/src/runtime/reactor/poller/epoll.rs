@@ -8,6 +8,7 @@
 
 use std::io;
 use std::os::fd::RawFd;
+use std::sync::Once;
 use std::time::Duration;
 
 use ahash::RandomState;
@@ -94,6 +95,10 @@ impl EpollPoller {
             let Err(error) = watched.register(self.epoll.registry(), *socket) else { return false };
             let has_no_room = matches!(error.raw_os_error(), Some(libc::ENOMEM | libc::ENOSPC));
             assert!(has_no_room, "a core cannot watch a socket: {error}");
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                tracing::warn!(%error, "epoll cannot watch more sockets, so connections wait. Raise fs.epoll.max_user_watches");
+            });
             true
         });
     }

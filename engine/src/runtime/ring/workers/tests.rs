@@ -40,7 +40,31 @@ fn calls_that_block_do_not_hold_up_the_next() {
     // SAFETY: the call points to no memory.
     (0..2).for_each(|id| drop(unsafe { workers.hand_over(id, call) }));
     // This thread takes the first call and never returns from it.
-    assert_eq!(first.next_call(first.shared.queue()).unwrap().0, 0);
+    assert_eq!(first.next_call().unwrap().0, 0);
     wait_until("the second call has ended", || !workers.shared.answers.is_empty());
     assert_eq!(workers.answer(), Some((1, 0)));
+}
+
+#[test]
+fn a_flush_passes_transfers_and_finds_a_thread_while_they_block() {
+    let read = Call::Read { offset: 0, into: std::ptr::null_mut(), length: 0 };
+    let mut queue = Queue { threads: THREADS_MAX, idle: THREADS_MAX, ..Queue::default() };
+    queue.transfers.extend((0..100).map(|id| (id, read)));
+    queue.others.push_back((100, Call::Sync { metadata: false }));
+    let taken = Vec::from_iter(std::iter::from_fn(|| (queue.ready() > 0).then(|| queue.take().0)));
+    assert_eq!(taken, Vec::from_iter([100].into_iter().chain(0..TRANSFERS_MAX as u32)));
+
+    queue.others.push_back((101, Call::Sync { metadata: false }));
+    assert!(queue.ready() == 1 && queue.idle > 0);
+}
+
+#[test]
+fn threads_are_surplus_only_if_the_drive_has_long_had_idle_ones() {
+    let queue =
+        |threads, idle, exhausted_at| Queue { threads, idle, exhausted_at, ..Queue::default() };
+    let (long_ago, just_now) = (Moment::default(), timer::now().plus(HANG_TIMEOUT));
+    assert!(queue(5, 2, long_ago).has_surplus());
+    assert!(!queue(5, 2, just_now).has_surplus());
+    assert!(!queue(5, 1, long_ago).has_surplus());
+    assert!(!queue(THREADS_MIN, THREADS_MIN, long_ago).has_surplus());
 }
