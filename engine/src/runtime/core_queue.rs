@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
-use crossbeam_queue::ArrayQueue;
+use crossbeam_queue::SegQueue;
 
 use super::GlommioRuntime;
 use super::affinity::CoreId;
@@ -40,20 +40,49 @@ pub struct CoreReceiver<T> {
 }
 
 struct Queue<T> {
-    messages: ArrayQueue<T>,
+    messages: Bounded<T>,
     /// Set when the receiving core is attached.
     receiver: OnceLock<Arc<Doorbell>>,
     /// Cores that wait for room.
-    starved: ArrayQueue<Arc<Doorbell>>,
+    starved: Bounded<Arc<Doorbell>>,
+}
+
+/// A queue that allocates memory only for the items that it holds. Threads that push at the same
+/// time can each exceed the capacity by one item.
+struct Bounded<T> {
+    items: SegQueue<T>,
+    capacity: usize,
+}
+
+impl<T> Bounded<T> {
+    fn new(capacity: usize) -> Self {
+        Self { items: SegQueue::new(), capacity }
+    }
+
+    fn push(&self, item: T) -> Result<(), T> {
+        if self.items.len() >= self.capacity {
+            return Err(item);
+        }
+        self.items.push(item);
+        Ok(())
+    }
+
+    fn pop(&self) -> Option<T> {
+        self.items.pop()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
 }
 
 /// Queues for `cores` cores that hold `capacity` messages each.
 pub fn outbox<T: Send + 'static>(cores: u16, capacity: usize) -> (Outbox<T>, Vec<CoreReceiver<T>>) {
     let queues: Arc<[Queue<T>]> = (0..cores)
         .map(|_| Queue {
-            messages: ArrayQueue::new(capacity),
+            messages: Bounded::new(capacity),
             receiver: OnceLock::new(),
-            starved: ArrayQueue::new(STARVED_MAX),
+            starved: Bounded::new(STARVED_MAX),
         })
         .collect();
     let receivers =
@@ -140,6 +169,8 @@ mod tests {
     use std::cell::Cell;
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
+
+    use crossbeam_queue::ArrayQueue;
 
     use super::*;
     use crate::runtime::{Options, start};
