@@ -2,12 +2,12 @@
 //! by pointer. This module uses `unsafe`.
 //!
 //! A buffer comes from the heap ([`Buffer::zeroed`]) or from a core's arena ([`Arena::take`], the
-//! production path). A core that drops an arena buffer pushes its position onto a lock-free queue,
-//! which the owning core drains at its next allocation. Only the owning core tracks free space
-//! ([`slabs`]), so there is no lock or shared counter.
+//! production path). A core that drops an arena buffer pushes it onto a lock-free list, which the
+//! owning core drains at its next allocation. Only the owning core tracks free space ([`slabs`]), so
+//! there is no lock or shared counter.
 //!
-//! An arena stays mapped for the life of the process, because a buffer may outlive its core. Unused
-//! pages at the end of the arena are returned to the kernel.
+//! An arena stays mapped for the life of the process, because a buffer may outlive its core. The
+//! pages of unused slabs are returned to the kernel.
 
 mod shared;
 mod slabs;
@@ -20,19 +20,18 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Poll, Waker};
-
-use crossbeam_queue::ArrayQueue;
 
 use crate::units::{BLOCK_BYTES, BlockCount};
 use slabs::{SLAB_BLOCKS, Slabs};
 
 pub use shared::SharedBuffer;
 
-/// Memory is given back in whole huge pages, so that it comes again as such; and of so many slabs in one go.
-const HUGE_PAGE_BYTES: usize = 2 << 20;
-const SLABS_AT_ONCE: u32 = 8;
+/// The size of a transparent huge page, where base pages have 4 KiB.
+pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// Ends the list of returned buffers. No arena has a block of this number.
+const NO_BLOCK: u32 = u32::MAX;
 
 thread_local! {
     /// The arena of the core that runs on this thread.
@@ -118,13 +117,13 @@ impl std::fmt::Debug for Buffer {
     }
 }
 
-/// An arena's memory and the queue through which any core returns buffers.
+/// An arena's memory and the list through which any core returns buffers.
 struct Region {
     start: NonNull<u8>,
     length_bytes: usize,
-    /// First blocks of places that were given back and that the home core has not seen yet. It has
-    /// room for as many places as can ever be out, so a push cannot fail.
-    returned: ArrayQueue<u32>,
+    /// The first block of the buffer that was returned last, unless the home core has seen it. Each
+    /// returned buffer starts with the first block of the previous one, so the list needs no memory.
+    returned: AtomicU32,
     /// Somebody on the home core waits for room.
     waiting: AtomicBool,
     /// Makes the home core call [`Arena::wake_waiting`].
@@ -160,7 +159,7 @@ impl Region {
         Ok(Box::leak(Box::new(Self {
             start: NonNull::new(start.cast()).expect("a mapping is not at address zero"),
             length_bytes,
-            returned: ArrayQueue::new(block_count),
+            returned: AtomicU32::new(NO_BLOCK),
             waiting: AtomicBool::new(false),
             wake_home,
         })))
@@ -169,11 +168,31 @@ impl Region {
     fn give_back(&self, start: NonNull<u8>) {
         let offset_bytes = start.as_ptr() as usize - self.start.as_ptr() as usize;
         let first_block = u32::try_from(offset_bytes / BLOCK_BYTES).expect("a block of the arena");
-        self.returned.push(first_block).expect("the queue has room for every place");
+        // The home core takes only the whole list, so a head that was reused meanwhile does no harm.
+        self.returned.update(Ordering::SeqCst, Ordering::Relaxed, |previous| {
+            // SAFETY: the buffer is aligned, and this thread owns it until the update succeeds.
+            unsafe { start.cast::<u32>().write(previous) };
+            first_block
+        });
         // The push comes before the look at `waiting`, and a waiter sets `waiting` before its last
-        // look at the queue; both are sequentially consistent, so one of the two sees the other.
+        // look at the list; both are sequentially consistent, so one of the two sees the other.
         if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             (self.wake_home)();
+        }
+    }
+
+    /// Empties the list of returned buffers, and passes the first block of each to `free`.
+    fn drain_returned(&self, mut free: impl FnMut(u32)) {
+        if self.returned.load(Ordering::SeqCst) == NO_BLOCK {
+            return;
+        }
+        let mut next = self.returned.swap(NO_BLOCK, Ordering::SeqCst);
+        while next != NO_BLOCK {
+            let (first_block, offset_bytes) = (next, next as usize * BLOCK_BYTES);
+            assert!(offset_bytes < self.length_bytes, "a returned buffer is in the arena");
+            // SAFETY: the block is within the mapping, and belongs to the list that was taken above.
+            next = unsafe { self.start.add(offset_bytes).cast::<u32>().read() };
+            free(first_block);
         }
     }
 }
@@ -278,34 +297,37 @@ impl Arena {
         BlockCount((self.inner.region.length_bytes / BLOCK_BYTES) as u64)
     }
 
-    /// Gives the kernel some of the memory that was not lent since the call before.
-    pub fn shrink(&self) {
+    /// Ends an interval. Slabs that were empty throughout it count as unused.
+    pub fn end_interval(&self) {
         self.take_in_returned();
-        let (region, unused) =
-            (self.inner.region, self.inner.slabs.borrow_mut().unused(SLABS_AT_ONCE));
-        let [from, until] = [unused.start, unused.end].map(|slab| {
-            let (start, offset) =
-                (region.start.addr().get(), (slab * SLAB_BLOCKS) as usize * BLOCK_BYTES);
-            ((start + offset).next_multiple_of(HUGE_PAGE_BYTES) - start).min(region.length_bytes)
-        });
-        if from < until {
-            // SAFETY: the range is within the mapping, and no buffer stands in or behind the first unused slab. It reads
-            // as zeros afterwards, or stays as it is.
-            unsafe {
-                libc::madvise(
-                    region.start.add(from).as_ptr().cast(),
-                    until - from,
-                    libc::MADV_DONTNEED,
-                )
-            };
+        self.inner.slabs.borrow_mut().end_interval();
+    }
+
+    /// Returns the memory of one unused slab to the kernel. Returns false if there is none.
+    pub fn release_slab(&self) -> bool {
+        let Some(empty) = self.inner.slabs.borrow_mut().release() else { return false };
+        let region = self.inner.region;
+        let start = region.start.addr().get();
+        let [mut from, mut until] =
+            [empty.start, empty.end].map(|slab| (slab * SLAB_BLOCKS) as usize * BLOCK_BYTES);
+        // A huge page that reaches into another slab stays whole, and is released with that slab.
+        if from > 0 {
+            from = (start + from).next_multiple_of(HUGE_PAGE_BYTES) - start;
         }
+        if until < region.length_bytes {
+            until -= (start + until) % HUGE_PAGE_BYTES;
+        }
+        // SAFETY: the range is within empty slabs of the mapping. It reads as zeros afterwards, or
+        // stays as it is.
+        unsafe {
+            libc::madvise(region.start.add(from).as_ptr().cast(), until - from, libc::MADV_DONTNEED)
+        };
+        true
     }
 
     fn take_in_returned(&self) {
         let mut slabs = self.inner.slabs.borrow_mut();
-        while let Some(first_block) = self.inner.region.returned.pop() {
-            slabs.give_back(first_block);
-        }
+        self.inner.region.drain_returned(|first_block| slabs.give_back(first_block));
     }
 
     fn take_out_of_line(&self, count: BlockCount) -> Option<Buffer> {
@@ -363,7 +385,6 @@ impl Drop for BufferWaiter<'_> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::sync::atomic::AtomicU32;
 
     use futures_util::FutureExt;
 
@@ -373,18 +394,53 @@ mod tests {
         Arena::map(slabs * u64::from(SLAB_BLOCKS) * 4096, || {}).expect("memory")
     }
 
+    fn end_intervals(arena: &Arena, count: usize) {
+        for _ in 0..count {
+            arena.end_interval();
+            while arena.release_slab() {}
+        }
+    }
+
     #[test]
-    fn an_arena_gives_back_what_was_not_lent_for_a_while_and_nothing_else() {
-        let arena = arena(4);
+    fn an_arena_releases_the_slabs_that_were_empty_for_an_interval_and_nothing_else() {
+        let arena = arena(5);
         let take = || arena.take(Arena::BUFFER_MAX).expect("room");
-        let mut buffers = [(); 4].map(|()| take());
+        let mut buffers = [(); 5].map(|()| take());
         buffers.iter_mut().for_each(|buffer| buffer.fill(7));
-        let kept = buffers.into_iter().nth(1).expect("there are four");
-        for (calls, found) in [(1, [7, 7, 7]), (2, [7, 0, 0])] {
-            (0..calls).for_each(|_| arena.shrink());
-            assert_eq!([(); 3].map(|()| take()).map(|buffer| buffer[buffer.len() - 1]), found);
+        let kept = buffers.into_iter().nth(2).expect("there are five");
+        let last_byte = |buffer: &Buffer| buffer[buffer.len() - 1];
+        for (intervals, expected) in [(1, 7), (1, 7), (2, 0)] {
+            end_intervals(&arena, intervals);
+            let [first, _, _, last] = [(); 4].map(|()| take());
+            assert_eq!([last_byte(&first), last_byte(&last)], [expected; 2]);
         }
         assert!(kept.iter().all(|byte| *byte == 7));
+        drop(kept);
+        end_intervals(&arena, 2);
+        let all = [(); 5].map(|()| take());
+        assert!(all.iter().all(|buffer| buffer.iter().all(|byte| *byte == 0)));
+    }
+
+    #[test]
+    fn buffers_that_several_threads_return_are_lent_again_exactly_once() {
+        let arena = arena(1);
+        std::thread::scope(|scope| {
+            let threads = [(); 3].map(|()| {
+                let (sender, buffers) = std::sync::mpsc::channel::<(Buffer, u8)>();
+                scope.spawn(move || {
+                    for (buffer, mark) in buffers {
+                        assert!(buffer.iter().all(|byte| *byte == mark));
+                    }
+                });
+                sender
+            });
+            let buffers = std::iter::repeat_with(|| arena.take(BlockCount(1))).flatten();
+            for (number, mut buffer) in (0..20_000).zip(buffers) {
+                buffer.fill(number as u8);
+                threads[number % 3].send((buffer, number as u8)).expect("the thread runs");
+            }
+        });
+        assert_eq!(arena.lent(), BlockCount(0));
     }
 
     #[test]

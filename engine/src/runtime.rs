@@ -10,7 +10,7 @@
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] notices a
-//!   core that is stuck; [`shrinking`] releases memory.
+//!   core that is stuck; [`shrinking`] releases memory; [`huge_pages`] chooses the page size.
 //!
 //! glommio's own reactor is not used, because each of its sleeps costs about nine `io_uring_enter`
 //! calls and a `membarrier`, which interrupts every running core. This relies on these facts about
@@ -28,6 +28,7 @@ pub mod cores;
 mod doorbell;
 mod event_loop;
 pub mod files;
+pub mod huge_pages;
 mod idle_point;
 pub mod limits;
 pub mod net;

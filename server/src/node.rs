@@ -12,6 +12,7 @@ mod layout;
 mod listener;
 mod memory;
 mod peer_service;
+mod readiness;
 mod services;
 mod settings;
 mod shutdown;
@@ -49,6 +50,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::md5::SharedLanes;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
+use basalt_engine::runtime::huge_pages::{HugePages, LoadWatch};
 use basalt_engine::runtime::signals::Signals;
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Options, start};
 use basalt_engine::seam::Spawn;
@@ -150,6 +152,8 @@ pub enum StartFailure {
     CoreFailed(#[from] basalt_engine::runtime::CoreFailure),
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
+    #[error("cannot start a thread: {0}")]
+    Thread(std::io::Error),
     #[error(transparent)]
     Takeover(#[from] CommandError),
 }
@@ -170,6 +174,7 @@ pub fn run(
     ready: impl Fn(&Plan) + Send + Sync + 'static,
 ) -> Result<ExitAction, StartFailure> {
     let signals = block_signals()?;
+    let huge_pages = HugePages::disable().map_err(StartFailure::Thread)?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((mut config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
@@ -222,6 +227,7 @@ pub fn run(
         drive_level: Mutex::default(),
         opened: Barrier::new(usize::from(cores)),
         signals,
+        load_watch: huge_pages.load_watch(),
         reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
         ready: Box::new(ready),
         ending: ending.clone(),
@@ -257,6 +263,7 @@ struct Shared {
     /// No core asks another core's drives anything before they are open.
     opened: Barrier,
     signals: Arc<Signals>,
+    load_watch: LoadWatch,
     /// The other nodes, as this one's cores find them.
     reach: Reachability,
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
@@ -408,7 +415,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     drives::start_services(&runner, &server, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
-    runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
+    runtime.spawn(settings::follow(store, overview.clone(), server.clone(), adjusted));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =
             (server.clone(), hosts.clone(), shared.config.index_bytes);
@@ -441,6 +448,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
             }
         }
     });
+    let ready = readiness::await_if_alone(&runtime, &shared, &overview);
+    select(std::pin::pin!(ready), stopped.clone()).await;
     let last = server.clone();
     let door = CoreListener::new(&runtime, &shared.config, server, for_peers, stopped.clone());
     let opened = door.and_then(|door| {
@@ -458,6 +467,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         }
     };
     if core == CoreId(0) {
+        shared.load_watch.begin();
         let telling = async {
             takeover::await_serving(&shared, &runtime).await;
             (shared.ready)(&shared.plan);

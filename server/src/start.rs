@@ -267,7 +267,7 @@ pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
             "this is a defect: start it again, and report the log lines before this one",
         ),
         StartFailure::Takeover(refusal) => refusal,
-        StartFailure::Signals(_) => CommandError::machine(
+        StartFailure::Signals(_) | StartFailure::Thread(_) => CommandError::machine(
             "the node cannot start",
             cause,
             "check the limits of the process (ulimit -a)",

@@ -23,6 +23,20 @@ const CLASSES: [u32; 12] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 257, 512, SLAB_BLO
 struct Slab {
     class: usize,
     free: Vec<u16>,
+    state: State,
+}
+
+/// How long a slab has been empty.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// It was in use during the current interval.
+    Used,
+    /// Since the current interval began.
+    Empty,
+    /// For a whole interval or more.
+    Unused,
+    /// It has no memory, except for huge pages that it shares with a neighbour.
+    Released,
 }
 
 pub(super) struct Slabs {
@@ -32,20 +46,16 @@ pub(super) struct Slabs {
     /// By class: slabs with places in use and places free.
     partial: [BTreeSet<u32>; CLASSES.len()],
     taken_blocks: u64,
-    /// No slab from the first of these on was in use since [`Self::unused`] was asked; none from the second on has memory.
-    used_end: u32,
-    touched_end: u32,
 }
 
 impl Slabs {
     pub(super) fn new(slab_count: u32) -> Self {
+        let untouched = |_| Slab { class: 0, free: Vec::new(), state: State::Released };
         Self {
-            slabs: (0..slab_count).map(|_| Slab { class: 0, free: Vec::new() }).collect(),
+            slabs: (0..slab_count).map(untouched).collect(),
             empty: (0..slab_count).collect(),
             partial: Default::default(),
             taken_blocks: 0,
-            used_end: 0,
-            touched_end: 0,
         }
     }
 
@@ -72,22 +82,32 @@ impl Slabs {
 
     fn begin_slab(&mut self, class: usize) -> Option<u32> {
         let slab_index = self.empty.pop_first()?;
-        self.used_end = self.used_end.max(slab_index + 1);
-        self.touched_end = self.touched_end.max(self.used_end);
-        let places = places_of(class);
-        self.slabs[slab_index as usize] = Slab { class, free: (0..places).rev().collect() };
+        let free = (0..places_of(class)).rev().collect();
+        self.slabs[slab_index as usize] = Slab { class, free, state: State::Used };
         self.partial[class].insert(slab_index);
         Some(slab_index)
     }
 
-    /// The last slabs that have memory, `count` at most, if they were not in use since the call before. They count as
-    /// untouched from now on.
-    pub(super) fn unused(&mut self, count: u32) -> Range<u32> {
-        let unused = self.used_end.max(self.touched_end.saturating_sub(count))..self.touched_end;
-        self.touched_end = unused.start;
-        let last = (0..self.used_end).rfind(|slab| !self.empty.contains(slab));
-        self.used_end = last.map_or(0, |last| last + 1);
-        unused
+    pub(super) fn end_interval(&mut self) {
+        for index in &self.empty {
+            let slab = &mut self.slabs[*index as usize];
+            slab.state = match slab.state {
+                State::Used => State::Empty,
+                State::Empty | State::Unused => State::Unused,
+                State::Released => State::Released,
+            };
+        }
+    }
+
+    /// Marks an unused slab as released. Returns it together with its released neighbours.
+    pub(super) fn release(&mut self) -> Option<Range<u32>> {
+        let index = self.slabs.iter().rposition(|slab| slab.state == State::Unused)?;
+        self.slabs[index].state = State::Released;
+        let is_released =
+            |index: usize| self.slabs.get(index).is_some_and(|slab| slab.state == State::Released);
+        let start = index - usize::from(index.checked_sub(1).is_some_and(is_released));
+        let end = index + 1 + usize::from(is_released(index + 1));
+        Some(start as u32..end as u32)
     }
 
     /// Gives back the place whose first block is `first_block`.

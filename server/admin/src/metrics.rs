@@ -3,7 +3,7 @@
 
 mod background;
 pub mod gather;
-pub mod process;
+mod process;
 mod replication;
 mod usage;
 pub(crate) mod usage_scanner;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_admin::metrics::process;
+use basalt_engine::runtime::huge_pages;
 use basalt_engine::runtime::net::zero_copy::{self, Charge};
 use basalt_engine::seam::Clock;
 
@@ -85,7 +85,7 @@ impl Drop for Grant {
 pub(super) async fn watch(clock: impl Clock, budget_bytes: u64) {
     loop {
         clock.sleep(LOOK_INTERVAL).await;
-        let Some(resident_bytes) = process::resident_bytes() else { continue };
+        let Some(resident_bytes) = huge_pages::resident_bytes() else { continue };
         if resident_bytes.saturating_sub(budget_bytes) > budget_bytes / 10 {
             tracing::warn!(
                 resident_mib = resident_bytes >> 20,

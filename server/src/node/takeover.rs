@@ -152,6 +152,11 @@ pub(super) async fn await_serving(shared: &Shared, runtime: &GlommioRuntime) {
     until(runtime, || shared.takeover.as_ref().is_none_or(|it| it.node.gate.is_ready())).await;
 }
 
+/// Whether the node still rejects all requests, because it does not know the takeover's phase.
+pub(super) fn admits_nothing(shared: &Shared) -> bool {
+    shared.takeover.as_ref().is_some_and(|it| it.node.gate.admission() == Admission::Nothing)
+}
+
 fn when(store: &Store, holds: impl Fn() -> bool + 'static, act: impl FnOnce() + 'static) {
     if holds() {
         return act();

@@ -15,12 +15,6 @@ pub(crate) struct Reading {
     pub(crate) value: f64,
 }
 
-pub fn resident_bytes() -> Option<u64> {
-    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = sizes.split_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
-}
-
 /// Of this process, which has a budget of `memory_bytes`.
 pub(crate) fn process(memory_bytes: u64) -> Vec<Reading> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();

@@ -1,0 +1,101 @@
+//! Gives the process transparent huge pages only while it is busy or large.
+//!
+//! Huge pages save up to a tenth of a small request's CPU time. But the allocator spreads each
+//! thread's data over several of them, so they cost an idle core about 5 MiB. The process therefore
+//! starts without them. One thread samples its load, asks the [`policy`], and converts the memory
+//! that is already resident ([`kernel`]).
+//!
+//! Every call to the kernel is only advice: a failure costs memory or time, and is ignored.
+
+mod kernel;
+mod policy;
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::thread::JoinHandle;
+use std::{io, thread};
+
+use super::shrinking;
+use kernel::Switch;
+use policy::{PageSize, Policy, SAMPLE_INTERVAL, Sample};
+
+pub(super) use kernel::page_bytes;
+pub use kernel::resident_bytes;
+
+enum Command {
+    Begin,
+    Stop,
+}
+
+/// Controls the page size of the process until it is dropped. It then restores the original
+/// setting, which a program that replaces the process inherits.
+pub struct HugePages {
+    commands: Sender<Command>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Ends start-up, whose CPU time does not count as load.
+pub struct LoadWatch(Sender<Command>);
+
+impl HugePages {
+    /// Disables huge pages until [`LoadWatch::begin`] has been called and load arrives. If the
+    /// system or the operator has disabled them, they stay disabled.
+    pub fn disable() -> io::Result<Self> {
+        let (switch, (commands, received)) = (Switch::turn_off(), mpsc::channel());
+        // Otherwise small allocations would reuse, and so keep, the memory of the key derivation.
+        shrinking::release_free_pages();
+        for range in switch.iter().flat_map(|switch| switch.set(PageSize::Small)) {
+            range.convert(PageSize::Small);
+        }
+        let body = move || {
+            if let Ok(Command::Begin) = received.recv() {
+                follow_load(switch.as_ref(), &received);
+            }
+        };
+        let thread = thread::Builder::new().name("page-size".to_owned()).spawn(body)?;
+        Ok(Self { commands, thread: Some(thread) })
+    }
+
+    pub fn load_watch(&self) -> LoadWatch {
+        LoadWatch(self.commands.clone())
+    }
+}
+
+impl Drop for HugePages {
+    fn drop(&mut self) {
+        // Both calls fail only if the thread has panicked, which it has reported.
+        let _ = self.commands.send(Command::Stop);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl LoadWatch {
+    /// Releases the memory that start-up has freed, and begins to sample. Call it once.
+    pub fn begin(&self) {
+        // The thread has ended if the process is stopping.
+        let _ = self.0.send(Command::Begin);
+    }
+}
+
+fn follow_load(switch: Option<&Switch>, commands: &Receiver<Command>) {
+    shrinking::release_free_pages();
+    let mut policy = Policy::default();
+    loop {
+        let cpu_before = kernel::cpu_time();
+        if !matches!(commands.recv_timeout(SAMPLE_INTERVAL), Err(RecvTimeoutError::Timeout)) {
+            return;
+        }
+        let sample = Sample {
+            cpu_time: kernel::cpu_time().saturating_sub(cpu_before),
+            resident_bytes: resident_bytes().unwrap_or_default(),
+        };
+        shrinking::set_process_idle(sample.is_idle());
+        let Some((size, switch)) = policy.observe(sample).zip(switch) else { continue };
+        tracing::debug!(?size, "changing the page size");
+        for range in switch.set(size) {
+            if !matches!(commands.try_recv(), Err(TryRecvError::Empty)) {
+                return;
+            }
+            range.convert(size);
+        }
+    }
+}
