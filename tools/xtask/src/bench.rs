@@ -22,6 +22,7 @@ mod program;
 mod rebuild;
 mod slow_clients;
 mod space;
+mod start;
 mod table;
 mod user;
 mod work;
@@ -58,7 +59,7 @@ pub(crate) struct Options {
     /// Measure this program instead of building the server
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
-    /// Number of rounds [default: 3]
+    /// Number of rounds [default: 3; with --start: 9]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Number of connections, except for listing and single-stream workloads; the history uses the
@@ -152,6 +153,10 @@ pub(crate) struct Options {
     /// With --conversion: a single drive, which needs the fewest files for many keys
     #[arg(long, requires = "conversion", conflicts_with = "drives")]
     one_drive: bool,
+    /// Instead, compare the time until one drive is ready, and the idle memory, with default settings
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "crowd"])]
+    start: bool,
     /// Profile this server with `perf record` in the last round of each workload
     #[arg(long)]
     profile: bool,
@@ -203,6 +208,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { healing: true, .. } => healing::run,
         Options { conversion: true, .. } => conversion::run,
         Options { identities: true, .. } => identities::run,
+        Options { start: true, .. } => start::run,
         Options { memory: Some(_), .. } => memory::run,
         _ => compare::run,
     };

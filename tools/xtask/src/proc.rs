@@ -32,6 +32,11 @@ pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
+/// The resident memory of a process without its program and other mapped files.
+pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
+    status_bytes(pid, "RssAnon:")
+}
+
 /// What a process has written to block devices.
 pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
     io_bytes(pid, "write_bytes: ")
