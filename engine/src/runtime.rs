@@ -12,7 +12,7 @@
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] notices a
-//!   core that is stuck; [`shrinking`] releases memory.
+//!   core that is stuck; [`shrinking`] releases memory; [`huge_pages`] chooses the page size.
 
 mod affinity;
 pub mod backend;
@@ -24,6 +24,7 @@ mod doorbell;
 mod event_loop;
 mod executor;
 pub mod files;
+pub mod huge_pages;
 mod idle_point;
 pub mod limits;
 pub mod net;
