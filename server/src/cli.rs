@@ -3,6 +3,8 @@
 //! Flags shared with MinIO have MinIO's meaning. Flags accepted only for compatibility are reported
 //! at start-up. Flags that would silently mean something else are rejected.
 
+mod minio_syntax;
+
 use std::path::{Path, PathBuf};
 
 use basalt_cluster::drives::DATA_FILE;
@@ -200,6 +202,8 @@ impl Cli {
         I: IntoIterator<Item = T>,
         T: Into<std::ffi::OsString> + Clone,
     {
+        let arguments = arguments.into_iter().map(Into::into).collect();
+        let arguments = minio_syntax::rewrite(arguments, &server_command());
         let matches = command().try_get_matches_from(arguments)?;
         if let Some(question) = question_among_drives(&matches) {
             return Err(command().try_get_matches_from(question).expect_err("clap answers it"));
@@ -234,6 +238,13 @@ pub(crate) fn command() -> clap::Command {
     Cli::command()
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
         .mut_subcommand("minio", |minio| minio.mut_subcommand("check", with_hidden))
+}
+
+/// `basalt server`, including the global flags.
+pub(crate) fn server_command() -> clap::Command {
+    let mut command = command();
+    command.build();
+    command.find_subcommand("server").expect("it is declared").clone()
 }
 
 fn without_effect(matches: &ArgMatches) -> Vec<&'static str> {

@@ -84,8 +84,11 @@ fn serve(
 
 /// Puts the program in the place of this process, with its arguments and environment. Returns only where that fails.
 fn start_again(program: io::Result<PathBuf>) -> CommandError {
+    let mut arguments = std::env::args_os();
+    // The name may be that of a symbolic link, such as `minio`.
+    let name = arguments.next().unwrap_or_default();
     let error = match program {
-        Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Ok(program) => process::Command::new(program).arg0(name).args(arguments).exec(),
         Err(error) => error,
     };
     let remedy = "start it by hand";

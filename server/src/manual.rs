@@ -75,9 +75,7 @@ fn print(text: &[u8]) {
 }
 
 fn settings() -> String {
-    let mut command = cli::command();
-    command.build();
-    let server = command.find_subcommand("server").expect("it is declared");
+    let server = cli::server_command();
     let (hidden, shown): (Vec<_>, Vec<_>) = server.get_arguments().partition(|of| of.is_hide_set());
     let mut page = FLAGS.to_owned();
     page.extend(shown.into_iter().filter(|flag| flag.get_id() != "help").map(flag_row));

@@ -22,7 +22,9 @@ Steps (docs/getting-started/migration.md):
 
 Commands with a URL take credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else from
 MINIO_ROOT_USER and MINIO_ROOT_PASSWORD. For HTTPS, the system's CAs and those in CAs/ under
---certs-dir are trusted. --json prints one JSON object per line.";
+--certs-dir are trusted. --json prints one JSON object per line.
+
+`basalt minio server` is the same as `basalt server`, for commands that were written for MinIO.";
 
 #[derive(Subcommand, Debug)]
 pub enum Minio {
