@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::path::Path;
 use std::time::Duration;
 
 use basalt_bench::pattern::Pattern;
@@ -186,7 +185,7 @@ fn access(environment: &Environment) -> Result<Access, CommandError> {
             Ok(Access { session_token, ..Access::new(Credentials { access, secret }) })
         }
         (None, None) => {
-            let found = credentials::from_environment(environment, Path::new("/run/secrets"))?;
+            let found = credentials::from_environment(environment)?;
             let root = found.credentials.ok_or_else(|| missing("the environment has none"))?;
             Ok(Access::new(Credentials { access: root.user, secret: root.secret }))
         }

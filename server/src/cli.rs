@@ -1,17 +1,22 @@
 //! The command line: `basalt server`, the drive commands and the documentation commands.
 //!
-//! Flags shared with MinIO have MinIO's meaning. Flags accepted only for compatibility are reported
-//! at start-up. Flags that would silently mean something else are rejected.
+//! Flags shared with MinIO have MinIO's meaning. [`minio_flags`] lists MinIO's other flags.
 
+pub mod minio_flags;
 mod minio_syntax;
 
+use std::iter;
 use std::path::{Path, PathBuf};
 
 use basalt_cluster::drives::DATA_FILE;
 use basalt_config::confirmation::StartupCheck;
 use basalt_config::environment::VARIABLES;
+use basalt_config::environment::value_files::WITH_FILE;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+
+use crate::minio::Minio;
+use minio_flags::{MINIO_FLAGS, MinioFlag};
 
 /// Where the help text is broken, so that it reads the same everywhere.
 const HELP_COLUMNS: usize = 100;
@@ -68,7 +73,7 @@ pub enum Command {
     GiveUpSet(GiveUpSet),
     /// Check, revert or convert a takeover of MinIO's drives
     #[command(subcommand, after_help = crate::minio::NOTES)]
-    Minio(crate::minio::Minio),
+    Minio(Minio),
     /// Check for environment files that systemd would misread
     CheckDefaults {
         /// Files such as /etc/default/basalt; missing files are skipped
@@ -101,6 +106,12 @@ pub struct Server {
     /// without ranges form one pool
     #[arg(value_name = "DIR")]
     pub drives: Vec<String>,
+    /// YAML file with pools, addresses and more, in MinIO's format; overrides DIR and the flags
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<String>,
+    /// Deprecated: look for certificates in DIR/certs or DIR, unless --certs-dir is given
+    #[arg(long, short = 'C', value_name = "DIR")]
+    pub config_dir: Option<PathBuf>,
     /// Listen address for S3 clients [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
@@ -124,9 +135,9 @@ pub struct Server {
     /// KIND/SUBJECT; can be repeated
     #[arg(long, value_name = "NAME")]
     pub accept: Vec<String>,
-    /// Flags of [`WITHOUT_EFFECT`] that were given.
+    /// The given flags that Basalt does not implement.
     #[arg(skip)]
-    pub without_effect: Vec<&'static str>,
+    pub minio_flags: Vec<MinioFlag>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -134,6 +145,9 @@ pub struct Doctor {
     /// The drives, as given to the server [default: BASALT_VOLUMES]
     #[arg(value_name = "DIR")]
     pub drives: Vec<String>,
+    /// The server's YAML file, instead of the drives [default: BASALT_CONFIG]
+    #[arg(long, value_name = "FILE", conflicts_with = "drives")]
+    pub config: Option<String>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -177,24 +191,6 @@ waits, logs the path and asks for this command. After the command, the server he
 as far as the other drives hold its data. If you find the old drive before healing ends, put it
 back: it rejoins its erasure set.";
 
-/// MinIO's tuning flags, which are accepted with their values and ignored.
-const WITHOUT_EFFECT: [&str; 14] = [
-    "conn-user-timeout",
-    "crossdomain-xml",
-    "dns-cache-ttl",
-    "idle-timeout",
-    "log-compress",
-    "log-dir",
-    "log-prefix",
-    "log-size",
-    "max-idle-conns-per-host",
-    "memlimit",
-    "read-header-timeout",
-    "recv-buf-size",
-    "send-buf-size",
-    "shutdown-timeout",
-];
-
 impl Cli {
     /// Reads the command line. Errors of it, and `--help`, are clap's to print.
     pub fn read<I, T>(arguments: I) -> Result<Self, clap::Error>
@@ -209,11 +205,15 @@ impl Cli {
             return Err(command().try_get_matches_from(question).expect_err("clap answers it"));
         }
         let mut cli = Self::from_arg_matches(&matches)?;
-        if let (Command::Server(server), Some(matches)) =
-            (&mut cli.command, matches.subcommand_matches("server"))
-        {
-            server.without_effect = without_effect(matches);
-        }
+        let server = match &mut cli.command {
+            Command::Server(server) => server,
+            Command::Minio(Minio::Check(check)) => &mut check.server,
+            _ => return Ok(cli),
+        };
+        let innermost =
+            iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1)).last();
+        let is_given = |flag: &MinioFlag| innermost.is_some_and(|matches| flag.is_given(matches));
+        server.minio_flags = MINIO_FLAGS.into_iter().filter(is_given).collect();
         Ok(cli)
     }
 }
@@ -231,10 +231,7 @@ fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
 }
 
 pub(crate) fn command() -> clap::Command {
-    let hidden = |name: &'static str| clap::Arg::new(name).long(name).hide(true);
-    let with_hidden = |command: clap::Command| {
-        command.args(WITHOUT_EFFECT.map(|name| hidden(name).num_args(1).value_name("VALUE")))
-    };
+    let with_hidden = |command: clap::Command| command.args(MINIO_FLAGS.map(MinioFlag::argument));
     Cli::command()
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
         .mut_subcommand("minio", |minio| minio.mut_subcommand("check", with_hidden))
@@ -247,16 +244,11 @@ pub(crate) fn server_command() -> clap::Command {
     command.find_subcommand("server").expect("it is declared").clone()
 }
 
-fn without_effect(matches: &ArgMatches) -> Vec<&'static str> {
-    let given = |name: &&'static str| {
-        matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine)
-    };
-    WITHOUT_EFFECT.into_iter().filter(given).collect()
-}
-
 fn server_notes() -> String {
     let variables: String =
         VARIABLES.iter().map(|(name, meaning)| format!("  {name:<24} {meaning}\n")).collect();
+    let with_file =
+        WITH_FILE.chunks(5).map(|names| names.join(" ")).collect::<Vec<_>>().join("\n  ");
     format!(
         "\
 Examples:
@@ -283,6 +275,9 @@ Examples:
 
 Environment (each as BASALT_NAME or MINIO_NAME; BASALT_ takes precedence):
 {variables}
+NAME_FILE names a file with the value, and is also looked up in /run/secrets. NAME is one of:
+  {with_file}
+
 MINIO_OPTS is for the unit file, which puts it on the command line; the server itself does not read
 it. Without ROOT_USER and ROOT_PASSWORD, the first start generates both and stores them in the file
 .basalt-root-NAME beside the first drive, where NAME is the name of its directory. Both must be set
@@ -328,17 +323,34 @@ mod tests {
     #[test]
     fn flags_without_effect_are_noticed() {
         let (given, _) = server(&["server", "--memlimit", "4GiB", "--no-compat", "/data"]);
-        assert_eq!(given.without_effect, ["memlimit"]);
+        assert_eq!(Vec::from_iter(given.minio_flags.iter().map(|flag| flag.name)), ["memlimit"]);
         assert!(given.no_compat);
         assert_eq!(given.drives, ["/data"]);
-        assert!(server(&["server", "/data"]).0.without_effect.is_empty());
+        assert!(server(&["server", "--interface=", "/data"]).0.minio_flags.is_empty());
+    }
+
+    /// The lists are those of MinIO's releases of 2025, including hidden flags.
+    #[test]
+    fn every_flag_of_minio_is_read() {
+        let switches = "anonymous compat json log-compress no-compat quiet";
+        let with_values = "address certs-dir S config config-dir C conn-user-timeout console-address \
+            crossdomain-xml dns-cache-ttl ftp idle-timeout interface listeners log-dir log-prefix \
+            log-size max-idle-conns-per-host memlimit read-header-timeout recv-buf-size \
+            send-buf-size sftp shutdown-timeout";
+        for (names, value) in [(switches, None), (with_values, Some("1"))] {
+            for flag in names.split(' ').map(|name| format!("--{name}")) {
+                let flag = Vec::from_iter([flag.as_str()].into_iter().chain(value));
+                let line = [&["minio"], &flag[..], &["server"], &flag[..], &["/data"]].concat();
+                assert_eq!(server(&line).0.drives, ["/data"], "{line:?}");
+                assert!(read(&[&["minio", "check"], &flag[..]].concat()).is_ok(), "{flag:?}");
+            }
+        }
     }
 
     #[test]
     fn unknown_flags_name_the_near_match() {
         let error = read(&["server", "--adress", ":9000", "/data"]).unwrap_err().to_string();
         assert!(error.contains("--adress") && error.contains("'--address'"), "{error}");
-        assert!(read(&["server", "--ftp", "address=:8021", "/data"]).is_err());
         assert!(read(&["serve", "/data"]).unwrap_err().to_string().contains("server"));
     }
 

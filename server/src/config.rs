@@ -3,7 +3,10 @@
 
 mod addresses;
 mod arguments;
+mod bitnami;
 mod certificates;
+mod file;
+mod launch;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,9 +16,9 @@ use basalt_cluster::peers::config::Cluster;
 use basalt_config::confirmation::{LikelyMistake, StartupCheck};
 use basalt_config::environment::{self, Environment};
 use basalt_config::error::CommandError;
-use basalt_config::memory;
 use basalt_config::topology::this_node::HostEnvironment;
-use basalt_config::topology::{self, DriveEndpoint, Topology, capacity};
+use basalt_config::topology::{DriveEndpoint, Topology, capacity};
+use basalt_config::{memory, minio_variables};
 use basalt_http::console_endpoint::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
 use basalt_s3::protocol::virtual_hosts::Domains;
@@ -26,12 +29,13 @@ use basalt_transport::certificates::{Certificates, TrustRoots};
 use basalt_wire::public_url::PublicUrl;
 use basalt_wire::trusted_proxies::TrustedProxies;
 
-use crate::cli::{GlobalFlags, Server};
+use crate::cli::{GlobalFlags, Server, minio_flags};
+use crate::credentials::Credentials;
 use crate::credentials::wrapping_keys::WrappingKeyConfig;
-use crate::credentials::{self, Credentials};
 use crate::minio::setup::MinioSetup;
 use crate::node::DriveSlot;
 use addresses::Addresses;
+pub use launch::{CertsDir, Launch};
 
 /// The configuration before any drive is examined.
 #[derive(Clone, Debug)]
@@ -146,40 +150,42 @@ impl Settings {
         working_directory: &Path,
     ) -> Result<Self, CommandError> {
         let mut warnings = Vec::new();
-        let arguments = arguments::decide(server, environment, working_directory, &mut warnings);
+        minio_flags::review(&server.minio_flags, &mut warnings)?;
+        minio_variables::review(environment, rustix::process::geteuid().is_root(), &mut warnings)?;
+        environment.warn_of_value_files(&mut warnings);
+        let launch = Launch::decide(server, global, environment, working_directory, &mut warnings)?;
         let confirmed = environment::confirmed(&server.confirm, environment)?;
-        let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
-        let Addresses { listen, console, peers } = Addresses::decide(server, environment)?;
-        let topology = Topology::parse(&arguments, set_drives, working_directory, listen.port())?;
+        let Addresses { listen, console, peers } = Addresses::decide(&launch, server, environment)?;
+        let topology = launch.topology(environment, working_directory, listen.port())?;
         let set_drives: Vec<usize> = topology.sets().map(<[DriveEndpoint]>::len).collect();
         let adjustable = DynamicConfig::decide(&set_drives, environment)?;
         warn_of_parity(&topology, &adjustable.parity, &mut warnings);
         let console =
             ConsoleEndpoint::decide((console, listen), &topology, environment, &mut warnings);
-        let (certificates, authorities) =
-            certificates::find(global.certs_dir.as_deref(), environment.home())?;
+        let (certificates, authorities) = certificates::find(&launch.certs_dir)?;
         certificates::check_scheme(&topology, certificates.as_ref())?;
-        let mut doubts: Vec<_> = arguments::argument_warnings(&arguments, &topology)
+        if certificates.is_none() && !confirmed.contains(&StartupCheck::PlainHttp) {
+            certificates::check_http_is_meant(
+                &launch.certs_dir,
+                &topology,
+                environment,
+                &mut warnings,
+            )?;
+        }
+        let doubts = arguments::argument_warnings(&launch.drive_words(), &topology)
             .chain(environment.doubts())
             .collect();
-        // Where drives are URLs, those have said which it is to be.
-        if let (Some(directory), None, []) = (&global.certs_dir, &certificates, &topology.nodes[..])
-            && !confirmed.contains(&StartupCheck::PlainHttp)
-        {
-            doubts.extend(certificates::check_http_is_meant(directory, &mut warnings)?);
-        }
         if peers.is_some() && topology.nodes.len() < 2 {
             warnings.push("there are no other nodes; --peer-address has no effect".into());
         }
-        let found = credentials::from_environment(environment, Path::new("/run/secrets"))?;
+        let found = launch.credentials(environment)?;
         if topology.nodes.len() > 1 && found.credentials.is_none() {
             return Err(no_credentials());
         }
         warnings.extend(found.warnings);
-        let sealing = WrappingKeyConfig::from_environment(environment, &mut warnings);
+        let sealing = WrappingKeyConfig::from_environment(environment, &mut warnings)?;
         // Taken when the node starts, and refused before that.
         memory::given(environment)?;
-        warn_without_effect(server, environment, &mut warnings);
         Ok(Self {
             doubts,
             confirmed,
@@ -200,7 +206,7 @@ impl Settings {
             skips_md5: server.no_compat,
             allow_buffered: switch(environment, "ALLOW_BUFFERED", false)? || server.allow_buffered,
             public_metrics: public_metrics(environment)?,
-            domains: domains(environment)?,
+            domains: domains(environment, &mut warnings),
             trusted_proxies: trusted_proxies(environment)?,
             public_url: public_url(environment, &mut warnings),
             output: Output { json: global.json, quiet: global.quiet, anonymous: global.anonymous },
@@ -282,11 +288,11 @@ fn switch(environment: &Environment, name: &str, default: bool) -> Result<bool, 
 
 fn public_metrics(environment: &Environment) -> Result<bool, CommandError> {
     let Some(variable) = environment.get("PROMETHEUS_AUTH_TYPE") else { return Ok(false) };
-    match variable.value {
+    match variable.value.to_ascii_lowercase().as_str() {
         "public" => Ok(true),
         "jwt" => Ok(false),
-        value => Err(CommandError::usage(
-            format!("{}={value} is not valid", variable.name),
+        _ => Err(CommandError::usage(
+            format!("{}={} is not valid", variable.name, variable.value),
             "it is neither public nor jwt",
             "set it to public to serve metrics without authentication, or leave it unset",
         )),
@@ -305,15 +311,18 @@ fn public_url(environment: &Environment, warnings: &mut Vec<String>) -> PublicUr
     })
 }
 
-fn domains(environment: &Environment) -> Result<Domains, CommandError> {
-    let Some(variable) = environment.get("DOMAIN") else { return Ok(Domains::default()) };
-    Domains::parse(variable.value).ok_or_else(|| {
-        CommandError::usage(
-            format!("{}={} is not valid", variable.name, variable.value),
-            "it contains an invalid domain name",
-            "write names separated by commas, without scheme or port: s3.example.com",
-        )
-    })
+/// MinIO starts with an entry such as `localhost:9000`, which no request matches.
+fn domains(environment: &Environment, warnings: &mut Vec<String>) -> Domains {
+    let Some(variable) = environment.get("DOMAIN") else { return Domains::default() };
+    let (valid, invalid): (Vec<_>, Vec<_>) =
+        variable.value.split(',').partition(|name| Domains::parse(name).is_some());
+    for name in invalid {
+        warnings.push(format!(
+            "`{name}` in {} has no effect: write a domain without scheme or port, such as s3.example.com",
+            variable.name
+        ));
+    }
+    Domains::parse(&valid.join(",")).expect("each name is valid")
 }
 
 fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, CommandError> {
@@ -327,20 +336,6 @@ fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, CommandE
             "write networks or addresses separated by commas: 10.0.0.0/8,192.0.2.1",
         )
     })
-}
-
-fn warn_without_effect(server: &Server, environment: &Environment, warnings: &mut Vec<String>) {
-    let flags: Vec<String> = server.without_effect.iter().map(|flag| format!("--{flag}")).collect();
-    if !flags.is_empty() {
-        warnings.push(format!("without effect in this release: {}", flags.join(", ")));
-    }
-    let variables = environment.without_effect();
-    if !variables.is_empty() {
-        warnings.push(format!(
-            "set in the environment, but without effect in this release: {}",
-            variables.join(", ")
-        ));
-    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use basalt_cluster::drives::device;
 use basalt_config::environment::{Environment, Variable, file};
 use basalt_config::error::CommandError;
-use basalt_wire::text_encoding;
 
 const USER_CHARACTERS_MIN: usize = 3;
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -62,13 +61,9 @@ pub struct EnvCredentials {
     pub warnings: Vec<String>,
 }
 
-/// `secrets` is where files that are named without a path are looked for as well.
-pub fn from_environment(
-    environment: &Environment,
-    secrets: &Path,
-) -> Result<EnvCredentials, CommandError> {
-    let user = value_or_file(environment, "ROOT_USER", "ROOT_USER_FILE", secrets)?;
-    let secret = value_or_file(environment, "ROOT_PASSWORD", "ROOT_PASSWORD_FILE", secrets)?;
+pub fn from_environment(environment: &Environment) -> Result<EnvCredentials, CommandError> {
+    let user = environment.get_or_file("ROOT_USER")?;
+    let secret = environment.get_or_file("ROOT_PASSWORD")?;
     let mut warnings = Vec::new();
     let (user, secret) = match (user, secret) {
         (None, None) => {
@@ -79,7 +74,7 @@ pub fn from_environment(
                     user.name, secret.name
                 ));
             }
-            (old.0.map(SourcedValue::from), old.1.map(SourcedValue::from))
+            old
         }
         new => new,
     };
@@ -90,58 +85,15 @@ pub fn from_environment(
         (Some(user), Some(secret)) => (user, secret),
     };
     check(&user, &secret)?;
-    if user.text == NOTORIOUS && secret.text == NOTORIOUS {
+    if user.value == NOTORIOUS && secret.value == NOTORIOUS {
         warnings.push(format!(
             "the root user is {NOTORIOUS} with the secret {NOTORIOUS}, a well-known default; \
              change it before others can reach this server"
         ));
     }
-    let (user, secret) = (user.text, secret.text);
+    let (user, secret) = (user.value.to_owned(), secret.value.to_owned());
     let credentials = Some(Credentials { user, secret, origin: Origin::Environment });
     Ok(EnvCredentials { credentials, warnings })
-}
-
-/// A value, and the variable it came by.
-struct SourcedValue {
-    name: String,
-    text: String,
-}
-
-impl From<Variable<'_>> for SourcedValue {
-    fn from(variable: Variable<'_>) -> Self {
-        Self { name: variable.name, text: variable.value.to_owned() }
-    }
-}
-
-fn value_or_file(
-    environment: &Environment,
-    name: &str,
-    file_name: &str,
-    secrets: &Path,
-) -> Result<Option<SourcedValue>, CommandError> {
-    if let Some(value) = environment.get(name) {
-        return Ok(Some(value.into()));
-    }
-    let Some(file) = environment.get(file_name) else { return Ok(None) };
-    let read = match read_text(Path::new(file.value)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => read_text(&secrets.join(file.value)),
-        read => read,
-    };
-    match read {
-        Ok(text) if !text.trim().is_empty() => {
-            Ok(Some(SourcedValue { name: file.name, text: text.trim().to_owned() }))
-        }
-        Ok(_) => Err(unusable_file(&file, "it is empty")),
-        Err(error) => Err(unusable_file(&file, &error.to_string())),
-    }
-}
-
-fn unusable_file(file: &Variable<'_>, cause: &str) -> CommandError {
-    CommandError::machine(
-        format!("{} names {}, which cannot be used", file.name, file.value),
-        cause,
-        "put the value into that file, readable for the user that the server runs as",
-    )
 }
 
 fn half(given: &str, missing: &str) -> CommandError {
@@ -152,21 +104,21 @@ fn half(given: &str, missing: &str) -> CommandError {
     )
 }
 
-fn check(user: &SourcedValue, secret: &SourcedValue) -> Result<(), CommandError> {
-    let too_short = |text: &SourcedValue, characters_min: usize| {
+fn check(user: &Variable<'_>, secret: &Variable<'_>) -> Result<(), CommandError> {
+    let too_short = |text: &Variable<'_>, characters_min: usize| {
         CommandError::usage(
             format!("{} is too short", text.name),
             format!("it has fewer than {characters_min} characters"),
             format!("choose one of {characters_min} characters or more"),
         )
     };
-    if user.text.chars().count() < USER_CHARACTERS_MIN {
+    if user.value.chars().count() < USER_CHARACTERS_MIN {
         return Err(too_short(user, USER_CHARACTERS_MIN));
     }
-    if secret.text.chars().count() < SECRET_CHARACTERS_MIN {
+    if secret.value.chars().count() < SECRET_CHARACTERS_MIN {
         return Err(too_short(secret, SECRET_CHARACTERS_MIN));
     }
-    if user.text.contains(['=', ',']) {
+    if user.value.contains(['=', ',']) {
         return Err(CommandError::usage(
             format!("{} contains = or ,", user.name),
             "both characters are separators in the Authorization header",
@@ -234,10 +186,6 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> 
 fn file_beside(first_drive: &Path) -> PathBuf {
     let name = first_drive.file_name().unwrap_or_default().to_string_lossy();
     first_drive.with_file_name(format!(".basalt-root-{name}"))
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    text_encoding::decode(&fs::read(path)?).map_err(io::Error::other)
 }
 
 fn parse(text: &[u8], path: &Path) -> Result<Credentials, String> {

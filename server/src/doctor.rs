@@ -15,14 +15,15 @@ use basalt_engine::runtime::limits;
 use basalt_machine::doctor::{self, DriveFacts, Finding, Severity, count};
 use basalt_machine::{Limits, Mount, SystemFiles};
 
-use crate::cli::Doctor;
+use crate::cli::{Doctor, GlobalFlags, Server};
+use crate::config::Launch;
 use crate::machine;
 
 /// For drive URLs without a port. No host is contacted.
 const DEFAULT_PORT: u16 = 9000;
 
 pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
-    let paths = drive_paths(&arguments.drives, environment)?;
+    let paths = drive_paths(&arguments.drives, arguments.config.as_deref(), environment)?;
     let (files, machine) = (SystemFiles::of_this_machine(), machine::read());
     let drives: Vec<_> = paths.iter().map(|path| examine(&files, path)).collect();
     let findings = [
@@ -49,21 +50,26 @@ pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandE
     ))
 }
 
-/// The drives on the command line or else in the environment. A URL stands for its path.
+/// The drives on the command line, or else those that the server would take from `config` or the
+/// environment. A URL stands for its path.
 pub(crate) fn drive_paths(
     arguments: &[String],
+    config: Option<&str>,
     environment: &Environment,
 ) -> Result<Vec<PathBuf>, CommandError> {
-    let mut words = arguments.to_vec();
-    if words.is_empty() {
-        let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
+    let directory = std::env::current_dir().unwrap_or_default();
+    let topology = if arguments.is_empty() {
+        let server = Server { config: config.map(str::to_owned), ..Server::default() };
+        let global = GlobalFlags::default();
+        let launch = Launch::decide(&server, &global, environment, &directory, &mut Vec::new())?;
+        if launch.drive_words().is_empty() {
             return Ok(Vec::new());
-        };
-        words.extend(variable.value.split_whitespace().map(str::to_owned));
-    }
-    let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
-    let working_directory = std::env::current_dir().unwrap_or_default();
-    let topology = Topology::parse(&words, set_drives, &working_directory, DEFAULT_PORT)?;
+        }
+        launch.topology(environment, &directory, DEFAULT_PORT)?
+    } else {
+        let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
+        Topology::parse(arguments, set_drives, &directory, DEFAULT_PORT)?
+    };
     let mut seen = BTreeSet::new();
     let paths = topology.drives().map(|drive| &drive.path);
     Ok(paths.filter(|path| seen.insert(*path)).cloned().collect())

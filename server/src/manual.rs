@@ -7,10 +7,13 @@ use std::path::Path;
 
 use basalt_config::catalog::{Section, Setting, Subsystem, subsystems};
 use basalt_config::environment::VARIABLES;
+use basalt_config::environment::value_files::WITH_FILE;
 use basalt_config::error::CommandError;
+use basalt_config::minio_variables::{Condition, RULES, Rule, Stop};
 use clap::{Arg, CommandFactory};
 use clap_complete::Shell;
 
+use crate::cli::minio_flags::MINIO_FLAGS;
 use crate::cli::{self, Cli};
 
 const FLAGS: &str = "\
@@ -19,7 +22,8 @@ const FLAGS: &str = "\
 <!-- Made by `basalt manual settings > docs/reference/settings.md`; a test compares the two. -->
 
 A flag overrides its variable, and a variable overrides a value stored by `mc admin config set`. Drives are the exception: the
-environment overrides the command line. [Install](../getting-started/install.md#environment-files) describes environment files.
+environment overrides the command line. The [file of `--config`](../operating/pools.md#list-pools-in-a-file) overrides both.
+[Install](../getting-started/install.md#environment-files) describes environment files.
 
 ## Flags of `basalt server`
 
@@ -34,6 +38,24 @@ Each variable is read as `BASALT_NAME` and as `MINIO_NAME`; the first takes prec
 variables that are set and have no effect.
 
 | variable | |
+|---|---|
+";
+
+const UNSUPPORTED: &str = "
+## MinIO's other flags and variables
+
+Basalt does not start with the following, because ignoring them would weaken security or leave clients without a service. Variables are shown
+without their prefix, and `…` stands for any ending. A value that begins with `env://` also stops the start.
+
+| name | stops the start if | because | remedy |
+|---|---|---|---|
+";
+
+const IGNORED: &str = "
+The following variables have no effect, and the log names them. That also holds for unknown variables, and for those of the
+[runtime settings](#runtime-settings) that are accepted without effect. Kubernetes' service variables, such as `MINIO_PORT`, are skipped silently.
+
+| variable | why |
 |---|---|
 ";
 
@@ -76,16 +98,52 @@ fn print(text: &[u8]) {
 
 fn settings() -> String {
     let server = cli::server_command();
-    let (hidden, shown): (Vec<_>, Vec<_>) = server.get_arguments().partition(|of| of.is_hide_set());
+    let shown =
+        server.get_arguments().filter(|flag| !flag.is_hide_set() && flag.get_id() != "help");
     let mut page = FLAGS.to_owned();
-    page.extend(shown.into_iter().filter(|flag| flag.get_id() != "help").map(flag_row));
-    let hidden = hidden.into_iter().filter_map(Arg::get_long).map(|name| format!("--{name}"));
-    page += &sentence("MinIO flags that are accepted and have no effect", hidden);
+    page.extend(shown.map(flag_row));
     page += ENVIRONMENT;
     page.extend(VARIABLES.iter().map(|(name, meaning)| row(&[&code(name), meaning])));
+    let about = "`NAME_FILE` names a [file with the value](../getting-started/install.md#secrets-in-files) of";
+    page += &sentence(about, WITH_FILE.into_iter().map(str::to_owned));
+    page += &unsupported();
     page += STORED;
     page.extend(subsystems().iter().map(section));
     page
+}
+
+fn unsupported() -> String {
+    let names = |rule: &Rule| Vec::from_iter(rule.names.iter().map(|name| code(name))).join(", ");
+    let mut text = UNSUPPORTED.to_owned();
+    text.extend(MINIO_FLAGS.iter().filter_map(|flag| {
+        let (name, refusal) = (format!("`--{}`", flag.name), flag.refusal?);
+        Some(row(&[&name, "given", refusal.cause, refusal.remedy]))
+    }));
+    text.extend(RULES.iter().filter_map(|rule| {
+        let stop = rule.stop.as_ref()?;
+        Some(row(&[&names(rule), &condition(stop), rule.reason, stop.remedy]))
+    }));
+    let ignored = MINIO_FLAGS.iter().filter(|flag| flag.refusal.is_none());
+    let ignored = ignored.map(|flag| format!("--{}", flag.name));
+    text += &sentence("These flags have no effect, and the log names them", ignored);
+    text += IGNORED;
+    let ignored = RULES.iter().filter(|rule| rule.stop.is_none());
+    text.extend(ignored.map(|rule| row(&[&names(rule), rule.reason])));
+    text
+}
+
+fn condition(stop: &Stop) -> String {
+    let condition = match stop.condition {
+        Condition::Set => "set".to_owned(),
+        Condition::NotOff => "not `off`".to_owned(),
+        Condition::NotZero => "not `0`".to_owned(),
+        Condition::ShorterThan(limit) => format!("below `{}h`", limit.as_secs() / 3600),
+        Condition::AsRootWith(other) => format!("set with `{other}`, and the server runs as root"),
+    };
+    match stop.unless_off {
+        Some(switch) => format!("{condition}, unless `{switch}` is `off`"),
+        None => condition,
+    }
 }
 
 fn flag_row(flag: &Arg) -> String {

@@ -118,20 +118,23 @@ fn drives_that_were_made_of_quotes_are_not_left_behind() {
 }
 
 #[test]
-fn a_directory_without_certificates_is_no_reason_for_http() {
+fn a_directory_with_other_files_than_certificates_is_no_reason_for_http() {
     let mut cluster = Cluster::new(BASALT, 1);
     let line = ["--certs-dir", "certs", "d"];
     fs::create_dir_all(cluster.path("certs/CAs")).unwrap();
-    assert_says(&refused(&cluster, &line, &ROOT), &["--confirm plain-http"]);
+    assert_says(&serve(&mut cluster, &line, &ROOT, |_| {}), &["HTTP is served, not HTTPS"]);
     let authority = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
     fs::write(cluster.path("certs/CAs/ours.crt"), &authority).unwrap();
     assert_says(&serve(&mut cluster, &line, &ROOT, put), &["only CA certificates"]);
     fs::write(cluster.path("certs/server.pem"), &authority).unwrap();
-    assert_says(&refused(&cluster, &line, &ROOT), &["holds CAs, server.pem"]);
+    assert_says(
+        &refused(&cluster, &line, &ROOT),
+        &["holds CAs, server.pem", "--confirm plain-http"],
+    );
     serve(&mut cluster, &line, &[ROOT[0], ROOT[1], ("BASALT_CONFIRM", "plain-http")], get);
     fs::remove_dir_all(cluster.path("certs")).unwrap();
     fs::create_dir(cluster.path("certs")).unwrap();
-    assert_says(&serve(&mut cluster, &line, &ROOT, get), &["is plain HTTP intended?"]);
+    assert_says(&serve(&mut cluster, &line, &ROOT, get), &["HTTP is served, not HTTPS"]);
 }
 
 #[test]

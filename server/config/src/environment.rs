@@ -5,27 +5,27 @@
 
 pub mod file;
 mod value;
+pub mod value_files;
 
 use clap::ValueEnum;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use basalt_wire::text_encoding::BYTE_ORDER_MARK;
 
 use crate::catalog::is_variable;
 use crate::confirmation::{LikelyMistake, StartupCheck};
 use crate::error::CommandError;
+use value_files::{FileProblem, SECRETS_DIRECTORY, WITH_FILE};
 
 const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
 
 /// Names without prefix, and what each says in `--help`; three dots stand for the names of several settings. A variable
-/// that is neither listed here nor a setting's has no effect, and [`Environment::without_effect`] names it.
+/// that is neither listed here nor a setting's is left to [`crate::minio_variables`].
 pub const VARIABLES: &[(&str, &str)] = &[
     ("ROOT_USER", "Root user name, at least 3 characters"),
     ("ROOT_PASSWORD", "Root secret, at least 8 characters"),
-    ("ROOT_USER_FILE", "File with the root user name (also looked up in /run/secrets)"),
-    ("ROOT_PASSWORD_FILE", "File with the root secret (also looked up in /run/secrets)"),
     ("ROOT_USER_OLD", "Previous root user name; set for one start to re-encrypt users' secrets"),
     ("ROOT_PASSWORD_OLD", "Previous root secret; set together with ROOT_USER_OLD"),
     ("KMS_SECRET_KEY", "Master key as NAME:KEY (32 bytes, base64); docs/operating/encryption.md"),
@@ -42,6 +42,14 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("ARGS", "Drives; overrides those on the command line"),
     ("VOLUMES", "Drives, if ARGS is not set"),
     ("ENDPOINTS", "Drives, if neither ARGS nor VOLUMES is set"),
+    ("CONFIG", "See --config"),
+    ("DATA_DIR", "Bitnami: the drive, if no other drives are named"),
+    ("DISTRIBUTED_MODE_ENABLED", "Bitnami: `yes` takes the drives from DISTRIBUTED_NODES"),
+    ("DISTRIBUTED_NODES", "Bitnami: hosts that each have DATA_DIR, or HOST{1...4}/DIR"),
+    ("API_PORT_NUMBER", "Bitnami: S3 port, with the drives above [default: 9000]"),
+    ("CONSOLE_PORT_NUMBER", "Bitnami: console port, with the drives above [default: 9001]"),
+    ("CERTS_DIR", "Bitnami: certificates, with the drives above [default: /certs]"),
+    ("SCHEME", "Bitnami: `https` requires a certificate [default: http]"),
     ("ADDRESS", "See --address"),
     ("CONSOLE_ADDRESS", "See --console-address"),
     ("PEER_ADDRESS", "See --peer-address"),
@@ -75,9 +83,6 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("LOG", "Log level (error, warn, info, debug, trace) or a filter by module"),
 ];
 
-/// Variables that unit files and images set for their own use. They cause no warning.
-const OF_THE_LAUNCHER: [&str; 4] = ["OPTS", "UPDATE", "CI_CD", "OPERATOR_VERSION"];
-
 /// A value and the variable that gave it, for messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Variable<'a> {
@@ -92,11 +97,19 @@ pub struct RawValue {
     literal: String,
     oddity: Option<&'static str>,
     line: Option<usize>,
+    /// The `_FILE` variable that the value was read through.
+    source: Option<String>,
 }
 
 impl RawValue {
     fn new(read: &value::ParsedValue<'_>, literal: &str, line: Option<usize>) -> Self {
-        Self { text: read.text.to_owned(), literal: literal.to_owned(), oddity: read.oddity, line }
+        let (text, literal) = (read.text.to_owned(), literal.to_owned());
+        Self { text, literal, oddity: read.oddity, line, source: None }
+    }
+
+    fn of_file(variable: &str, text: String) -> Self {
+        let source = Some(variable.to_owned());
+        Self { literal: text.clone(), text, oddity: None, line: None, source }
     }
 }
 
@@ -107,6 +120,7 @@ pub struct Environment {
     file: String,
     /// What holds where no variable has a value, by its name without prefix: what it is called, and the value.
     below: BTreeMap<String, (String, String)>,
+    file_problems: Vec<FileProblem>,
     home: Option<PathBuf>,
     state_directory: Option<PathBuf>,
     is_kubernetes: bool,
@@ -114,8 +128,15 @@ pub struct Environment {
 
 impl Environment {
     /// Reads the server's variables from the process and from the file named by `CONFIG_ENV_FILE`.
-    /// A missing file is ignored.
+    /// A missing file is ignored. Then reads the files of the `_FILE` variables.
     pub fn load(process: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, CommandError> {
+        Self::load_with_secrets(process, Path::new(SECRETS_DIRECTORY))
+    }
+
+    fn load_with_secrets(
+        process: impl Iterator<Item = (OsString, OsString)>,
+        secrets: &Path,
+    ) -> Result<Self, CommandError> {
         let mut environment = Self::default();
         for (name, value) in process {
             if name == "HOME" {
@@ -143,6 +164,7 @@ impl Environment {
             environment.values.insert(name.to_owned(), given);
         }
         environment.overlay()?;
+        environment.read_value_files(secrets);
         Ok(environment)
     }
 
@@ -182,10 +204,15 @@ impl Environment {
         }
     }
 
-    /// Reports secrets in effect that seem to contain unintended characters.
+    /// Reports values in effect that are probably not the intended ones.
     pub fn doubts(&self) -> impl Iterator<Item = LikelyMistake> {
+        self.odd_secrets().chain(self.overridden_files())
+    }
+
+    /// Reports secrets in effect that seem to contain unintended characters.
+    fn odd_secrets(&self) -> impl Iterator<Item = LikelyMistake> {
         self.values.iter().filter_map(|(name, given)| {
-            let bare = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+            let bare = without_prefix(name)?;
             let is_in_effect = is_known(bare) && self.get(bare)?.name == *name;
             let oddity = given.oddity.filter(|_| is_in_effect)?;
             let question = self.locate(CommandError::usage(
@@ -200,7 +227,12 @@ impl Environment {
     /// The variable called `name` (without prefix), if it has a value.
     pub fn get(&self, name: &str) -> Option<Variable<'_>> {
         debug_assert!(is_known(name), "{name} is not listed");
-        PREFIXES.iter().find_map(|prefix| self.exact(prefix, name)).or_else(|| self.below(name))
+        self.effective(name).or_else(|| self.below(name))
+    }
+
+    /// As [`Self::get`], for any name and without fallbacks.
+    pub(crate) fn effective(&self, name: &str) -> Option<Variable<'_>> {
+        PREFIXES.iter().find_map(|prefix| self.exact(prefix, name))
     }
 
     /// Returns this environment with fallbacks for unset variables. Each is a name without prefix,
@@ -225,8 +257,8 @@ impl Environment {
 
     fn exact(&self, prefix: &str, name: &str) -> Option<Variable<'_>> {
         let name = format!("{prefix}{name}");
-        let value = &self.values.get(&name)?.text;
-        (!value.trim().is_empty()).then_some(Variable { name, value })
+        let RawValue { text: value, source, .. } = self.values.get(&name)?;
+        (!value.trim().is_empty()).then(|| Variable { name: source.clone().unwrap_or(name), value })
     }
 
     pub fn home(&self) -> Option<&PathBuf> {
@@ -245,9 +277,7 @@ impl Environment {
 
     /// Of all variables that have a value, without their prefixes.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        let set = self.values.iter().filter(|(_, given)| !given.text.trim().is_empty());
-        let set = set
-            .filter_map(|(name, _)| PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)));
+        let set = self.all().filter_map(|(name, _)| without_prefix(name));
         set.chain(self.below.keys().map(String::as_str))
     }
 
@@ -258,23 +288,28 @@ impl Environment {
             .filter(|(_, value)| !value.is_empty())
     }
 
-    /// Variables of ours or MinIO's that are set and that nothing here reads.
-    pub fn without_effect(&self) -> Vec<&str> {
-        let known = |name: &str| is_known(name) || OF_THE_LAUNCHER.contains(&name);
-        self.values
-            .keys()
-            .filter(|name| !PREFIXES.iter().any(|p| name.strip_prefix(p).is_some_and(known)))
-            .map(String::as_str)
-            .collect()
+    /// All variables that have a value, with their prefixes.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.values.iter().map(|(name, given)| (name.as_str(), given.text.trim()));
+        all.filter(|(_, value)| !value.is_empty())
     }
 }
 
-fn is_known(name: &str) -> bool {
-    VARIABLES.iter().any(|(known, _)| *known == name) || is_variable(name)
+/// Whether the variable `name`, without its prefix, has an effect.
+pub(crate) fn is_known(name: &str) -> bool {
+    let has_file = |name| WITH_FILE.contains(&name);
+    VARIABLES.iter().any(|(known, _)| *known == name)
+        || has_file(name.strip_suffix("_FILE").unwrap_or(name))
+        || is_variable(name)
 }
 
+pub(crate) fn without_prefix(name: &str) -> Option<&str> {
+    PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))
+}
+
+/// MinIO's internal variables begin with an underscore. They are read only to be named in the log.
 fn is_ours(name: &str) -> bool {
-    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    without_prefix(name).is_some() || name.starts_with("_MINIO_")
 }
 
 impl Environment {
@@ -347,16 +382,5 @@ mod tests {
         let pairs = [("MINIO_CONFIG_ENV_FILE".into(), path.into())];
         let refused = Environment::load(pairs.into_iter()).unwrap_err();
         assert!(refused.cause.contains("line 2"), "{refused}");
-    }
-
-    #[test]
-    fn variables_without_effect_are_named() {
-        let environment = Environment::of(&[
-            ("MINIO_OPTS", "--quiet"),
-            ("MINIO_KMS_KES_ENDPOINT", "https://kes"),
-            ("BASALT_REGOIN", "typo"),
-            ("MINIO_ROOT_USER", "known"),
-        ]);
-        assert_eq!(environment.without_effect(), ["BASALT_REGOIN", "MINIO_KMS_KES_ENDPOINT"]);
     }
 }

@@ -5,6 +5,7 @@ pub mod confirmation;
 pub mod environment;
 pub mod error;
 pub mod memory;
+pub mod minio_variables;
 pub mod pacing;
 pub mod parse;
 pub mod scrub;

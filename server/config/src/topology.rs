@@ -8,6 +8,7 @@ pub mod capacity;
 pub mod ellipses;
 pub(crate) mod endpoint;
 pub mod node_address;
+pub mod pool_list;
 pub(crate) mod set_size;
 pub mod storage_class;
 pub mod this_node;
@@ -48,7 +49,7 @@ pub struct DriveEndpoint {
 /// The drives of one argument; without ellipses, of all arguments.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pool {
-    /// As the operator wrote it.
+    /// As the operator wrote it. For a pool from a file, a hash of its drives.
     pub argument: String,
     pub drives: Vec<DriveEndpoint>,
     /// Drives in each set.
@@ -204,7 +205,8 @@ impl Group {
         wanted: Option<usize>,
     ) -> Result<usize, CommandError> {
         let drives = places.len();
-        if drives == 1 && self.leftmost.is_none() && wanted.is_none_or(|wanted| wanted == 1) {
+        // As in MinIO, a single drive ignores the wanted size.
+        if drives == 1 && self.leftmost.is_none() {
             return Ok(1);
         }
         let nodes: BTreeSet<NodeIndex> = places.iter().map(|place| place.node).collect();
@@ -303,14 +305,15 @@ fn check_duplicates(
     };
     let twice =
         twice.cloned().or_else(|| places.iter().find(|place| !seen.insert(*place)).map(name));
-    match twice {
-        None => Ok(()),
-        Some(twice) => Err(CommandError::usage(
-            format!("`{twice}` is named more than once"),
-            "each drive holds a different shard of an object, so each is named exactly once",
-            "remove the repetition, also where two ellipses overlap",
-        )),
-    }
+    twice.map_or(Ok(()), |twice| Err(named_twice(&twice)))
+}
+
+fn named_twice(drive: &str) -> CommandError {
+    CommandError::usage(
+        format!("`{drive}` is named more than once"),
+        "each drive holds a different shard of an object, so each is named exactly once",
+        "remove the repetition, also where two ellipses overlap",
+    )
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 
+use basalt_config::parse::is_on;
 use clap::{Arg, Command};
 
 /// `server` is the built subcommand. Command lines of other subcommands are returned unchanged.
@@ -18,9 +19,15 @@ pub(super) fn rewrite(arguments: Vec<OsString>, server: &Command) -> Vec<OsStrin
             let name = flag.get_long().expect("every flag has a long name");
             let takes_value = flag.get_action().takes_values();
             match value {
-                Some("false") if !takes_value => {}
-                Some("true") if !takes_value => rest.push(format!("--{name}").into()),
+                Some(value) if !takes_value && is_on(value).is_ok() => {
+                    rest.extend((is_on(value) == Ok(true)).then(|| format!("--{name}").into()));
+                }
                 Some(value) => rest.push(format!("--{name}={value}").into()),
+                // Release 0.2.0 required a value for this switch. It must not become a drive.
+                None if name == "log-compress" => {
+                    rest.push(format!("--{name}").into());
+                    words.next_if(|word| word.to_str().is_some_and(|word| is_on(word).is_ok()));
+                }
                 None => {
                     rest.push(format!("--{name}").into());
                     rest.extend(words.next_if(|_| takes_value).cloned());
@@ -79,6 +86,7 @@ mod tests {
             ("server -address=:1 --S=/c /data", "server --address=:1 --certs-dir=/c /data"),
             ("server --quiet=true --json=false /data", "server --quiet /data"),
             ("minio check -address :1 /data", "minio check --address :1 /data"),
+            ("server --log-compress true /data", "server --log-compress /data"),
             ("minio --version", "--version"),
             ("-v", "--version"),
         ] {

@@ -6,6 +6,7 @@ use std::path::Path;
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 
+use super::Launch;
 use crate::cli::Server;
 
 const DEFAULT_ADDRESS: &str = ":9000";
@@ -18,19 +19,15 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// A flag wins over its variable.
-    pub(super) fn decide(server: &Server, environment: &Environment) -> Result<Self, CommandError> {
-        let given = |flag: &Option<String>, name| {
-            let variable = environment.get(name);
-            let text = flag.as_deref().or(variable.as_ref().map(|variable| variable.value));
-            text.map(resolve).transpose()
-        };
-        let listen = match given(&server.address, "ADDRESS")? {
-            Some(listen) => listen,
-            None => resolve(DEFAULT_ADDRESS)?,
-        };
-        let console = given(&server.console_address, "CONSOLE_ADDRESS")?;
-        let peers = given(&server.peer_address, "PEER_ADDRESS")?;
+    pub(super) fn decide(
+        launch: &Launch,
+        server: &Server,
+        environment: &Environment,
+    ) -> Result<Self, CommandError> {
+        let listen = resolve(launch.address.as_deref().unwrap_or(DEFAULT_ADDRESS))?;
+        let console = launch.console_address.as_deref().map(resolve_console).transpose()?.flatten();
+        let variable = environment.get("PEER_ADDRESS").map(|variable| variable.value);
+        let peers = server.peer_address.as_deref().or(variable).map(resolve).transpose()?;
         if console.is_some_and(|console| console == listen) {
             return Err(CommandError::usage(
                 format!("{listen} cannot serve both clients and the console"),
@@ -62,8 +59,13 @@ fn check_peers(peers: SocketAddr, flag: &str, other: SocketAddr) -> Result<(), C
     ))
 }
 
+/// `:0` asks for any free port, which is the console's default.
+pub(super) fn resolve_console(text: &str) -> Result<Option<SocketAddr>, CommandError> {
+    (text != ":0").then(|| resolve(text)).transpose()
+}
+
 /// `HOST:PORT`, `:PORT`, `[IPV6]:PORT`. No host stands for every address of the machine.
-fn resolve(text: &str) -> Result<SocketAddr, CommandError> {
+pub(super) fn resolve(text: &str) -> Result<SocketAddr, CommandError> {
     let refused = |cause: String| {
         let remedy = "write HOST:PORT, or :PORT for every address of this machine: --address :9000";
         CommandError::usage(format!("`{text}` is not an address to listen on"), cause, remedy)

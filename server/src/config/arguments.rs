@@ -11,6 +11,9 @@ use basalt_config::topology::{Pool, Topology};
 
 use crate::cli::Server;
 
+/// The variables that list drives, in order of precedence.
+pub(super) const VARIABLES: [&str; 3] = ["ARGS", "VOLUMES", "ENDPOINTS"];
+
 /// Takes the drives from the environment if it names any, otherwise from the command line. A
 /// systemd service with no drives, and no environment file that should list them, uses its state
 /// directory as one drive.
@@ -20,7 +23,7 @@ pub(super) fn decide(
     working_directory: &Path,
     warnings: &mut Vec<String>,
 ) -> Vec<String> {
-    let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
+    let Some(variable) = environment.first_of(&VARIABLES) else {
         let is_trial = server.drives.is_empty() && environment.get("CONFIG_ENV_FILE").is_none();
         return match environment.state_directory() {
             Some(directory) if is_trial => vec![directory.join("data").display().to_string()],

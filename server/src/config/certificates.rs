@@ -1,35 +1,49 @@
-//! Decides whether a node serves HTTPS. An operator who provides certificates or names their
-//! directory expects HTTPS, so a silent fallback to HTTP would expose data.
+//! Decides whether a node serves HTTPS. Charts name a certificate directory even without TLS, so a
+//! missing or empty one means HTTP, with a warning. Any other sign that HTTPS is expected stops the
+//! start, because a fallback to HTTP would expose data.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use basalt_config::confirmation::{LikelyMistake, StartupCheck};
+use basalt_config::confirmation::StartupCheck;
+use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::topology::Topology;
 use basalt_config::topology::node_address::Scheme;
 use basalt_transport::certificates::{AUTHORITIES, Certificates, TrustRoots};
 
+use super::CertsDir;
+
 /// Files of a directory that a message names.
 const NAMES_SHOWN: usize = 6;
 
-/// Finds the certificates in the given directory, or else in MinIO's default directory.
+/// MinIO's releases differ in where they look below `--config-dir`: in `certs`, or in itself.
+pub(super) fn in_config_dir(directory: &Path) -> PathBuf {
+    let below = directory.join("certs");
+    let has_pair = |directory: &Path| Certificates::find(directory).is_some();
+    if has_pair(&below) || (below.is_dir() && !has_pair(directory)) {
+        below
+    } else {
+        directory.into()
+    }
+}
+
 pub(super) fn find(
-    given: Option<&Path>,
-    home: Option<&PathBuf>,
+    certs_dir: &CertsDir,
 ) -> Result<(Option<Certificates>, TrustRoots), CommandError> {
-    let default = || home.map(|home| home.join(".minio/certs"));
-    if let Some(directory) = given.filter(|directory| !directory.is_dir()) {
+    if let CertsDir::Named(directory) = certs_dir
+        && directory.symlink_metadata().is_ok()
+        && !directory.is_dir()
+    {
         return Err(CommandError::usage(
             format!("there are no certificates in {}", directory.display()),
             "it is not a directory",
             "name the directory that holds public.crt and private.key, or leave --certs-dir out",
         ));
     }
-    let directory = given.map(Path::to_path_buf).or_else(default);
-    let authorities = directory.as_deref().map_or_else(TrustRoots::default, TrustRoots::of);
-    let Some(found) = directory.as_deref().and_then(Certificates::find) else {
+    let authorities = certs_dir.path().map_or_else(TrustRoots::default, TrustRoots::of);
+    let Some(found) = certs_dir.path().and_then(Certificates::find) else {
         return Ok((None, authorities));
     };
     found.load().map(|_| (Some(found), authorities)).map_err(|error| {
@@ -74,37 +88,46 @@ pub(super) fn check_scheme(
     }
 }
 
-/// Checks a `--certs-dir` without a key pair. A directory with only CA certificates is accepted.
-/// Format 1 builds used an empty one to select HTTP, so it does not stop a node that has formatted
-/// drives.
+/// Checks a node that has no certificate and will serve HTTP.
 pub(super) fn check_http_is_meant(
-    directory: &Path,
+    certs_dir: &CertsDir,
+    topology: &Topology,
+    environment: &Environment,
     warnings: &mut Vec<String>,
-) -> Result<Option<LikelyMistake>, CommandError> {
+) -> Result<(), CommandError> {
+    let refusal = |what: String, cause: String| {
+        let remedy = "put the certificate (fullchain.pem, tls.crt) into the certificate directory \
+                      as public.crt and its key (privkey.pem, tls.key) as private.key; symbolic \
+                      links are accepted";
+        Err(StartupCheck::PlainHttp.unconfirmed(CommandError::usage(what, cause, remedy)))
+    };
+    if let Some(scheme) =
+        environment.get("SCHEME").filter(|it| it.value.eq_ignore_ascii_case("https"))
+    {
+        let directory = certs_dir.path().unwrap_or(Path::new("--certs-dir")).display();
+        let cause = format!("there are no public.crt and private.key in {directory}");
+        return refusal(format!("{} asks for HTTPS", scheme.name), cause);
+    }
+    let CertsDir::Named(directory) = certs_dir else { return Ok(()) };
     let what = format!("there are no public.crt and private.key in {}", directory.display());
     let held = names(directory);
     if held == [AUTHORITIES] && !names(&directory.join(AUTHORITIES)).is_empty() {
         warnings.push(format!("{what}, only CA certificates: HTTP is served, not HTTPS"));
-        return Ok(None);
+        return Ok(());
     }
-    let is_empty = held.iter().all(|name| name == AUTHORITIES);
+    // Drive URLs have already chosen the scheme.
+    if held.iter().all(|name| name == AUTHORITIES || name == "lost+found")
+        || !topology.nodes.is_empty()
+    {
+        warnings.push(format!("{what}: HTTP is served, not HTTPS"));
+        return Ok(());
+    }
     let held = match held.len() {
-        0 => "nothing".to_owned(),
-        1..=NAMES_SHOWN => held.join(", "),
+        ..=NAMES_SHOWN => held.join(", "),
         _ => format!("{} and more", held[..NAMES_SHOWN].join(", ")),
     };
-    let question = CommandError::usage(
-        format!("{what}: is plain HTTP intended?"),
-        format!("--certs-dir asks for HTTPS, and the directory holds {held}"),
-        "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key \
-         (privkey.pem, tls.key) as private.key; symbolic links are accepted",
-    );
-    let matter = StartupCheck::PlainHttp;
-    if is_empty {
-        Ok(Some(LikelyMistake { matter, question }))
-    } else {
-        Err(matter.unconfirmed(question))
-    }
+    let cause = format!("--certs-dir asks for HTTPS, and the directory holds {held}");
+    refusal(format!("{what}: is plain HTTP intended?"), cause)
 }
 
 fn names(directory: &Path) -> Vec<String> {

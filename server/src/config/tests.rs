@@ -5,9 +5,13 @@ use basalt_wire::allowed_origins::Origins;
 
 use super::*;
 use crate::cli::{Cli, Command};
+use crate::credentials;
 use crate::start::seats;
 
-fn decide(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, CommandError> {
+pub(super) fn decide(
+    arguments: &[&str],
+    variables: &[(&str, &str)],
+) -> Result<Settings, CommandError> {
     let arguments = ["basalt", "server"].into_iter().chain(arguments.iter().copied());
     let Cli { command: Command::Server(server), global } = Cli::read(arguments).unwrap() else {
         panic!("server");
@@ -131,7 +135,39 @@ fn certificates_are_used_or_refused_and_never_ignored() {
     assert!(plain.certificates.is_none());
     let given = certificates.to_str().unwrap();
     assert!(decide(&["-S", given, "/data"], &[]).unwrap().certificates.is_some());
-    assert!(decide(&["-S", "/no/such/place", "/data"], &[]).is_err());
+    for config_dir in [given, &format!("{home_text}/.minio")] {
+        assert!(decide(&["-C", config_dir, "/data"], &[]).unwrap().certificates.is_some());
+    }
+    let https = [("MINIO_SCHEME", "https")];
+    assert!(decide(&["-S", given, "/data"], &https).is_ok());
+    let refused = decide(&["-S", "/no/such/place", "/data"], &https).unwrap_err();
+    assert!(refused.what.contains("MINIO_SCHEME asks for HTTPS"), "{refused}");
+}
+
+#[test]
+fn a_missing_or_empty_certificate_directory_means_http_with_a_warning() {
+    let place = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(place.path().join("empty/CAs")).unwrap();
+    for name in ["missing", "empty"] {
+        for drives in ["/data", "http://n{1...4}/d{1...4}"] {
+            let directory = place.path().join(name);
+            let settings = decide(&["-S", directory.to_str().unwrap(), drives], &ROOT).unwrap();
+            assert!(settings.certificates.is_none() && settings.doubts.is_empty());
+            assert!(settings.warnings[0].contains("HTTP is served"), "{:?}", settings.warnings);
+        }
+    }
+}
+
+#[test]
+fn dangling_links_to_certificates_are_refused() {
+    let home = tempfile::tempdir().unwrap();
+    let link = home.path().join(".minio/certs/public.crt");
+    std::fs::create_dir_all(link.parent().unwrap()).unwrap();
+    std::os::unix::fs::symlink("gone", &link).unwrap();
+    let refused = decide(&["/data"], &[("HOME", home.path().to_str().unwrap())]).unwrap_err();
+    assert!(refused.what.contains("cannot be used"), "{refused}");
+    let refused = decide(&["-S", link.to_str().unwrap(), "/data"], &[]).unwrap_err();
+    assert!(refused.cause.contains("not a directory"), "{refused}");
 }
 
 #[test]
@@ -148,11 +184,11 @@ fn the_drive_of_a_trial_gives_way_to_any_that_are_named() {
 fn what_has_no_effect_is_said() {
     let settings = decide(
         &["--memlimit", "1GiB", "/data"],
-        &[("MINIO_KMS_AUTO_ENCRYPTION", "on"), ("MINIO_STORAGE_CLASS_STANDARD", "EC:0")],
+        &[("MINIO_COMPRESSION_ENABLE", "on"), ("MINIO_STORAGE_CLASS_STANDARD", "EC:0")],
     )
     .unwrap();
     let warnings = settings.warnings.join("\n");
-    assert!(warnings.contains("--memlimit") && warnings.contains("MINIO_KMS_AUTO_ENCRYPTION"));
+    assert!(warnings.contains("--memlimit") && warnings.contains("MINIO_COMPRESSION_ENABLE"));
     assert!(!warnings.contains("parity 0"), "one drive can have no parity: {warnings}");
     let zero = [("MINIO_STORAGE_CLASS_STANDARD", "EC:0")];
     assert!(decide(&["/data{1...4}"], &zero).unwrap().warnings[0].contains("parity 0"));
@@ -185,7 +221,7 @@ fn metrics_for_anybody() {
     let public = |value: &str| {
         decide(&["/data"], &[("MINIO_PROMETHEUS_AUTH_TYPE", value)]).map(|s| s.public_metrics)
     };
-    assert!(public("public").unwrap());
+    assert!(public("public").unwrap() && public("Public").unwrap());
     assert!(!public("jwt").unwrap());
     assert!(!public("").unwrap());
     assert!(public("private").is_err());
@@ -371,7 +407,9 @@ fn domains_and_origins_come_from_the_environment() {
     let settings = decide(&["/data"], &variables).unwrap();
     assert_eq!(Some(settings.domains), Domains::parse("s3.test,a.b"));
     assert_eq!(settings.adjustable.origins, Origins::parse("https://a"));
-    assert!(decide(&["/data"], &[("MINIO_DOMAIN", "http://s3.test")]).is_err());
+    let settings = decide(&["/data"], &[("MINIO_DOMAIN", "http://s3.test,my_minio")]).unwrap();
+    assert_eq!(Some(settings.domains), Domains::parse("my_minio"));
+    assert!(settings.warnings[0].contains("`http://s3.test` in MINIO_DOMAIN has no effect"));
 }
 
 #[test]

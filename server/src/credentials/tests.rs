@@ -3,7 +3,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::*;
 
 fn given(variables: &[(&str, &str)]) -> Result<EnvCredentials, CommandError> {
-    from_environment(&Environment::of(variables), Path::new("/nonexistent"))
+    from_environment(&Environment::of(variables))
 }
 
 #[test]
@@ -62,13 +62,12 @@ fn values_from_files() {
     fs::write(place.path().join("user"), "operator\n").unwrap();
     fs::write(place.path().join("password"), "12345678\n").unwrap();
     fs::write(place.path().join("empty"), "\n").unwrap();
-    let absolute = place.path().join("user");
-    let given = |password: &str| {
-        let environment = Environment::of(&[
-            ("MINIO_ROOT_USER_FILE", absolute.to_str().unwrap()),
-            ("MINIO_ROOT_PASSWORD_FILE", password),
-        ]);
-        from_environment(&environment, place.path())
+    let path = |name| place.path().join(name).display().to_string();
+    let given = |password| {
+        given(&[
+            ("MINIO_ROOT_USER_FILE", &path("user")),
+            ("MINIO_ROOT_PASSWORD_FILE", &path(password)),
+        ])
     };
     let credentials = given("password").unwrap().credentials.unwrap();
     assert_eq!((credentials.user.as_str(), credentials.secret.as_str()), ("operator", "12345678"));

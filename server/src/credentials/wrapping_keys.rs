@@ -5,6 +5,8 @@
 use std::fmt;
 
 use basalt_config::environment::Environment;
+use basalt_config::error::CommandError;
+use basalt_config::parse::is_on;
 use basalt_store::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -34,9 +36,22 @@ impl fmt::Debug for WrappingKeyConfig {
 }
 
 impl WrappingKeyConfig {
-    pub fn from_environment(environment: &Environment, warnings: &mut Vec<String>) -> Self {
-        let [key, former_key] = [KEY, FORMER_KEY].map(|name| {
-            let variable = environment.get(name)?;
+    pub fn from_environment(
+        environment: &Environment,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, CommandError> {
+        let key = environment.get_or_file(KEY)?.map(|variable| {
+            parse(variable.value).ok_or_else(|| {
+                CommandError::usage(
+                    format!("{} does not give a master key", variable.name),
+                    "the value is not NAME:KEY with a key of 32 bytes in base64",
+                    "correct it. If no object is encrypted yet, generate one: \
+                     my-key:$(head -c 32 /dev/urandom | base64)",
+                )
+            })
+        });
+        let key = key.transpose()?;
+        let former_key = environment.get(FORMER_KEY).and_then(|variable| {
             let key = parse(variable.value);
             if key.is_none() {
                 warnings.push(format!(
@@ -57,8 +72,8 @@ impl WrappingKeyConfig {
                 None
             }
         };
-        let encrypts_all = encrypts_all(environment, key.is_some(), warnings);
-        Self { key, former_key, former, encrypts_all }
+        let encrypts_all = encrypts_all(environment, key.is_some())?;
+        Ok(Self { key, former_key, former, encrypts_all })
     }
 
     /// The current master key and the former one, each with its name.
@@ -83,20 +98,17 @@ impl WrappingKeyConfig {
     }
 }
 
-/// An invalid value causes only a warning, because format 1 builds started with any value.
-fn encrypts_all(environment: &Environment, has_key: bool, warnings: &mut Vec<String>) -> bool {
-    let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return false };
-    let why = match variable.value.to_ascii_lowercase().as_str() {
-        "off" | "false" | "0" => return false,
-        "on" | "true" | "1" if has_key => return true,
-        "on" | "true" | "1" => "needs a master key in MINIO_KMS_SECRET_KEY",
-        _ => "is neither on nor off",
+fn encrypts_all(environment: &Environment, has_key: bool) -> Result<bool, CommandError> {
+    let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return Ok(false) };
+    let (cause, remedy) = match is_on(variable.value) {
+        Ok(true) if !has_key => {
+            ("there is no master key", "set MINIO_KMS_SECRET_KEY, or remove the variable")
+        }
+        Ok(is_on) => return Ok(is_on),
+        Err(_) => ("it is neither on nor off", "set it to on or off"),
     };
-    warnings.push(format!(
-        "{} {why}, and has no effect: objects are stored in the clear",
-        variable.name
-    ));
-    false
+    let what = format!("{}={} cannot be applied", variable.name, variable.value);
+    Err(CommandError::usage(what, cause, remedy))
 }
 
 /// `NAME:KEY`, as MinIO takes it.
@@ -126,12 +138,28 @@ mod tests {
     #[test]
     fn what_is_half_given_is_told_and_has_no_effect() {
         let mut warnings = Vec::new();
-        let environment =
-            Environment::of(&[("MINIO_KMS_SECRET_KEY", "k"), ("BASALT_ROOT_USER_OLD", "admin")]);
-        let sealing = WrappingKeyConfig::from_environment(&environment, &mut warnings);
+        let environment = Environment::of(&[
+            ("MINIO_KMS_SECRET_KEY_OLD", "k"),
+            ("BASALT_ROOT_USER_OLD", "admin"),
+        ]);
+        let sealing = WrappingKeyConfig::from_environment(&environment, &mut warnings).unwrap();
         assert_eq!(sealing, WrappingKeyConfig::default());
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(warnings[0].contains("MINIO_KMS_SECRET_KEY"), "{warnings:?}");
+        assert!(warnings[0].contains("MINIO_KMS_SECRET_KEY_OLD"), "{warnings:?}");
+    }
+
+    #[test]
+    fn encryption_that_cannot_be_provided_is_an_error() {
+        for (name, value) in [
+            ("MINIO_KMS_SECRET_KEY", "k"),
+            ("MINIO_KMS_SECRET_KEY_FILE", "/no/such/file"),
+            ("MINIO_KMS_AUTO_ENCRYPTION", "on"),
+            ("MINIO_KMS_AUTO_ENCRYPTION", "always"),
+        ] {
+            let environment = Environment::of(&[(name, value)]);
+            let error = WrappingKeyConfig::from_environment(&environment, &mut Vec::new());
+            assert!(error.unwrap_err().what.contains(name));
+        }
     }
 
     #[test]
@@ -144,7 +172,7 @@ mod tests {
             let sealing =
                 WrappingKeyConfig::from_environment(&Environment::of(variables), &mut warnings);
             assert_eq!(warnings, Vec::<String>::new());
-            sealing.wrapping_keys(&root)
+            sealing.unwrap().wrapping_keys(&root)
         };
         let changed = keys(&[("MINIO_KMS_SECRET_KEY", &new), ("MINIO_KMS_SECRET_KEY_OLD", &old)]);
         assert!(changed.opens(&[7; 32]) && changed.opens(&[8; 32]));

@@ -48,7 +48,7 @@ at the same time. Give it the same --accept and --confirm as the server.
 Exit codes: 0 no problems, 1 problems or differences that are not accepted, 2 invalid arguments.")]
 pub struct Check {
     #[command(flatten)]
-    server: Server,
+    pub(crate) server: Server,
     /// The nodes' checks connect to each other on the S3 port plus this number
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u16).range(1..))]
     port_offset: u16,

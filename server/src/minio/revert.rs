@@ -31,7 +31,7 @@ pub struct Revert {
     #[arg(long)]
     dry_run: bool,
     /// For a server that cannot start: return these drives of this stopped node, without a list.
-    /// Run it on every node [default: MINIO_VOLUMES]
+    /// Run it on every node [default: those of MINIO_CONFIG or MINIO_VOLUMES]
     #[arg(long, value_name = "DIR", num_args = 0.., conflicts_with_all = ["url", "dry_run"])]
     offline: Option<Vec<String>>,
 }
@@ -106,7 +106,7 @@ fn offline(
     environment: &Environment,
     output: Output,
 ) -> Result<(), CommandError> {
-    let paths = crate::doctor::drive_paths(drives, environment)?;
+    let paths = crate::doctor::drive_paths(drives, None, environment)?;
     if !paths.iter().any(|path| path.is_dir()) {
         let (cause, remedy) =
             ("no existing directory is named", "name the drives as for the server");

@@ -74,18 +74,18 @@ fn an_unreadable_identity_stops_every_node() {
 #[test]
 fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
     let cluster = &mut cluster_of(&generate(testing::plain_layout()));
-    cluster.set("MINIO_AUDIT_KAFKA_ENABLE", "on");
-    assert_refused(cluster, "log-target/audit_kafka");
-    cluster.set("BASALT_ACCEPT", "log-targets");
+    cluster.set("MINIO_NOTIFY_KAFKA_ENABLE", "on");
+    assert_refused(cluster, "event-target/notify_kafka");
+    cluster.set("BASALT_ACCEPT", "event-targets");
     steps::check(cluster, 2, "the kinds of differences are");
-    cluster.set("BASALT_ACCEPT", "log-target");
+    cluster.set("BASALT_ACCEPT", "event-target");
     steps::check(cluster, 0, "Accepted differences");
     cluster.set("BASALT_FILE_SIZE_MAX", "1");
     steps::check(cluster, 2, "BASALT_FILE_SIZE_MAX");
 
     cluster.set("BASALT_FILE_SIZE_MAX", "");
     cluster.set("BASALT_ACCEPT", "");
-    cluster.serve(&[CONFIRM, &["--accept", "log-target/audit_kafka"]].concat());
+    cluster.serve(&[CONFIRM, &["--accept", "event-target/notify_kafka"]].concat());
     cluster.kill_all();
     cluster.serve(&[]);
 }

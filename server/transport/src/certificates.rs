@@ -72,10 +72,11 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, CertificateLoadError> {
 pub struct FileStamps(Vec<(PathBuf, u64, Option<SystemTime>)>);
 
 impl Certificates {
-    /// The certificates in `directory`; `None` if it has neither file. An inaccessible file counts
-    /// as present and fails to load later.
+    /// The certificates in `directory`; `None` if it has neither file. An inaccessible file or a
+    /// dangling link counts as present and fails to load later.
     pub fn find(directory: &Path) -> Option<Self> {
-        let here = |name: &&str| directory.join(name).try_exists().unwrap_or(true);
+        let is_there = |file: PathBuf| file.is_symlink() || file.try_exists().unwrap_or(true);
+        let here = |name: &&str| is_there(directory.join(name));
         let found = [CERTIFICATE, KEY].iter().any(here);
         found.then(|| Self { directory: directory.to_owned() })
     }
@@ -119,12 +120,15 @@ impl Certificates {
         FileStamps(stamps.collect())
     }
 
-    /// The subdirectories that hold a pair, in the order of their names.
+    /// The subdirectories that hold a pair, in the order of their names. Those that begin with `..`
+    /// are Kubernetes' revisions of the directory itself, which vanish during an update.
     fn subdirectories(&self) -> Result<Vec<PathBuf>, CertificateLoadError> {
         let entries = fs::read_dir(&self.directory)
             .map_err(|error| CertificateLoadError::new(&self.directory, error))?;
         let mut found: Vec<PathBuf> = entries
-            .filter_map(|entry| Some(entry.ok()?.path()))
+            .flatten()
+            .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".."))
+            .map(|entry| entry.path())
             .filter(|path| !path.ends_with(AUTHORITIES) && path.join(CERTIFICATE).is_file())
             .collect();
         found.sort_unstable();

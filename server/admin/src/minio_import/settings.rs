@@ -45,7 +45,7 @@ impl PlannedSettings {
         for source in &of_minio {
             unsupported::report_section(source, effective.as_ref(), findings);
         }
-        unsupported::report_variables(&base.environment, setup.master_key.is_some(), findings);
+        unsupported::report_variables(&base.environment, findings);
         if let Some(config) = &effective {
             compare_regions(effective::region(sections, &base.environment), config, findings);
         }

@@ -30,16 +30,14 @@ const RETIRED_KEYS: [&str; 5] = [
 ];
 
 /// Variables without a stored setting that change responses or access, and the consequence.
-const VARIABLES: [(&str, &str); 11] = [
+const VARIABLES: [(&str, &str); 9] = [
     ("API_SECURE_CIPHERS", "clients that need old TLS ciphers cannot connect"),
     ("API_SELECT_PARQUET", "S3 Select is not supported"),
     ("AUDIT_LOGGER_HTTP_ENDPOINT", "it gets no audit entries; use MINIO_AUDIT_WEBHOOK_ENDPOINT"),
     ("BROWSER_SESSION_DURATION", "console sessions have a fixed length"),
-    ("CONFIG", "Basalt does not read this file"),
     ("CROSSDOMAIN_XML", "this document is not served"),
     ("DNS_WEBHOOK_ENDPOINT", "new buckets get no DNS records"),
     ("IDENTITY_LDAP_USERNAME_FORMAT", "LDAP users are found only by a search"),
-    ("KMS_SECRET_KEY_FILE", "Basalt does not read this file; set MINIO_KMS_SECRET_KEY instead"),
     ("LOGGER_HTTP_ENDPOINT", "it gets no log entries; use MINIO_LOGGER_WEBHOOK_ENDPOINT"),
     ("STS_DURATION", "temporary credentials last as long as their client requests"),
 ];
@@ -143,11 +141,7 @@ fn report_key(
     }
 }
 
-pub(super) fn report_variables(
-    environment: &Environment,
-    has_master_key: bool,
-    findings: &mut Findings,
-) {
+pub(super) fn report_variables(environment: &Environment, findings: &mut Findings) {
     for (name, value) in environment.of_minio() {
         let variable = format!("MINIO_{name}");
         if matches!(name, "IAM_OPA_URL" | "KMS_SERVER") {
@@ -158,8 +152,6 @@ pub(super) fn report_variables(
             let is_harmless = match name {
                 "API_SECURE_CIPHERS" => value == "on",
                 "API_SELECT_PARQUET" => value != "on",
-                // MinIO's container image sets this name, whether or not the file exists.
-                "KMS_SECRET_KEY_FILE" => has_master_key || value == "kms_master_key",
                 _ => false,
             };
             if !is_harmless {

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use super::node_address::{NodeAddress, Scheme};
 use crate::error::CommandError;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Endpoint {
     /// An absolute path. `..` is left in it; what it leads to is compared when it is opened.
     Directory(PathBuf),

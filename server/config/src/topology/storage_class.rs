@@ -37,7 +37,9 @@ impl StorageClasses {
         if standard > half {
             return Err(too_much("STANDARD", standard, half, format!("half of {drives} drives")));
         }
-        let reduced = self.reduced_redundancy.unwrap_or_else(|| default_reduced(standard));
+        // MinIO accepts any REDUCED_REDUNDANCY while STANDARD has no parity, as on a single drive.
+        let reduced = self.reduced_redundancy.filter(|_| standard > 0);
+        let reduced = reduced.unwrap_or_else(|| default_reduced(standard));
         if reduced > standard {
             let bound = "the parity of STANDARD".to_owned();
             return Err(too_much("REDUCED_REDUNDANCY", reduced, standard, bound));
@@ -135,6 +137,7 @@ mod tests {
         assert!(classes(None, Some(5)).on_set(16).is_err());
         assert!(classes(Some(2), Some(3)).on_set(16).is_err());
         assert_eq!(classes(Some(0), None).on_set(4).unwrap().standard, 0);
+        assert_eq!(classes(None, Some(1)).on_set(1).unwrap().reduced_redundancy, 0);
     }
 
     #[test]

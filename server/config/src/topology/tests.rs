@@ -106,7 +106,7 @@ fn the_operator_chooses_the_set_size() {
     assert_eq!(parse_with(&["/data{1...64}"], Some(8)).unwrap().sets().count(), 8);
     let refused = parse_with(&["/data{1...64}"], Some(12)).unwrap_err();
     assert!(refused.cause.contains("2, 4, 8, 16"), "{refused}");
-    assert!(parse_with(&["/data"], Some(4)).is_err());
+    assert_eq!(parse_with(&["/data"], Some(4)).unwrap().pools[0].set_drives, 1);
 
     let variable = |value| {
         let name = "MINIO_ERASURE_SET_DRIVE_COUNT".to_owned();

@@ -18,7 +18,7 @@ impl Domains {
             .collect();
         let label = |label: &str| {
             !label.is_empty()
-                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         names.iter().all(|name| name.split('.').all(label)).then_some(Self(names))
     }

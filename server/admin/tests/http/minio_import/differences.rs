@@ -110,7 +110,7 @@ fn variables_override_stored_settings_and_some_have_none() {
         (&["site region=eu"], &[("MINIO_SITE_REGION", "us")], &[]),
         (&[], &[("MINIO_REGION", "eu"), ("MINIO_SITE_REGION", "us")], &["setting/site.region"]),
         (&[], &[("MINIO_STS_DURATION", "15m")], &["variable/MINIO_STS_DURATION"]),
-        (&[], &[("MINIO_KMS_SECRET_KEY_FILE", "/key")], &["variable/MINIO_KMS_SECRET_KEY_FILE"]),
+        (&[], &[("MINIO_KMS_SECRET_KEY_FILE", "/key"), ("MINIO_CONFIG", "/config")], &[]),
         (&[], &[("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key"), ("MINIO_PORT", "9000")], &[]),
     ];
     for (lines, variables, expected) in cases {

@@ -1,0 +1,280 @@
+//! Reads the variables whose values are in files, as Docker and Kubernetes provide secrets:
+//! `NAME_FILE` names a file with the value of `NAME`.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use basalt_wire::text_encoding;
+
+use super::{Environment, PREFIXES, RawValue, Variable};
+use crate::confirmation::{LikelyMistake, StartupCheck};
+use crate::error::CommandError;
+
+/// Where Docker mounts secrets.
+pub(super) const SECRETS_DIRECTORY: &str = "/run/secrets";
+
+/// The variables that have a `_FILE` form, in order of precedence.
+pub const WITH_FILE: [&str; 13] = [
+    "ROOT_USER",
+    "ROOT_PASSWORD",
+    "KMS_SECRET_KEY",
+    "ACCESS_KEY",
+    "SECRET_KEY",
+    "API_PORT_NUMBER",
+    "BROWSER",
+    "CONSOLE_PORT_NUMBER",
+    "DATA_DIR",
+    "DEFAULT_BUCKETS",
+    "DISTRIBUTED_MODE_ENABLED",
+    "SCHEME",
+    "SERVER_URL",
+];
+
+/// An unusable file for one of these stops the start. For the others it causes a warning.
+const REQUIRED: [&str; 3] = ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY"];
+
+/// MinIO's image sets these file names, whether or not the files exist.
+const IMAGE_DEFAULTS: [&str; 3] = ["access_key", "secret_key", "kms_master_key"];
+
+/// A problem with the file of one variable.
+#[derive(Clone, Debug)]
+pub(super) struct FileProblem {
+    /// The `_FILE` variable, with its prefix.
+    variable: String,
+    path: String,
+    kind: ProblemKind,
+}
+
+#[derive(Clone, Debug)]
+enum ProblemKind {
+    /// The variable `name` has no value because of this.
+    Required {
+        name: &'static str,
+        cause: String,
+    },
+    Skipped {
+        cause: String,
+    },
+    /// This variable has another value.
+    Overridden {
+        by: String,
+    },
+    SeveralLines,
+}
+
+impl Environment {
+    /// Problems are only recorded, because most commands need none of the values.
+    pub(super) fn read_value_files(&mut self, secrets: &Path) {
+        for name in WITH_FILE {
+            let Some(file) = self.effective(&format!("{name}_FILE")) else { continue };
+            let (variable, path) = (file.name, file.value.to_owned());
+            if let Some(kind) = self.read_value_file(name, &variable, &path, secrets) {
+                self.file_problems.push(FileProblem { variable, path, kind });
+            }
+        }
+    }
+
+    fn read_value_file(
+        &mut self,
+        name: &'static str,
+        variable: &str,
+        path: &str,
+        secrets: &Path,
+    ) -> Option<ProblemKind> {
+        // As in MinIO, the files of the deprecated names set the current ones.
+        let name_in_effect = match name {
+            "ACCESS_KEY" if self.effective(name).is_none() => "ROOT_USER",
+            "SECRET_KEY" if self.effective(name).is_none() => "ROOT_PASSWORD",
+            name => name,
+        };
+        let given = self.effective(name_in_effect);
+        if given.as_ref().is_some_and(|given| given.name.ends_with("_FILE")) {
+            return None;
+        }
+        let text = match read(path, secrets) {
+            Ok(text) => text,
+            Err(error) if error.kind() == ErrorKind::NotFound && IMAGE_DEFAULTS.contains(&path) => {
+                return None;
+            }
+            Err(error) if given.is_none() && REQUIRED.contains(&name) => {
+                return Some(ProblemKind::Required { name, cause: error.to_string() });
+            }
+            Err(error) => return Some(ProblemKind::Skipped { cause: error.to_string() }),
+        };
+        if let Some(given) = given {
+            return (given.value != text).then_some(ProblemKind::Overridden { by: given.name });
+        }
+        let has_several_lines = text.contains(['\n', '\r']);
+        let prefix = PREFIXES.into_iter().find(|prefix| variable.starts_with(prefix))?;
+        self.values.insert(format!("{prefix}{name_in_effect}"), RawValue::of_file(variable, text));
+        has_several_lines.then_some(ProblemKind::SeveralLines)
+    }
+
+    /// As [`Self::get`], but fails if the value should have come from a file that is unusable.
+    pub fn get_or_file(&self, wanted: &str) -> Result<Option<Variable<'_>>, CommandError> {
+        for FileProblem { variable, path, kind } in &self.file_problems {
+            if let ProblemKind::Required { name, cause } = kind
+                && *name == wanted
+            {
+                return Err(CommandError::machine(
+                    format!("{variable} names {path}, which cannot be used"),
+                    cause,
+                    "put the value into that file, readable for the user that the server runs as",
+                ));
+            }
+        }
+        Ok(self.get(wanted))
+    }
+
+    pub fn warn_of_value_files(&self, warnings: &mut Vec<String>) {
+        for FileProblem { variable, path, kind } in &self.file_problems {
+            match kind {
+                ProblemKind::Skipped { cause } => warnings
+                    .push(format!("{variable} has no effect, because {path} is unusable: {cause}")),
+                ProblemKind::SeveralLines => warnings.push(format!(
+                    "{variable} names a file of several lines; all of them are part of the value"
+                )),
+                ProblemKind::Required { .. } | ProblemKind::Overridden { .. } => {}
+            }
+        }
+    }
+
+    /// MinIO prefers the file, but existing Basalt deployments run with the variable. Either choice
+    /// could replace credentials unnoticed, so a first start asks.
+    pub(super) fn overridden_files(&self) -> impl Iterator<Item = LikelyMistake> {
+        self.file_problems.iter().filter_map(|FileProblem { variable, kind, .. }| {
+            let ProblemKind::Overridden { by } = kind else { return None };
+            let question = CommandError::usage(
+                format!("is the value of {by} intended?"),
+                format!("it overrides another value in the file that {variable} names"),
+                format!("remove {by} to use the file, as MinIO does"),
+            );
+            Some(LikelyMistake { matter: StartupCheck::Secrets, question })
+        })
+    }
+}
+
+/// The trimmed text of the file at `path`, or else at `path` below `secrets`. An empty file counts
+/// as not found.
+fn read(path: &str, secrets: &Path) -> io::Result<String> {
+    let secret = secrets.join(path.trim_start_matches('/'));
+    let is_secret = !Path::new(path).is_file() && secret.try_exists().unwrap_or(false);
+    let bytes = fs::read(if is_secret { &secret } else { Path::new(path) })?;
+    match text_encoding::decode(&bytes).map_err(io::Error::other)?.trim() {
+        "" => Err(io::Error::new(ErrorKind::NotFound, "it is empty")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILES: [(&str, &str); 5] = [
+        ("user", "operator\n"),
+        ("other", "\u{feff}another\r\n"),
+        ("secret_key", "12345678"),
+        ("empty", "\n"),
+        ("lines", "one\ntwo\n"),
+    ];
+
+    fn load(variables: &[(&str, &str)]) -> Environment {
+        let secrets = tempfile::tempdir().unwrap();
+        for (name, text) in FILES {
+            fs::write(secrets.path().join(name), text).unwrap();
+        }
+        let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
+        Environment::load_with_secrets(variables, secrets.path()).unwrap()
+    }
+
+    fn value(environment: &Environment, name: &str) -> Option<String> {
+        let variable = environment.get_or_file(name).unwrap()?;
+        Some(format!("{}: {}", variable.name, variable.value))
+    }
+
+    fn warnings(environment: &Environment) -> String {
+        let mut warnings = Vec::new();
+        environment.warn_of_value_files(&mut warnings);
+        warnings.join("\n")
+    }
+
+    #[test]
+    fn every_listed_variable_is_read_from_its_file() {
+        for name in
+            WITH_FILE.into_iter().filter(|name| !["ACCESS_KEY", "SECRET_KEY"].contains(name))
+        {
+            let variable = format!("MINIO_{name}_FILE");
+            let environment = load(&[(&variable, "other"), (&format!("MINIO_{name}"), "")]);
+            assert_eq!(
+                environment.effective(name),
+                Some(Variable { name: variable, value: "another" })
+            );
+        }
+    }
+
+    #[test]
+    fn deprecated_files_set_the_current_names_unless_those_have_files() {
+        let old = ("MINIO_ACCESS_KEY_FILE", "other");
+        assert_eq!(value(&load(&[old]), "ROOT_USER").unwrap(), "MINIO_ACCESS_KEY_FILE: another");
+        let both = load(&[old, ("MINIO_ROOT_USER_FILE", "user")]);
+        assert_eq!(value(&both, "ROOT_USER").unwrap(), "MINIO_ROOT_USER_FILE: operator");
+        assert_eq!(both.doubts().count(), 0);
+    }
+
+    #[test]
+    fn the_defaults_of_minios_image_may_be_missing() {
+        let environment = load(&[
+            ("MINIO_ACCESS_KEY_FILE", "access_key"),
+            ("MINIO_ROOT_USER_FILE", "access_key"),
+            ("MINIO_SECRET_KEY_FILE", "secret_key"),
+            ("MINIO_ROOT_PASSWORD_FILE", "secret_key"),
+            ("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key"),
+        ]);
+        assert_eq!(value(&environment, "ROOT_USER"), None);
+        assert_eq!(value(&environment, "KMS_SECRET_KEY"), None);
+        assert!(value(&environment, "ROOT_PASSWORD").unwrap().ends_with(": 12345678"));
+        assert_eq!(warnings(&environment), "");
+    }
+
+    #[test]
+    fn an_unusable_file_fails_only_if_a_secret_depends_on_it() {
+        for name in REQUIRED {
+            for (path, cause) in
+                [("missing", "No such file"), ("empty", "empty"), ("/", "directory")]
+            {
+                let file = (&*format!("MINIO_{name}_FILE"), path);
+                let error = load(&[file]).get_or_file(name).unwrap_err();
+                assert!(error.what.contains(file.0) && error.cause.contains(cause), "{error}");
+                let given = load(&[file, (&format!("BASALT_{name}"), "given")]);
+                assert!(value(&given, name).unwrap().ends_with(": given"));
+                assert!(warnings(&given).contains(file.0));
+            }
+        }
+        let optional = load(&[("MINIO_SERVER_URL_FILE", "missing")]);
+        assert_eq!(value(&optional, "SERVER_URL"), None);
+        assert!(warnings(&optional).contains("missing is unusable"));
+    }
+
+    #[test]
+    fn a_variable_that_differs_from_its_file_is_used_and_questioned() {
+        for (name, file) in [
+            ("MINIO_ROOT_USER", "BASALT_ROOT_USER_FILE"),
+            ("MINIO_ROOT_USER", "MINIO_ACCESS_KEY_FILE"),
+            ("MINIO_ACCESS_KEY", "MINIO_ACCESS_KEY_FILE"),
+        ] {
+            assert_eq!(load(&[(name, "operator"), (file, "user")]).doubts().count(), 0);
+            let environment = load(&[(name, "given"), (file, "user")]);
+            assert_eq!(environment.first_of(&["ROOT_USER", "ACCESS_KEY"]).unwrap().value, "given");
+            let question = environment.doubts().next().unwrap().question.to_string();
+            assert!(question.contains(file) && !question.contains("operator"), "{question}");
+        }
+    }
+
+    #[test]
+    fn several_lines_are_one_value_with_a_warning() {
+        let environment = load(&[("MINIO_ROOT_PASSWORD_FILE", "lines")]);
+        assert!(value(&environment, "ROOT_PASSWORD").unwrap().ends_with("one\ntwo"));
+        assert!(warnings(&environment).contains("several lines"));
+    }
+}
