@@ -8,6 +8,7 @@ use basalt_config::parse::is_on;
 
 const DATA_DIR: &str = "/bitnami/minio/data";
 const CERTS_DIR: &str = "/certs";
+const UNUSED_REASON: &str = "Bitnami's variables apply only if no other drives are named";
 
 /// `SCHEME` is not among them, because `https` always requires a certificate.
 const VARIABLES: [&str; 6] = [
@@ -66,10 +67,9 @@ pub(super) fn warn_if_set(environment: &Environment, warnings: &mut Vec<String>)
     let set = VARIABLES.into_iter().filter_map(|name| Some(environment.get(name)?.name));
     let names = Vec::from_iter(set).join(", ");
     if !names.is_empty() {
-        let names =
-            format!("{names} (Bitnami's variables apply only if no other drives are named)");
-        warnings
-            .push(format!("set in the environment, but without effect in this release: {names}"));
+        warnings.push(format!(
+            "set in the environment, but without effect in this release: {names} ({UNUSED_REASON})"
+        ));
     }
 }
 

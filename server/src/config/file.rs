@@ -62,7 +62,7 @@ type PoolV1 = Vec<Spanned<String>>;
 #[serde(rename_all = "kebab-case")]
 struct PoolV2 {
     args: Vec<Spanned<String>>,
-    set_drive_count: Option<usize>,
+    set_drive_count: Text,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -119,7 +119,7 @@ impl ConfigFile {
             let pool: PoolV2 = value.into();
             unknown.extend(pool.unknown.into_keys().map(|name| format!("pools.{name}")));
             let entries = pool.args.into_iter().map(at_line).collect();
-            let set_drives = pool.set_drive_count.filter(|count| *count > 0);
+            let set_drives = set_drives(path, pool.set_drive_count)?;
             pools.push(PoolList { line, entries, set_drives });
         }
         if pools.is_empty() {
@@ -174,6 +174,13 @@ fn address(
     let Some(AtLine { line, value }) = given(text) else { return Ok(None) };
     check(&value).map_err(|value| locate(path, AtLine { line, value }))?;
     Ok(Some(value))
+}
+
+/// 0 asks for the default size.
+fn set_drives(path: &Path, text: Text) -> Result<Option<usize>, CommandError> {
+    let Some(AtLine { line, value }) = given(text) else { return Ok(None) };
+    let count = value.parse().map(|count| Some(count).filter(|count| *count > 0));
+    count.map_err(|_| invalid(path, format!("set-drive-count in line {line} is not a number")))
 }
 
 fn at_line<T>(spanned: Spanned<T>) -> AtLine<T> {

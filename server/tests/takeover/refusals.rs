@@ -65,6 +65,23 @@ fn drives_that_are_not_one_complete_deployment() {
 }
 
 #[test]
+fn pools_and_their_set_size_may_come_from_a_file() {
+    let cluster = &mut cluster_of(&generate(testing::layout(&[(2, 4), (1, 4)])));
+    let pools = |size: u8| {
+        let pool = |drives| format!("- args: ['{drives}']\n  set-drive-count: {size}\n");
+        format!("version: v2\npools:\n{}", String::from_iter(cluster.drives.iter().map(pool)))
+    };
+    let [wrong, right] = [2, 4].map(pools);
+    cluster.drives.clear();
+    cluster.set("MINIO_CONFIG", "pools.yaml");
+    fs::write(cluster.path("pools.yaml"), wrong).unwrap();
+    assert_refused(cluster, "has 2 × 4 drives");
+    fs::write(cluster.path("pools.yaml"), right).unwrap();
+    steps::check(cluster, 0, "ucket");
+    cluster.serve(CONFIRM);
+}
+
+#[test]
 fn an_unreadable_identity_stops_every_node() {
     let mut generator = generate(testing::layout(&[(1, 4)]));
     generator.system_object("config/iam/users/mallory/identity.json", "{");
