@@ -65,6 +65,23 @@ fn drives_that_are_not_one_complete_deployment() {
 }
 
 #[test]
+fn pools_and_their_set_size_may_come_from_a_file() {
+    let cluster = &mut cluster_of(&generate(testing::layout(&[(2, 4), (1, 4)])));
+    let pools = |size: u8| {
+        let pool = |drives| format!("- args: ['{drives}']\n  set-drive-count: {size}\n");
+        format!("version: v2\npools:\n{}", String::from_iter(cluster.drives.iter().map(pool)))
+    };
+    let [wrong, right] = [2, 4].map(pools);
+    cluster.drives.clear();
+    cluster.set("MINIO_CONFIG", "pools.yaml");
+    fs::write(cluster.path("pools.yaml"), wrong).unwrap();
+    assert_refused(cluster, "has 2 × 4 drives");
+    fs::write(cluster.path("pools.yaml"), right).unwrap();
+    steps::check(cluster, 0, "ucket");
+    cluster.serve(CONFIRM);
+}
+
+#[test]
 fn an_unreadable_identity_stops_every_node() {
     let mut generator = generate(testing::layout(&[(1, 4)]));
     generator.system_object("config/iam/users/mallory/identity.json", "{");
@@ -74,18 +91,18 @@ fn an_unreadable_identity_stops_every_node() {
 #[test]
 fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
     let cluster = &mut cluster_of(&generate(testing::plain_layout()));
-    cluster.set("MINIO_AUDIT_KAFKA_ENABLE", "on");
-    assert_refused(cluster, "log-target/audit_kafka");
-    cluster.set("BASALT_ACCEPT", "log-targets");
+    cluster.set("MINIO_NOTIFY_KAFKA_ENABLE", "on");
+    assert_refused(cluster, "event-target/notify_kafka");
+    cluster.set("BASALT_ACCEPT", "event-targets");
     steps::check(cluster, 2, "the kinds of differences are");
-    cluster.set("BASALT_ACCEPT", "log-target");
+    cluster.set("BASALT_ACCEPT", "event-target");
     steps::check(cluster, 0, "Accepted differences");
     cluster.set("BASALT_FILE_SIZE_MAX", "1");
     steps::check(cluster, 2, "BASALT_FILE_SIZE_MAX");
 
     cluster.set("BASALT_FILE_SIZE_MAX", "");
     cluster.set("BASALT_ACCEPT", "");
-    cluster.serve(&[CONFIRM, &["--accept", "log-target/audit_kafka"]].concat());
+    cluster.serve(&[CONFIRM, &["--accept", "event-target/notify_kafka"]].concat());
     cluster.kill_all();
     cluster.serve(&[]);
 }
