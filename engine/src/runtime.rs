@@ -56,7 +56,7 @@ use random::kernel_random;
 pub use affinity::{CoreId, allowed_processors};
 pub use core_queue::{CoreReceiver, Outbox, outbox};
 pub use cores::{CoreFailure, Options, RunningCores, StartError, start};
-pub use storage::DirectStorage;
+pub use storage::{DirectStorage, file_system};
 
 /// One core, as the tasks that run on it see it. It never leaves its core.
 #[derive(Clone)]

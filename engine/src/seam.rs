@@ -130,7 +130,8 @@ pub trait Storage: 'static {
 
     fn flush(&self) -> impl Future<Output = Result<()>>;
 
-    /// Extends the storage to `length` blocks, reserved and durable before it resolves.
+    /// Extends the storage to `length` blocks, durable before it resolves. They are reserved too,
+    /// if the file system can do that.
     fn grow(&self, length: BlockCount) -> impl Future<Output = Result<()>>;
 
     /// Discards the blocks. Their content is undefined from the call on, even after an error. They

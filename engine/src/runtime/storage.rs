@@ -1,6 +1,6 @@
-//! One data file or block device of a drive ([`super::files`]) as a [`Storage`]: opened with
-//! O_DIRECT, all I/O on a ring of its own, which a thread of its own feeds. No call on the file
-//! system is made on the core.
+//! One data file or block device of a drive ([`super::files`]) as a [`Storage`]. All its I/O runs on
+//! a ring of its own, which a thread of its own feeds. No call on the file system is made on the
+//! core. It uses direct I/O if the file system can, and otherwise the [`page_cache`].
 //!
 //! The file is held with an exclusive lock for as long as it is open, so two processes never write
 //! one drive. [`Storage::probe`] compares what the path leads to now with the file that is open: a
@@ -11,6 +11,8 @@
 
 mod btrfs;
 mod device;
+pub mod file_system;
+mod page_cache;
 mod sparse;
 
 use std::cell::Cell;
@@ -30,6 +32,8 @@ use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
+use file_system::{Space, is_unsupported, sync_directory};
+use page_cache::SerialFlushes;
 
 /// A clone is the same open file.
 #[derive(Clone)]
@@ -49,6 +53,8 @@ struct Inner {
     discards: Cell<bool>,
     is_sparse: Cell<bool>,
     unreserved: Cell<BlockCount>,
+    /// `None` with direct I/O.
+    cache_flushes: Option<SerialFlushes>,
 }
 
 /// File properties determined at open.
@@ -58,6 +64,7 @@ struct FileProperties {
     file_max: BlockCount,
     is_device: bool,
     discards: bool,
+    is_direct: bool,
 }
 
 /// Which file it is.
@@ -103,7 +110,7 @@ impl DirectStorage {
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its io_uring ring cannot be created: {error}"), remedy)
         })??;
-        let FileProperties { place, length, file_max, is_device, discards } = facts;
+        let FileProperties { place, length, file_max, is_device, discards, is_direct } = facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
@@ -117,6 +124,7 @@ impl DirectStorage {
                 discards: Cell::new(discards),
                 is_sparse: Cell::new(!is_device),
                 unreserved: Cell::new(BlockCount(0)),
+                cache_flushes: (!is_direct).then(SerialFlushes::default),
             }),
         })
     }
@@ -138,12 +146,32 @@ impl DirectStorage {
         self.inner.ring.begin(operation).await
     }
 
+    async fn sync(&self, metadata: bool) -> Result<()> {
+        let sync = async || self.run(Operation::Sync { metadata }).await.result;
+        let result = match &self.inner.cache_flushes {
+            Some(flushes) => flushes.run(sync).await,
+            None => sync().await,
+        };
+        result.map_err(|errno| Error::FlushFailed { errno })
+    }
+
+    /// Extends the file. Without fallocate, the new blocks get their space only when they are written.
+    async fn extend(&self, from: BlockCount, to: BlockCount) -> std::result::Result<(), i32> {
+        let (from_bytes, length_bytes) = (from.bytes(), to.bytes() - from.bytes());
+        match self.run(Operation::Allocate { from_bytes, length_bytes, mode: 0 }).await.result {
+            Err(errno) if is_unsupported(errno) => self.inner.is_sparse.set(false),
+            result => return result,
+        }
+        let (at, buffer) = (BlockIndex(to.0 - 1), Buffer::zeroed(BlockCount(1)).into());
+        self.run(Operation::Write { at, buffer, sync: WriteSync::Cached }).await.result
+    }
+
     async fn fallocate(&self, operation: &'static str, range: Extent, mode: i32) -> Result<()> {
         self.check_within(operation, range.start, range.length)?;
         let (from_bytes, length_bytes) = range.span();
         match self.run(Operation::Allocate { from_bytes, length_bytes, mode }).await.result {
             Ok(()) => Ok(()),
-            Err(libc::EOPNOTSUPP) => {
+            Err(errno) if is_unsupported(errno) => {
                 self.inner.is_sparse.set(false);
                 Ok(())
             }
@@ -166,17 +194,12 @@ impl DirectStorage {
     async fn io_error(&self, operation: &'static str, at: BlockIndex, errno: i32) -> Error {
         match errno {
             libc::ENOSPC | libc::EDQUOT => {
-                let (free_bytes, capacity_bytes) = self.space().await.unwrap_or((0, 0));
-                Error::Full { free_bytes, capacity_bytes }
+                let space = self.spawn_blocking(Space::of).await.unwrap_or_default();
+                Error::Full { free_bytes: space.free_bytes, capacity_bytes: space.total_bytes }
             }
             libc::ESHUTDOWN => Error::Unavailable { reason: "its I/O has been shut down" },
             _ => Error::Io { operation, at, errno },
         }
-    }
-
-    /// Bytes free and in all of the file system.
-    async fn space(&self) -> io::Result<(u64, u64)> {
-        self.spawn_blocking(space_of).await
     }
 
     /// Makes a call that the ring has no operation for, on a thread of its own.
@@ -196,23 +219,6 @@ fn call_failed(operation: &'static str) -> impl Fn(io::Error) -> Error {
         let errno = error.raw_os_error().unwrap_or(libc::EIO);
         Error::Io { operation, at: BlockIndex(0), errno }
     }
-}
-
-fn statfs(file: &impl AsRawFd) -> io::Result<libc::statfs> {
-    // SAFETY: an all-zero statfs is a valid value.
-    let mut answer: libc::statfs = unsafe { std::mem::zeroed() };
-    // SAFETY: `answer` is a valid place for the answer.
-    if unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut answer) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(answer)
-}
-
-/// Bytes free and in all of the file system that `file` is on.
-fn space_of(file: &OwnedFd) -> io::Result<(u64, u64)> {
-    let answer = statfs(file)?;
-    let unit = u64::try_from(answer.f_bsize).unwrap_or(0);
-    Ok((answer.f_bavail.saturating_mul(unit), answer.f_blocks.saturating_mul(unit)))
 }
 
 impl Storage for DirectStorage {
@@ -245,16 +251,19 @@ impl Storage for DirectStorage {
     ) -> Result<()> {
         let buffer = buffer.into();
         self.check_within("write", at, buffer.length_blocks())?;
-        let finished = self.run(Operation::Write { at, buffer, sync }).await;
-        match finished.result {
+        // In the page cache, RWF_DSYNC could consume the error that a concurrent flush has to report.
+        let needs_flush = sync == WriteSync::Durable && self.inner.cache_flushes.is_some();
+        let sync = if needs_flush { WriteSync::Cached } else { sync };
+        let result = self.run(Operation::Write { at, buffer, sync }).await.result;
+        match result {
+            Ok(()) if needs_flush => Box::pin(self.flush()).await,
             Ok(()) => Ok(()),
             Err(errno) => Err(self.io_error("write", at, errno).await),
         }
     }
 
     async fn flush(&self) -> Result<()> {
-        let finished = self.run(Operation::Sync { metadata: false }).await;
-        finished.result.map_err(|errno| Error::FlushFailed { errno })
+        self.sync(false).await
     }
 
     async fn grow(&self, length: BlockCount) -> Result<()> {
@@ -265,15 +274,10 @@ impl Storage for DirectStorage {
         if length > self.inner.length_max {
             return Err(Error::Limit { what: "length of a drive", limit: self.inner.length_max.0 });
         }
-        let at = BlockIndex(present.0);
-        let from_bytes = present.bytes();
-        let length_bytes = length.bytes() - from_bytes;
-        let allocated = self.run(Operation::Allocate { from_bytes, length_bytes, mode: 0 }).await;
-        if let Err(errno) = allocated.result {
-            return Err(self.io_error("grow", at, errno).await);
+        if let Err(errno) = self.extend(present, length).await {
+            return Err(self.io_error("grow", BlockIndex(present.0), errno).await);
         }
-        let synced = self.run(Operation::Sync { metadata: true }).await;
-        synced.result.map_err(|errno| Error::FlushFailed { errno })?;
+        self.sync(true).await?;
         self.inner.length.set(self.inner.length.get().max(length));
         Ok(())
     }
@@ -344,8 +348,9 @@ impl Storage for DirectStorage {
     }
 
     async fn free(&self) -> Result<BlockCount> {
-        let measured =
-            self.spawn_blocking(|file| Ok((space_of(file)?.0, sparse::unreserved_blocks(file)?)));
+        let measured = self.spawn_blocking(|file| {
+            Ok((Space::of(file)?.free_bytes, sparse::unreserved_blocks(file)?))
+        });
         let (free_bytes, unreserved) = measured.await.map_err(call_failed("statfs"))?;
         self.inner.unreserved.set(unreserved.min(self.inner.length.get()));
         let growth = self.inner.length_max.0 - self.inner.length.get().0 + unreserved.0;
@@ -367,7 +372,8 @@ fn open_present(path: &Path) -> Result<(File, FileProperties)> {
 fn create_durably(path: &Path) -> Result<(File, FileProperties)> {
     let mut options = OpenOptions::new();
     let opened = open_file(path, options.read(true).write(true).create_new(true).mode(0o600))?;
-    sync_directory_of(path).map_err(|error| {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync_directory(directory.unwrap_or(Path::new("."))).map_err(|error| {
         let reason = format!("its directory cannot be made durable: {error}");
         refused(path, reason, "Check the file system")
     })?;
@@ -377,7 +383,7 @@ fn create_durably(path: &Path) -> Result<(File, FileProperties)> {
 fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProperties)> {
     // Of what is there already, O_EXCL concerns block devices only.
     let file = options
-        .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC | libc::O_EXCL)
+        .custom_flags(libc::O_CLOEXEC | libc::O_EXCL)
         .open(path)
         .map_err(|error| refused_open(path, &error))?;
     let unknown = |error| refused(path, format!("cannot be examined: {error}"), "Check the drive");
@@ -397,7 +403,14 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProper
             "Specify a directory on a file system, or a block device",
         ));
     };
-    check_direct_io(&file, path, length_bytes)?;
+    let is_direct = page_cache::bypass(&file).map_err(unknown)?;
+    if is_direct {
+        check_direct_io(&file, path, length_bytes)?;
+    } else {
+        page_cache::empty(&file).map_err(|error| {
+            refused(path, format!("cannot be flushed: {error}"), "Check the file system")
+        })?;
+    }
     let facts = FileProperties {
         place: FileIdentity { device: metadata.dev(), inode: metadata.ino() },
         length: BlockCount(length_bytes / BLOCK_BYTES as u64),
@@ -408,6 +421,7 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProper
         },
         is_device,
         discards: is_device && device::discards(metadata.rdev()),
+        is_direct,
     };
     Ok((file, facts))
 }
@@ -433,10 +447,6 @@ fn refused(path: &Path, reason: String, remedy: &str) -> Error {
 fn refused_open(path: &Path, error: &io::Error) -> Error {
     let remedy = match error.raw_os_error() {
         Some(libc::EBUSY) => return Error::InUse { path: path.to_path_buf() },
-        Some(libc::EINVAL) => {
-            "Its file system does not support direct I/O: use a directory on xfs or ext4, not on \
-             tmpfs or an overlay"
-        }
         Some(libc::EACCES | libc::EPERM) => "Give the user of this process read and write access",
         Some(libc::EROFS) => "Mount the file system for writing",
         _ => "Check the path and the drive",
@@ -450,7 +460,12 @@ fn lock(file: &File, path: &Path) -> Result<()> {
     if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } == 0 {
         return Ok(());
     }
-    Err(Error::InUse { path: path.to_path_buf() })
+    let error = io::Error::last_os_error();
+    if error.kind() == io::ErrorKind::WouldBlock {
+        return Err(Error::InUse { path: path.to_path_buf() });
+    }
+    let reason = format!("cannot be locked against a second server: {error}");
+    Err(refused(path, reason, "Mount its file system with support for flock"))
 }
 
 /// Reads the first block, so that a device whose unit of direct I/O is larger than a block is
@@ -468,11 +483,6 @@ fn check_direct_io(file: &File, path: &Path, length_bytes: u64) -> Result<()> {
             "Use a drive with sectors of at most 4096 bytes, and check its health",
         )
     })
-}
-
-fn sync_directory_of(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use super::file_system::Kind;
+
 /// From `linux/fs.h`.
 const FS_COMPR_FL: libc::c_int = 0x4;
 const FS_NOCOMP_FL: libc::c_int = 0x400;
@@ -14,8 +16,7 @@ const FS_NOCOW_FL: libc::c_int = 0x0080_0000;
 
 /// Does nothing on other file systems. Btrfs accepts the change only for an empty file, so others get a warning.
 pub(super) fn disable_copy_on_write(file: &File, path: &Path) {
-    if !super::statfs(file).is_ok_and(|found| found.f_type as u32 == libc::BTRFS_SUPER_MAGIC as u32)
-    {
+    if Kind::of(file).ok() != Some(Kind::Other(libc::BTRFS_SUPER_MAGIC as u32)) {
         return;
     }
     if file.metadata().is_ok_and(|metadata| metadata.len() == 0) {

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::runtime::file_system::{Kind, Space};
 use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_store::shared_memory::{Charge, SharedMemory};
 use basalt_wire::client_address::ClientAddress;
@@ -31,7 +32,6 @@ const BODIES_PER_CLIENT_MAX: usize = 48;
 const BYTES_MAX: u64 = 16 << 30;
 /// The same, where files are memory.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// A node's spool. Clones share it.
 #[derive(Clone, Debug)]
@@ -161,10 +161,9 @@ struct SpoolFile {
 impl SpoolFile {
     fn append(&mut self, piece: &[u8]) -> io::Result<()> {
         let shared = &self.room.spool.0;
-        let space = rustix::fs::fstatvfs(&self.file)?;
-        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let free = Space::of(&self.file)?.free_bytes;
         let mut limit = shared.bytes_max.min(free.midpoint(shared.bytes.load(Relaxed)));
-        let is_in_memory = rustix::fs::fstatfs(&self.file)?.f_type == TMPFS;
+        let is_in_memory = Kind::of(&self.file)?.is_memory();
         if is_in_memory {
             limit = limit.min(MEMORY_BYTES_MAX);
         }
