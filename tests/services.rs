@@ -5,6 +5,7 @@
 
 mod cluster;
 mod events;
+mod initial_buckets;
 mod ldap;
 mod objects;
 mod outside;
@@ -55,6 +56,10 @@ pub(crate) fn run_sites(seed: u64) -> Ran {
 
 pub(crate) fn run_ldap(seed: u64) -> Ran {
     simulate(seed, ldap::run)
+}
+
+pub(crate) fn run_initial_buckets(seed: u64) -> Ran {
+    simulate(seed, initial_buckets::run)
 }
 
 /// Runs one seed. Panics if a check fails.

@@ -459,6 +459,11 @@ fn ldap_sync_continues_without_one_node() {
 }
 
 #[test]
+fn initial_buckets_are_created_without_one_node() {
+    hold("initial_buckets_are_created_without_one_node", SERVICES, services::run_initial_buckets);
+}
+
+#[test]
 fn revocations_are_finished_without_one_node() {
     hold("revocations_are_finished_without_one_node", SERVICES, pending_revocation::run);
 }

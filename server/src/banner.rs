@@ -244,6 +244,7 @@ mod tests {
                 allow_buffered: false,
                 may_be_on_root: false,
                 accepts_minio: false,
+                accepts_folders: false,
             },
         };
         let this = NodeIndex(0);

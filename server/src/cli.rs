@@ -109,7 +109,7 @@ pub struct Server {
     /// address]
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_address: Option<String>,
-    /// Accept drives on unsafe file systems (tmpfs, overlay, NFS, FUSE); for trials only
+    /// Heal lost drives onto empty directories on tmpfs or overlay, without `basalt replace`
     #[arg(long)]
     pub allow_buffered: bool,
     /// Skip the MD5 of uploads without Content-MD5, and give them a random ETag
@@ -267,8 +267,8 @@ Examples:
   On the drives of a stopped MinIO, keeping its objects, users and settings (see `basalt minio`):
     basalt server --confirm minio /mnt/drive{{1...4}}
 
-  A trial in a container, where nothing is kept:
-    basalt server --allow-buffered /tmp/data{{1...4}}
+  A trial in memory, where nothing is kept:
+    basalt server /dev/shm/data
 
 Environment (each as BASALT_NAME or MINIO_NAME; BASALT_ takes precedence):
 {variables}

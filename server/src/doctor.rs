@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use basalt_cluster::drives::{self, DriveRequirements, State};
+use basalt_cluster::drives::{self, DriveRequirements, State, Volume};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::topology::{self, Topology};
@@ -24,7 +24,7 @@ const DEFAULT_PORT: u16 = 9000;
 pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
     let paths = drive_paths(&arguments.drives, environment)?;
     let (files, machine) = (SystemFiles::of_this_machine(), machine::read());
-    let drives: Vec<_> = paths.iter().map(|path| examine(&files, path)).collect();
+    let drives: Vec<_> = paths.iter().map(|path| examine(&files, path, paths.len() == 1)).collect();
     let findings = [
         doctor::check_cpus(&machine),
         doctor::check_network(&machine),
@@ -69,7 +69,7 @@ pub(crate) fn drive_paths(
     Ok(paths.filter(|path| seen.insert(*path)).cloned().collect())
 }
 
-fn examine(files: &SystemFiles, path: &Path) -> DriveFacts {
+fn examine(files: &SystemFiles, path: &Path, is_single: bool) -> DriveFacts {
     let (mount, disks) = match fs::metadata(path) {
         Ok(found) if found.file_type().is_block_device() => {
             (None, machine::disks_behind(found.rdev()))
@@ -80,17 +80,26 @@ fn examine(files: &SystemFiles, path: &Path) -> DriveFacts {
         }
         Err(_) => (None, Vec::new()),
     };
-    DriveFacts { path: path.to_owned(), unusable: why_unusable(path), mount, disks }
+    let risk = path.is_dir().then(|| Volume::of(path).ok()?.risk()).flatten();
+    let volume =
+        risk.map(|it| Finding::new(Severity::Warning, path.display(), it.cause).advice(&it.remedy));
+    DriveFacts {
+        path: path.to_owned(),
+        unusable: why_unusable(path, is_single),
+        volume,
+        mount,
+        disks,
+    }
 }
 
-fn why_unusable(path: &Path) -> Option<Finding> {
+fn why_unusable(path: &Path, accepts_folders: bool) -> Option<Finding> {
     if let Ok(false) = path.try_exists() {
         let finding =
             Finding::new(Severity::Warning, path.display(), "it does not exist on this machine");
         return Some(finding.advice("Mount or create it, unless it is a drive of another node."));
     }
     let requirements =
-        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: true };
+        DriveRequirements { accepts_minio: true, accepts_folders, ..DriveRequirements::DEFAULT };
     let State::Refused(fault) = drives::current_state(path, requirements) else { return None };
     Some(Finding::new(Severity::Error, path.display(), fault.cause).advice(&fault.remedy))
 }

@@ -8,6 +8,7 @@ mod admission;
 pub(crate) mod bootstrap;
 mod console;
 mod drives;
+pub(crate) mod initial_buckets;
 mod layout;
 mod listener;
 mod memory;
@@ -227,6 +228,7 @@ pub fn run(
         ending: ending.clone(),
         takeover: takeover.clone(),
         probes: services::probes(&config),
+        initial_buckets: initial_buckets::find(&config),
         md5_lanes: Arc::new(SharedLanes::new(processors)),
         config,
         plan,
@@ -262,6 +264,7 @@ struct Shared {
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
+    initial_buckets: Arc<server::InitialBuckets>,
     md5_lanes: Arc<SharedLanes>,
     takeover: Option<Arc<NodeTakeover>>,
 }
@@ -404,6 +407,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());
     takeover::follow(&shared, &server, minio);
+    initial_buckets::start(&runtime, &shared, &server);
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
     drives::start_services(&runner, &server, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
@@ -460,6 +464,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     if core == CoreId(0) {
         let telling = async {
             takeover::await_serving(&shared, &runtime).await;
+            last.await_buckets().await;
             (shared.ready)(&shared.plan);
             telling.await;
         };

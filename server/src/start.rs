@@ -51,8 +51,13 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     let is_first_start = drives::is_first_start(&paths);
     let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
     check_likely_mistakes(&settings, &paths, is_first_start)?;
-    let allow_buffered = settings.allow_buffered;
-    let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio };
+    node::initial_buckets::check(&settings.environment, is_first_start)?;
+    let terms = DriveRequirements {
+        allow_buffered: settings.allow_buffered,
+        may_be_on_root: true,
+        accepts_minio,
+        accepts_folders: settings.topology.drives().count() == 1,
+    };
     let mut examination = drives::examine_with(&paths, terms)?;
     examination.drives.iter_mut().for_each(|drive| drive.file_max = file_max);
     for warning in &examination.warnings {
@@ -250,6 +255,13 @@ pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
         ),
         StartFailure::Drive { drive, error: Error::Refused { reason, remedy, .. } } => {
             CommandError::machine(format!("{drive} cannot be formatted"), reason, remedy)
+        }
+        StartFailure::Drive { drive, error: Error::Full { free_bytes, .. } } => {
+            CommandError::machine(
+                format!("{drive} cannot be formatted"),
+                format!("its volume has only {} MiB free for it", free_bytes >> 20),
+                "free or add space: each drive needs at least 40 MiB",
+            )
         }
         StartFailure::Drive { drive, error } => CommandError::machine(
             format!("{drive} cannot be formatted"),

@@ -23,6 +23,7 @@ use basalt_store::DAY_MS;
 use basalt_tests::world::clients::Shared;
 use basalt_tests::world::node::{Machine, Node};
 use basalt_tests::world::node_failure::{self, DETECTION, Failure};
+use basalt_tests::world::processes;
 use basalt_tests::world::scripted::ScriptedCluster;
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use basalt_wire::date;
@@ -250,6 +251,14 @@ impl Cluster {
             }
             Failure::Isolated { .. } | Failure::Partial => {}
         }
+    }
+
+    /// Kills `node`, or cuts its power, until [`Self::recover`].
+    pub(super) fn kill(&self, node: usize) {
+        self.faulty.set(Some(node));
+        self.faults.update(|count| count + 1);
+        processes::kill(&self.machine, &self.shared, node, self.below(2) == 0);
+        self.servers.borrow_mut().remove(&node);
     }
 
     /// How far all wall clocks have been moved.

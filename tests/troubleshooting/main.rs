@@ -30,7 +30,7 @@ const INDIRECT_CALLS: &[IndirectCall] = &[
     (
         "server/cluster/src/drives.rs:examine_with",
         &[
-            "server/cluster/src/drives.rs:file_system",
+            "server/cluster/src/drives/volume.rs:warning",
             "server/cluster/src/drives/contents.rs:warning",
         ],
     ),

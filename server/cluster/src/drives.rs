@@ -1,8 +1,8 @@
 //! Examines drive directories and block devices ([`device`]) before any drive is opened or written.
 //!
 //! Invariants: this module writes nothing into a directory (a first start creates missing ones,
-//! durably). A non-empty directory without a Basalt drive is rejected and never formatted, as is an
-//! unmounted mount point ([`mounts`]).
+//! durably). A directory with foreign data and no Basalt drive is rejected and never formatted, as
+//! is an unmounted mount point ([`mounts`]).
 //!
 //! A layout error (a duplicate directory, a drive used by another process) fails every start. A
 //! fault of one drive fails only a first start: later, the node decides whether the other drives
@@ -10,6 +10,7 @@
 
 mod contents;
 pub mod device;
+pub mod folders;
 pub mod hung;
 pub(crate) mod label;
 pub mod location;
@@ -17,6 +18,7 @@ mod marker;
 mod mounts;
 mod notice;
 pub mod unmounted;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,6 +30,7 @@ use std::path::{Path, PathBuf};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::drive::announced_bytes;
+use basalt_engine::runtime::file_system::{Space, sync_directory};
 use basalt_engine::runtime::files::{capacity_bytes, further_files};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use rustix::fs::Access;
@@ -38,6 +41,7 @@ use device::Device;
 pub use label::Label;
 pub use marker::Loss;
 pub(crate) use notice::FILE as NOTICE_FILE;
+pub use volume::Volume;
 
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
@@ -97,7 +101,7 @@ pub struct Drive {
 /// The requirements on a drive directory, fixed while the node runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DriveRequirements {
-    /// The operator accepts file systems that are not fit for data.
+    /// An empty directory on an ephemeral [`Volume`] may replace a drive without `basalt replace`.
     pub allow_buffered: bool,
     /// A blank directory on the root file system may become a drive. Where drives have file systems
     /// of their own it is a mount point without its mount, and filling it would put a drive's data
@@ -105,6 +109,17 @@ pub struct DriveRequirements {
     pub may_be_on_root: bool,
     /// A directory with MinIO's files counts as blank, although it is not taken over yet.
     pub accepts_minio: bool,
+    /// Empty [`folders`] stand for buckets, because this is the deployment's only drive.
+    pub accepts_folders: bool,
+}
+
+impl DriveRequirements {
+    pub const DEFAULT: Self = Self {
+        allow_buffered: false,
+        may_be_on_root: true,
+        accepts_minio: false,
+        accepts_folders: false,
+    };
 }
 
 /// The operator's limit for each data file.
@@ -132,8 +147,7 @@ pub fn current_state(path: &Path, terms: DriveRequirements) -> State {
             return Device::open(path)?.contents();
         }
         let directory = Directory::open(path)?;
-        directory.file_system(terms)?;
-        let state = Contents::of(path)?.accepting_minio(terms.accepts_minio).state()?;
+        let state = Contents::of(path)?.on_terms(terms).state()?;
         let unmounted = state == State::Blank && !terms.may_be_on_root;
         if unmounted && directory.device == root_device() {
             return Err(not_mounted());
@@ -185,10 +199,7 @@ pub struct Examination {
 /// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
 /// would be taken for its replacement.
 pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, CommandError> {
-    examine_with(
-        paths,
-        DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio: false },
-    )
+    examine_with(paths, DriveRequirements { allow_buffered, ..DriveRequirements::DEFAULT })
 }
 
 /// Describes directories that MinIO may be using. Creates and locks nothing.
@@ -199,7 +210,8 @@ pub fn describe_in_use(
     let opened: Vec<_> =
         paths.iter().map(|path| Directory::open(path).map(Place::Directory)).collect();
     check_distinct(paths, &opened)?;
-    let terms = DriveRequirements { allow_buffered, may_be_on_root: true, accepts_minio: true };
+    let terms =
+        DriveRequirements { allow_buffered, accepts_minio: true, ..DriveRequirements::DEFAULT };
     let describe = |path: &PathBuf| {
         let device = fs::metadata(path).map_or(0, |found| found.dev());
         Drive::new(path, current_state(path, terms), device, terms)
@@ -243,10 +255,10 @@ pub fn examine_with(
                 Ok(None)
             }
             Place::Directory(directory) => {
-                let warning = directory.file_system(terms)?;
-                let contents = Contents::of(path)?.accepting_minio(terms.accepts_minio);
+                let volume = Volume::of(path).map_err(|error| unreadable(path, &error))?;
+                let contents = Contents::of(path)?.on_terms(terms);
                 (drive.state, drive.device) = (contents.state()?, directory.device);
-                warnings.extend(warning.into_iter().chain(contents.warning()));
+                warnings.extend(volume.warning(path).into_iter().chain(contents.warning()));
                 Ok(Some(directory))
             }
         });
@@ -319,32 +331,6 @@ impl Directory {
             return Err(Fault::new("it is the root directory", "use a dedicated directory"));
         }
         Ok(Self { path: path.to_path_buf(), file, device, inode })
-    }
-
-    /// Refuses a file system that is not fit for data, or returns a warning about it.
-    fn file_system(&self, terms: DriveRequirements) -> Result<Option<String>, Fault> {
-        let path = self.path.display();
-        let magic = rustix::fs::fstatfs(&self.file)
-            .map_err(|error| unreadable(&self.path, &error.into()))?
-            .f_type;
-        // The field is signed on some platforms; a magic number has 32 bits.
-        match FileSystemSupport::of(magic as u32) {
-            FileSystemSupport::Proven => Ok(None),
-            FileSystemSupport::Unproven => Ok(Some(format!(
-                "{path}: releases are tested on XFS and ext4, not on file system type {magic:#x}"
-            ))),
-            FileSystemSupport::Unfit(name) if terms.allow_buffered => Ok(Some(format!(
-                "--allow-buffered: {path} is on {name} and may lose acknowledged data; for a trial \
-                 only"
-            ))),
-            FileSystemSupport::Unfit(name) => Err(Fault::new(
-                format!(
-                    "it is on {name}, which lacks the durability or direct I/O that a drive needs"
-                ),
-                "use a directory on XFS or ext4 (in a container: a mounted volume); \
-                 --allow-buffered accepts it for a trial",
-            )),
-        }
     }
 
     /// False where the file system knows no such lock; the data file is locked as well.
@@ -456,33 +442,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    File::open(parent)?.sync_all()
-}
-
-/// How suitable a file system type is for a drive.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum FileSystemSupport {
-    Proven,
-    Unproven,
-    /// Loses data on power loss, or has no direct I/O.
-    Unfit(&'static str),
-}
-
-impl FileSystemSupport {
-    /// By the magic number of statfs(2).
-    fn of(magic: u32) -> Self {
-        match magic {
-            0x5846_5342 | 0xef53 => Self::Proven,
-            0x0102_1994 => Self::Unfit("tmpfs (memory)"),
-            0x8584_58f6 => Self::Unfit("ramfs (memory)"),
-            0x794c_7630 => Self::Unfit("overlayfs (a container's own layer)"),
-            0x6969 => Self::Unfit("NFS"),
-            0xff53_4d42 | 0xfe53_4d42 | 0x517b => Self::Unfit("SMB"),
-            0x0102_1997 => Self::Unfit("9p"),
-            0x6573_5546 => Self::Unfit("FUSE"),
-            _ => Self::Unproven,
-        }
-    }
+    sync_directory(parent)
 }
 
 /// The process that holds a flock on the file, from the text of /proc/locks.
@@ -578,8 +538,8 @@ fn share_space(drives: &mut [Drive]) {
             .flat_map(fs::metadata)
             .map(|file| file.len().min(file.blocks() * 512))
             .sum();
-        let free =
-            rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);
+        let space = File::open(&drive.path).and_then(|directory| Space::of(&directory));
+        let free = space.map_or(0, |space| space.free_bytes);
         drive.space_bytes = announced_bytes(capacity_bytes(held, free, drive.sharing));
     }
 }

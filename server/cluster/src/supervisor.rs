@@ -75,6 +75,11 @@ pub trait DriveLocation: 'static {
     fn bytes_without_minio(&self) -> impl Future<Output = Option<u64>> {
         std::future::ready(None)
     }
+
+    /// Whether the space that a drive reserves here is memory.
+    fn is_in_memory(&self) -> impl Future<Output = bool> {
+        std::future::ready(false)
+    }
 }
 
 /// The size parameters of a drive.

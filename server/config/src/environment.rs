@@ -53,6 +53,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("STORAGE_CLASS_STANDARD", "Parity of STANDARD, such as EC:4"),
     ("STORAGE_CLASS_RRS", "Parity of REDUCED_REDUNDANCY, such as EC:2"),
     ("ALLOW_BUFFERED", "`on` or `off`; see --allow-buffered"),
+    ("DEFAULT_BUCKETS", "Buckets to create at each start, as NAME[:POLICY],…"),
     ("CONFIRM", "See --confirm"),
     ("ACCEPT", "See --accept"),
     ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),

@@ -14,6 +14,7 @@ mod browsers;
 pub(crate) mod connection;
 mod cors;
 mod freeze;
+mod initial_buckets;
 mod keep_alive;
 mod router;
 mod takeover;
@@ -52,6 +53,7 @@ use futures_util::future::join;
 use crate::console_endpoint::ConsoleEndpoint;
 use crate::sts::TokenService;
 
+pub use initial_buckets::InitialBuckets;
 pub use wiring::{NodeServices, ServerSettings};
 
 /// The S3 endpoint of one core. Clones share it.
@@ -90,6 +92,7 @@ struct Inner {
     freeze: freeze::FreezeGate,
     /// Set if the deployment was taken over from MinIO.
     takeover: OnceCell<Arc<Gate>>,
+    awaited_buckets: RefCell<Option<initial_buckets::Awaited>>,
 }
 
 impl Server {

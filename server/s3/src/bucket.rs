@@ -5,6 +5,7 @@ mod configuration;
 mod defaults;
 mod encryption;
 pub mod imported;
+pub mod initial;
 pub mod lifecycle;
 mod list_metadata;
 pub(crate) mod list_objects;

@@ -238,6 +238,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
                 allow_buffered: false,
                 may_be_on_root: false,
                 accepts_minio: false,
+                accepts_folders: false,
             },
         })
         .collect();

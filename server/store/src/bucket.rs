@@ -24,6 +24,7 @@ use basalt_engine::record::Record;
 use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, OperationId};
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use crate::api::ListVersions;
@@ -245,6 +246,18 @@ impl Buckets {
         lock: Option<Lock>,
         is_versioned: bool,
     ) -> LocalBoxFuture<'a, Result<Bucket>> {
+        self.create_with_policy(name, lock, is_versioned, None)
+    }
+
+    /// As [`Self::create_versioned`]. The policy is stored first, so that the bucket never exists
+    /// without it. An interrupted call may leave a policy record that nothing refers to.
+    pub fn create_with_policy<'a>(
+        &'a self,
+        name: &'a str,
+        lock: Option<Lock>,
+        is_versioned: bool,
+        policy: Option<Bytes>,
+    ) -> LocalBoxFuture<'a, Result<Bucket>> {
         Box::pin(async move {
             if lock.is_some() {
                 self.sets().require(Feature::OBJECT_LOCK).await?;
@@ -283,8 +296,17 @@ impl Buckets {
                 replication: None,
                 encryption: None,
             };
+            if let Some(policy) = &policy {
+                self.write_first_policy(incarnation, policy.clone()).await?;
+            }
             match self.registers().write_bucket(name, &value, &before).await {
                 Ok(_) => Ok(value.bucket(name)),
+                Err(Error::Conflict) if policy.is_some() => {
+                    if self.get(name).await?.incarnation != incarnation {
+                        self.remove_settings(incarnation).await?;
+                    }
+                    Err(Error::BucketExists)
+                }
                 Err(Error::Conflict) => Err(Error::BucketExists),
                 Err(error) => Err(error),
             }

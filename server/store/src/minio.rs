@@ -243,6 +243,11 @@ impl Minio {
         self.update(&format!("{BUCKETS}{name}"), |was| Ok(is_emptied || was == Some(true))).await
     }
 
+    /// Whether MinIO had a bucket of this name, even if it was deleted since.
+    pub async fn was_imported(&self, bucket: &str) -> Result<bool> {
+        Ok(self.values().get(&format!("{BUCKETS}{bucket}")).await?.is_some())
+    }
+
     pub async fn was_emptied(&self, bucket: &str) -> Result<bool> {
         let name = format!("{BUCKETS}{bucket}");
         self.values().get(&name).await?.map_or(Ok(false), |bytes| from_json(&name, &bytes))

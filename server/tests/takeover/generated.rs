@@ -267,6 +267,23 @@ fn a_new_node_reads_minios_files_and_later_replaces_the_pool() {
     read_all(cluster);
 }
 
+#[test]
+fn only_a_new_folder_becomes_a_bucket() {
+    let mut generator = generate(testing::layout(&[(1, 1)]));
+    generator.bucket("unused");
+    let cluster = &mut cluster_of(&generator);
+    let status =
+        |cluster: &Cluster, method, bucket| cluster.call(&Request::new(method, bucket, "")).status;
+    cluster.serve(CONFIRM);
+    assert_eq!(status(cluster, "DELETE", "unused"), 204);
+    cluster.stop_all();
+
+    fs::create_dir(cluster.path("data/d1/events")).unwrap();
+    cluster.serve(&[]);
+    assert_eq!(["events", "unused"].map(|bucket| status(cluster, "HEAD", bucket)), [200, 404]);
+    assert!(cluster.path("data/d1/unused").is_dir(), "a revert needs it");
+}
+
 struct Mount(PathBuf);
 
 impl Drop for Mount {

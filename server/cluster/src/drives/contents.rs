@@ -13,7 +13,10 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
-use super::{DATA_FILE, Fault, REPLACE_MARKER_FILE, State, mounts, notice, unreadable};
+use super::folders::is_empty_folder;
+use super::{
+    DATA_FILE, DriveRequirements, Fault, REPLACE_MARKER_FILE, State, mounts, notice, unreadable,
+};
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
 
@@ -29,6 +32,8 @@ pub(super) struct Contents<'a> {
     further: Option<String>,
     /// Names that are not ours, in order.
     strays: Vec<String>,
+    /// The empty folders that stand for buckets, in order.
+    pub(super) folders: Vec<String>,
 }
 
 impl<'a> Contents<'a> {
@@ -40,6 +45,7 @@ impl<'a> Contents<'a> {
             accepts_minio: false,
             further: None,
             strays: Vec::new(),
+            folders: Vec::new(),
         };
         for entry in fs::read_dir(directory).map_err(unreadable)? {
             let entry = entry.map_err(unreadable)?;
@@ -62,8 +68,17 @@ impl<'a> Contents<'a> {
         Ok(contents)
     }
 
-    pub(super) fn accepting_minio(self, accepts_minio: bool) -> Self {
-        Self { accepts_minio: self.accepts_minio || accepts_minio, ..self }
+    pub(super) fn on_terms(mut self, terms: DriveRequirements) -> Self {
+        self.accepts_minio |= terms.accepts_minio;
+        if terms.accepts_folders {
+            let is_folder = |name: &mut String| {
+                name != MINIO_DIRECTORY
+                    && !is_reserved(name)
+                    && is_empty_folder(self.directory, name)
+            };
+            self.folders = self.strays.extract_if(.., is_folder).collect();
+        }
+        self
     }
 
     fn holds_minio(&self) -> bool {

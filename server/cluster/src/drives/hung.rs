@@ -77,8 +77,7 @@ pub(super) fn probe(path: &Path, report: impl FnOnce(State) + Send + 'static) {
     }
     let probed = path.to_owned();
     let read = move || {
-        let terms =
-            DriveRequirements { allow_buffered: true, may_be_on_root: true, accepts_minio: true };
+        let terms = DriveRequirements { accepts_minio: true, ..DriveRequirements::DEFAULT };
         let state = current_state(&probed, terms);
         drop(Marker::read(&probed));
         if state == State::Ours {

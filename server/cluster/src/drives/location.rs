@@ -3,7 +3,7 @@
 //! checked on each use, because a replacement drive may be of the other kind.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use basalt_engine::units::{BlockCount, DriveIndex};
 use futures_util::future::{Either, join_all, select};
 
 use super::device::{self, Device};
+use super::volume::{Volume, probably_unmounted};
 use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice};
 use crate::drives;
 use crate::format::{Identity, LocationContents};
@@ -41,6 +42,8 @@ pub struct LocalDriveLocation {
     lock: RefCell<Option<File>>,
     /// The drive that was opened here last had a file system of its own.
     was_mounted: Cell<bool>,
+    /// That drive was on an ephemeral volume.
+    was_ephemeral: Cell<bool>,
     /// The other path at which this position's drive was last found.
     moved_to: RefCell<Option<PathBuf>>,
     is_takeover: Cell<bool>,
@@ -53,16 +56,17 @@ impl LocalDriveLocation {
             place,
             lock: RefCell::new(None),
             was_mounted: Cell::new(false),
+            was_ephemeral: Cell::new(false),
             moved_to: RefCell::new(None),
             is_takeover: Cell::new(false),
         }
     }
 
-    /// As [`DriveLocation::look`], but a location that hangs is unusable. So is an empty one that hung
-    /// at the start: it has missed the checks that precede the formatting of a new set.
+    /// The contents for the planning of a start. A location that hangs is unusable. So is an empty one that
+    /// hung at the start: it has missed the checks that precede the formatting of a new set.
     pub async fn look_with_timeout(&self) -> LocationContents {
         let timeout = std::pin::pin!(self.runtime.sleep(LOOK_TIMEOUT));
-        if let Either::Left((contents, _)) = select(Box::pin(self.look()), timeout).await {
+        if let Either::Left((contents, _)) = select(Box::pin(self.contents()), timeout).await {
             return match contents {
                 LocationContents::Blank if hung::was_hung(&self.place) => {
                     LocationContents::Unusable(
@@ -74,6 +78,69 @@ impl LocalDriveLocation {
         }
         hung::probe(&self.place.path, drop);
         LocationContents::Unusable(hung::fault().to_string())
+    }
+
+    async fn contents(&self) -> LocationContents {
+        if hung::is_hung(&self.place.path) {
+            return LocationContents::Unusable(hung::fault().to_string());
+        }
+        let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
+        let look = move |path: &Path| {
+            let state = drives::current_state(path, terms);
+            Ok((state, was_mounted && path.is_dir() && !mounts::is_mounted(path)))
+        };
+        match self.ask(look).await {
+            Err(error) => return LocationContents::Unusable(error.to_string()),
+            Ok((State::Refused(fault), _)) => return LocationContents::Unusable(fault.to_string()),
+            Ok((State::Blank, true)) => {
+                return LocationContents::Unusable(
+                    "it is not mounted any more; mount it".to_owned(),
+                );
+            }
+            Ok((State::Blank, false)) => return LocationContents::Blank,
+            Ok((State::Ours, _)) => {}
+        }
+        let is_device = self.is_device().await;
+        let opened = match is_device.clone() {
+            Ok(true) => self.open_device().await,
+            Ok(false) => self.open_file().await,
+            Err(error) => Err(error),
+        };
+        let has_further = opened.as_ref().is_ok_and(|storage| storage.file_count() > 1);
+        let copies = match opened {
+            Ok(storage) => Copies::read(&storage).await,
+            Err(error) => Err(error),
+        };
+        let copies = match copies {
+            Ok(copies) => copies,
+            Err(error) => return LocationContents::Unusable(error.to_string()),
+        };
+        match copies.chosen() {
+            Some(superblock) => LocationContents::Ours(Identity {
+                drive: superblock.drive,
+                deployment: superblock.deployment,
+                set: superblock.set,
+                position: DriveIndex(superblock.position),
+                sets: superblock.sets,
+                forming: superblock.forming,
+                map: superblock.map.clone(),
+            }),
+            None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
+                Ok(()) if copies.is_blank() => LocationContents::Blank,
+                _ => LocationContents::Unusable(format!(
+                    "the device has no valid superblock. Empty it to have the drive healed from \
+                     the others: {}",
+                    device::wipe_command(&self.place.path)
+                )),
+            },
+            // A format that a power cut interrupted before anything was there to lose.
+            None if copies.is_blank() && !has_further => LocationContents::Blank,
+            None => LocationContents::Unusable(format!(
+                "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
+                 Keep that file. If the rest of its erasure set is healthy, a new drive at this \
+                 path is healed from the others (docs/runbooks/replace-a-drive.md)"
+            )),
+        }
     }
 
     fn growth(&self) -> Growth {
@@ -217,6 +284,10 @@ impl DriveLocation for LocalDriveLocation {
         Some(self.ask(measure).await.ok()??.total_bytes)
     }
 
+    async fn is_in_memory(&self) -> bool {
+        self.ask(|path| Ok(volume_at(path))).await == Ok(Some(Volume::Memory))
+    }
+
     fn write_format_notice(&self) {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         let drive = self.name();
@@ -228,66 +299,18 @@ impl DriveLocation for LocalDriveLocation {
         });
     }
 
+    /// An empty directory on an ephemeral volume can found a deployment or a pool, but it replaces
+    /// a drive only with the operator's consent, or if that drive was ephemeral too.
     async fn look(&self) -> LocationContents {
-        if hung::is_hung(&self.place.path) {
-            return LocationContents::Unusable(hung::fault().to_string());
+        let contents = self.contents().await;
+        let may_be_ephemeral = self.place.terms.allow_buffered || self.was_ephemeral.get();
+        if contents != LocationContents::Blank || may_be_ephemeral {
+            return contents;
         }
-        let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
-        let look = move |path: &Path| {
-            let state = drives::current_state(path, terms);
-            Ok((state, was_mounted && path.is_dir() && !mounts::is_mounted(path)))
-        };
-        match self.ask(look).await {
-            Err(error) => return LocationContents::Unusable(error.to_string()),
-            Ok((State::Refused(fault), _)) => return LocationContents::Unusable(fault.to_string()),
-            Ok((State::Blank, true)) => {
-                return LocationContents::Unusable(
-                    "it is not mounted any more; mount it".to_owned(),
-                );
-            }
-            Ok((State::Blank, false)) => return LocationContents::Blank,
-            Ok((State::Ours, _)) => {}
-        }
-        let is_device = self.is_device().await;
-        let opened = match is_device.clone() {
-            Ok(true) => self.open_device().await,
-            Ok(false) => self.open_file().await,
-            Err(error) => Err(error),
-        };
-        let has_further = opened.as_ref().is_ok_and(|storage| storage.file_count() > 1);
-        let copies = match opened {
-            Ok(storage) => Copies::read(&storage).await,
-            Err(error) => Err(error),
-        };
-        let copies = match copies {
-            Ok(copies) => copies,
-            Err(error) => return LocationContents::Unusable(error.to_string()),
-        };
-        match copies.chosen() {
-            Some(superblock) => LocationContents::Ours(Identity {
-                drive: superblock.drive,
-                deployment: superblock.deployment,
-                set: superblock.set,
-                position: DriveIndex(superblock.position),
-                sets: superblock.sets,
-                forming: superblock.forming,
-                map: superblock.map.clone(),
-            }),
-            None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
-                Ok(()) if copies.is_blank() => LocationContents::Blank,
-                _ => LocationContents::Unusable(format!(
-                    "the device has no valid superblock. Empty it to have the drive healed from \
-                     the others: {}",
-                    device::wipe_command(&self.place.path)
-                )),
-            },
-            // A format that a power cut interrupted before anything was there to lose.
-            None if copies.is_blank() && !has_further => LocationContents::Blank,
-            None => LocationContents::Unusable(format!(
-                "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 Keep that file. If the rest of its erasure set is healthy, a new drive at this \
-                 path is healed from the others (docs/runbooks/replace-a-drive.md)"
-            )),
+        match self.ask(|path| Ok(is_ephemeral(path) && Loss::marked_at(path).is_none())).await {
+            Ok(false) => contents,
+            Ok(true) => LocationContents::Unusable(probably_unmounted().to_string()),
+            Err(error) => LocationContents::Unusable(error.to_string()),
         }
     }
 
@@ -297,6 +320,7 @@ impl DriveLocation for LocalDriveLocation {
         }
         let storage = self.open_file().await?;
         self.was_mounted.set(self.ask(|path| Ok(mounts::is_mounted(path))).await?);
+        self.was_ephemeral.set(self.ask(|path| Ok(is_ephemeral(path))).await?);
         self.note_use();
         Ok(storage)
     }
@@ -348,8 +372,20 @@ fn note_use(path: &Path) {
 fn lock_directory(path: &Path) -> Result<File, Error> {
     let directory = File::open(path)
         .map_err(|error| refused(path, format!("cannot be opened: {error}"), "Check the drive"))?;
-    directory.try_lock().map_err(|_| Error::InUse { path: path.to_path_buf() })?;
-    Ok(directory)
+    match directory.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(Error::InUse { path: path.to_path_buf() }),
+        // Some file systems cannot lock a directory. The data file is locked as well.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(directory),
+    }
+}
+
+/// `None` for a block device, whose node is on a tmpfs.
+fn volume_at(path: &Path) -> Option<Volume> {
+    path.is_dir().then(|| Volume::of(path).ok()).flatten()
+}
+
+fn is_ephemeral(path: &Path) -> bool {
+    volume_at(path).is_some_and(Volume::is_ephemeral)
 }
 
 /// Only a takeover formats a directory with MinIO's files, and not, for example, an added pool.

@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use basalt_engine::runtime::file_system::sync_directory;
+
 use super::device::{Device, is_device_path};
 use super::{Fault, REPLACE_MARKER_FILE};
 use crate::lost_set::CONSENT_LIFETIME;
@@ -46,7 +48,7 @@ impl Loss {
         let mut file = File::create(directory.join(REPLACE_MARKER_FILE))?;
         file.write_all(self.file_text().as_bytes())?;
         file.sync_all()?;
-        File::open(directory)?.sync_all()
+        sync_directory(directory)
     }
 
     fn file_text(self) -> &'static str {

@@ -7,11 +7,12 @@
 //! used.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::file_system::sync_directory;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 const LIST: &str = "/etc/fstab";
@@ -84,7 +85,7 @@ pub(crate) fn remember(directory: &Path) -> io::Result<()> {
         directory.display()
     )?;
     file.sync_all()?;
-    File::open(note.parent().unwrap_or(Path::new("/")))?.sync_all()
+    sync_directory(note.parent().unwrap_or(Path::new("/")))
 }
 
 fn note_beside(directory: &Path) -> PathBuf {
@@ -92,16 +93,17 @@ fn note_beside(directory: &Path) -> PathBuf {
     directory.with_file_name(format!(".basalt-mounted-{name}"))
 }
 
-/// Whether a file system, or a part of one, is mounted at the directory itself.
+/// Whether a file system, or a part of one, is mounted at the directory itself. If the kernel does
+/// not say, the directory is not taken for a mount point without its mount.
 pub(crate) fn is_mounted(directory: &Path) -> bool {
-    let mount_root = StatxAttributes::MOUNT_ROOT;
-    match statx(CWD, directory, AtFlags::empty(), StatxFlags::empty()) {
-        Ok(found) if found.stx_attributes_mask.contains(mount_root) => {
-            found.stx_attributes.contains(mount_root)
-        }
-        // The kernel does not say: then it is not taken for a mount point without its mount.
-        _ => true,
-    }
+    is_mount_root(directory).unwrap_or(true)
+}
+
+/// As [`is_mounted`], but `None` if the kernel does not say.
+pub(super) fn is_mount_root(directory: &Path) -> Option<bool> {
+    let found = statx(CWD, directory, AtFlags::empty(), StatxFlags::empty()).ok()?;
+    let root = StatxAttributes::MOUNT_ROOT;
+    found.stx_attributes_mask.contains(root).then(|| found.stx_attributes.contains(root))
 }
 
 /// Where the list has file systems mounted at the start of the system.

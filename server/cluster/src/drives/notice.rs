@@ -9,6 +9,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+use basalt_engine::runtime::file_system::sync_directory;
+
 use super::DATA_FILE;
 
 pub(crate) const FILE: &str = "basalt.data-holds-your-objects.txt";
@@ -33,7 +35,7 @@ pub(crate) fn ensure_notice(directory: &Path) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(TEXT.as_bytes())?;
     file.sync_all()?;
-    File::open(directory)?.sync_all()?;
+    sync_directory(directory)?;
     match std::fs::remove_file(former) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

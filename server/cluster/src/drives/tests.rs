@@ -2,9 +2,8 @@ use std::os::unix::fs::symlink;
 
 use super::*;
 
-/// The file system under the tests may be any, so these allow all.
 fn examined(paths: &[PathBuf]) -> Result<Examination, CommandError> {
-    examine(paths, true)
+    examine(paths, false)
 }
 
 fn states(examination: &Examination) -> Vec<State> {
@@ -144,34 +143,55 @@ fn the_holder_of_a_lock() {
 }
 
 #[test]
-fn memory_is_refused_unless_allowed() {
+fn memory_is_accepted_with_a_warning() {
     let place = tempfile::tempdir_in("/dev/shm").unwrap();
-    let paths = [place.path().join("d1")];
-    let refused = examine(&paths, false).err().unwrap();
-    assert!(refused.cause.contains("tmpfs"), "{refused}");
-    assert!(refused.remedy.contains("--allow-buffered"), "{refused}");
-    let allowed = examine(&paths, true).unwrap();
-    assert_eq!(allowed.drives[0].state, State::Blank);
-    assert!(allowed.warnings[0].contains("--allow-buffered"), "{:?}", allowed.warnings);
-    let strict =
-        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: false };
-    assert!(fault_of(&current_state(&paths[0], strict)).cause.contains("tmpfs"));
-    assert_eq!(current_state(&paths[0], allowed.drives[0].terms), State::Blank);
+    let found = examine(&[place.path().join("d1")], false).unwrap();
+    assert_eq!(states(&found), [State::Blank]);
+    assert!(found.warnings[0].contains("lost at a reboot"), "{:?}", found.warnings);
+}
+
+const SINGLE: DriveRequirements =
+    DriveRequirements { accepts_folders: true, ..DriveRequirements::DEFAULT };
+
+#[test]
+fn only_a_single_drive_may_have_empty_folders() {
+    let place = tempfile::tempdir().unwrap();
+    let paths = [place.path().to_owned()];
+    for name in ["logs", "events", "lost+found"] {
+        fs::create_dir(place.path().join(name)).unwrap();
+    }
+    assert!(examined(&paths).err().unwrap().cause.contains("\"events\" and 1 more"));
+    let found = examine_with(&paths, SINGLE).unwrap();
+    assert_eq!(states(&found), [State::Blank]);
+    assert_eq!(folders::list(&found.drives[0]), ["events", "logs"]);
+
+    fs::write(place.path().join("logs/late"), b"precious").unwrap();
+    assert!(folders::remove(place.path(), "logs").is_err());
+    assert_eq!(fs::read(place.path().join("logs/late")).unwrap(), b"precious");
 }
 
 #[test]
-fn file_systems_by_their_magic_number() {
-    assert_eq!(FileSystemSupport::of(0x5846_5342), FileSystemSupport::Proven);
-    assert_eq!(FileSystemSupport::of(0xef53), FileSystemSupport::Proven);
-    for magic in [0x0102_1994, 0x6969, 0x794c_7630, 0x6573_5546] {
-        assert!(matches!(FileSystemSupport::of(magic), FileSystemSupport::Unfit(_)), "{magic:#x}");
+fn other_folders_keep_a_single_drive_from_being_formatted() {
+    let elsewhere = tempfile::tempdir().unwrap();
+    type Make<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+    let makers: [Make<'_>; 5] = [
+        &|drive| fs::write(drive.join("events/.keep"), b""),
+        &|drive| fs::create_dir(drive.join("events/below")),
+        &|drive| symlink(elsewhere.path(), drive.join("link")),
+        &|drive| fs::create_dir(drive.join(DATA_FILE)),
+        &|drive| fs::create_dir(drive.join(".minio.sys")),
+    ];
+    for (index, make) in makers.iter().enumerate() {
+        let place = tempfile::tempdir().unwrap();
+        fs::create_dir(place.path().join("events")).unwrap();
+        assert_eq!(current_state(place.path(), SINGLE), State::Blank);
+        make(place.path()).unwrap();
+        assert!(matches!(current_state(place.path(), SINGLE), State::Refused(_)), "{index}");
     }
-    assert_eq!(FileSystemSupport::of(0x9123_683e), FileSystemSupport::Unproven);
 }
 
 fn drive(path: &str, state: State, device: u64) -> Drive {
-    let terms =
-        DriveRequirements { allow_buffered: false, may_be_on_root: true, accepts_minio: false };
+    let terms = DriveRequirements::DEFAULT;
     Drive::new(Path::new(path), state, device, terms)
 }
 
@@ -210,8 +230,7 @@ fn where_drives_are_now_tells_where_they_may_be_later() {
 fn a_look_makes_nothing_and_minds_the_mount() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("d1");
-    let terms =
-        DriveRequirements { allow_buffered: true, may_be_on_root: true, accepts_minio: false };
+    let terms = DriveRequirements::DEFAULT;
     assert!(fault_of(&current_state(&path, terms)).cause.contains("cannot be read"));
     assert!(!path.exists());
     fs::create_dir(&path).unwrap();

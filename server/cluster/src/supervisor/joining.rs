@@ -13,13 +13,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, FormatOptions, Peers};
+use basalt_engine::drive::{Drive, FormatOptions, Peers, segment_length};
 use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::DriveId;
+use basalt_engine::units::{BlockCount, DriveId};
 use basalt_store::Store;
 use basalt_store::membership::QuorumCount;
 use basalt_store::membership::other_drives::OtherDrives;
@@ -29,6 +29,10 @@ use super::replacement::{self, EmptyLocation};
 use super::rollback::Freshness;
 use super::{DriveLocation, DriveSupervisor};
 use crate::format::Identity;
+
+/// A larger drive in memory gets the segments and journal of this size, so that it reserves little.
+const MEMORY_LAYOUT_BYTES: u64 = 512 << 20;
+const MEMORY_JOURNAL: BlockCount = BlockCount(16 << 20 >> 12);
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Reopens the drive at this location, or has it join its set.
@@ -206,6 +210,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let now = basalt_engine::seam::Storage::geometry(&storage).length_max.bytes();
         let later = self.location.bytes_without_minio().await;
         let grown = later.map(|later| basalt_store::minio::space::segment_length(now, later));
+        let is_capped =
+            later.is_none() && now > MEMORY_LAYOUT_BYTES && self.location.is_in_memory().await;
+        let capped = is_capped.then(|| segment_length(MEMORY_LAYOUT_BYTES));
         let format = FormatOptions {
             drive,
             deployment: self.deployment,
@@ -217,8 +224,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 true => level.max(FeatureLevel::Migrations),
                 false => level,
             },
-            journal_blocks: self.sizes.journal_blocks,
-            segment_blocks: self.sizes.segment_blocks.or(grown),
+            journal_blocks: self.sizes.journal_blocks.or(is_capped.then_some(MEMORY_JOURNAL)),
+            segment_blocks: self.sizes.segment_blocks.or(grown).or(capped),
         };
         Drive::format(&self.runtime, &storage, &format).await
     }

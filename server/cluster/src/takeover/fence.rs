@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use basalt_config::error::CommandError;
+use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::runtime::files::further_files;
 use basalt_minio::format::{self, Format};
 
@@ -50,7 +51,7 @@ pub(super) fn set_fenced(directory: &Path, is_fenced: bool) -> io::Result<()> {
     if Format::parse(&old).map_err(io::Error::other)?.is_fenced == is_fenced {
         if_present(fs::remove_file(system.join(NEW_FORMAT_NAME)))?;
         // An interrupted attempt may have renamed the file without flushing the directory.
-        return File::open(system)?.sync_all();
+        return sync_directory(&system);
     }
     let new = if is_fenced { format::fence(&old) } else { format::unfence(&old) };
     let (new, like) = (new.map_err(io::Error::other)?, fs::metadata(&path)?);
@@ -125,9 +126,9 @@ fn give_back(directory: &Path, marker: &Marker) -> io::Result<()> {
     for name in [NOTICE_FILE, REPLACE_MARKER_FILE, NEW_MARKER_FILE] {
         if_present(fs::remove_file(directory.join(name)))?;
     }
-    File::open(directory)?.sync_all()?;
+    sync_directory(directory)?;
     fs::remove_file(directory.join(MARKER_FILE))?;
-    File::open(directory)?.sync_all()
+    sync_directory(directory)
 }
 
 /// Takes the lock that a server holds while it uses the drive.

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
+use basalt_engine::runtime::file_system::sync_directory;
 use serde::{Deserialize, Serialize};
 
 use super::description::Description;
@@ -93,7 +94,7 @@ pub(super) fn replace_file(
     }
     file.sync_all()?;
     fs::rename(temporary, directory.join(name))?;
-    File::open(directory)?.sync_all()
+    sync_directory(directory)
 }
 
 /// Turns the error for a path that does not exist into `None`.

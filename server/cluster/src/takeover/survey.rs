@@ -101,7 +101,7 @@ pub(super) fn examine(drive: &Drive, is_takeover: bool) -> Found {
     }
 }
 
-fn examine_directory(Drive { path, sharing, .. }: &Drive) -> io::Result<Found> {
+fn examine_directory(drive @ Drive { path, sharing, .. }: &Drive) -> io::Result<Found> {
     if Marker::read(path)?.is_some_and(|marker| marker.stage.is_irreversible()) {
         return Ok(Found::unusable(
             "it was taken over before and conversion has started, so MinIO's files are incomplete",
@@ -110,7 +110,9 @@ fn examine_directory(Drive { path, sharing, .. }: &Drive) -> io::Result<Found> {
     }
     let buckets = buckets(path)?;
     let Some(format) = fence::read_format(path)? else {
-        return Ok(match buckets.is_empty() && !fence::has_system_objects(path) {
+        let folders = drives::folders::list(drive);
+        let has_buckets = buckets.iter().any(|name| folders.binary_search(name).is_err());
+        return Ok(match !has_buckets && !fence::has_system_objects(path) {
             true => Found::Blank,
             false => Found::unreadable(&format!("it has data, but no {FORMAT_FILE}")),
         });

@@ -30,6 +30,7 @@ use http::header::{
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 
+use super::initial_buckets::hide_absence;
 use super::{Server, browsers, cors};
 use crate::sts::browser::Step;
 use crate::sts::{self, pages};
@@ -72,6 +73,9 @@ impl Server {
         peer: IpAddr,
         watch: &Rc<ConnectionWatchdog>,
     ) -> S3Response {
+        if self.awaits_buckets() {
+            Box::pin(self.await_buckets()).await;
+        }
         // Audit targets, the region and allowed origins depend on the stored settings.
         if self.inner.settings.are_unread()
             && MonitoringRequest::of(&parts.method, &parts.uri).is_none()
@@ -279,10 +283,12 @@ impl Server {
         }
         self.inner.freeze.passes().await;
         let target = Target::of(hosted, uri)?;
+        let is_pending = self.awaits_bucket(target.bucket.as_deref());
         self.inner
             .api
             .serve((method, target, headers), body_sha256, (id, arrival), body, watch)
             .await
+            .map_err(|failure| if is_pending { hide_absence(failure) } else { failure })
     }
 
     /// Computes the body hash that a signature covers but does not state. The body is buffered; a long

@@ -155,6 +155,7 @@ impl Server {
             trace_subscribers: Rc::new(TraceSubscribers::new(part.node, &shared)),
             freeze: freeze::FreezeGate::default(),
             takeover: Default::default(),
+            awaited_buckets: Default::default(),
         };
         Self { inner: Rc::new(inner) }
     }

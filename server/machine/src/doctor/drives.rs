@@ -12,6 +12,8 @@ pub struct DriveFacts {
     pub path: PathBuf,
     /// Why the server cannot use it, if it cannot.
     pub unusable: Option<Finding>,
+    /// How its volume can lose data, if it can.
+    pub volume: Option<Finding>,
     /// `None` for a block device.
     pub mount: Option<Mount>,
     pub disks: Vec<Disk>,
@@ -50,7 +52,7 @@ fn describe(drive: &DriveFacts) -> Finding {
 }
 
 fn file_system_problems(drive: &DriveFacts) -> Vec<Finding> {
-    let mut problems = Vec::from_iter(drive.unusable.clone());
+    let mut problems = Vec::from_iter(drive.unusable.iter().chain(&drive.volume).cloned());
     let Some(mount) = &drive.mount else { return problems };
     let finding = |severity, text: &str| Finding::new(severity, drive.path.display(), text);
     let point = quote(&mount.point.to_string_lossy());

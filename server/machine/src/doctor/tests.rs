@@ -6,7 +6,13 @@ use crate::trees::{TWO_SOCKETS, Tree, VIRTUAL_MACHINE};
 
 fn nvme_drive(tree: &Tree, path: &str, minor: u32) -> DriveFacts {
     let mount = Mount::containing(&tree.files, path.as_ref());
-    DriveFacts { path: path.into(), unusable: None, mount, disks: tree.disks(259, minor) }
+    DriveFacts {
+        path: path.into(),
+        unusable: None,
+        volume: None,
+        mount,
+        disks: tree.disks(259, minor),
+    }
 }
 
 fn check_all(tree: &Tree, drives: &[DriveFacts]) -> Vec<Finding> {

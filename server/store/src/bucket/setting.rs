@@ -105,6 +105,20 @@ impl Buckets {
         })
     }
 
+    /// Stores the policy of a bucket that does not exist yet, and which no core can have cached.
+    pub(super) async fn write_first_policy(
+        &self,
+        bucket: Incarnation,
+        policy: Bytes,
+    ) -> Result<()> {
+        let records = self.values().records();
+        let content = Content { is_payload: true, ..records.content(policy) };
+        records
+            .write(&setting_key(bucket, POLICY), Expected::Anything, Some(content))
+            .await
+            .map(drop)
+    }
+
     /// Removes the bucket's policy. Without a write quorum, the removal takes effect as a pending
     /// restriction, and the result is [`Error::RevocationPending`].
     pub fn remove_policy<'a>(&'a self, bucket: &'a str) -> LocalBoxFuture<'a, Result<()>> {

@@ -51,6 +51,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("tiers", 1, "transitions_and_restores_continue_without_one_node"),
     store("site-sync", 1, "sites_synchronise_without_one_node"),
     store("ldap-sync", 1, "ldap_sync_continues_without_one_node"),
+    store("initial-buckets", 1, "initial_buckets_are_created_without_one_node"),
     store("pending-revocation", 1, "revocations_are_finished_without_one_node"),
     store("conversion", 1, "conversion_continues_without_its_node"),
     store("scrub", 1, "a_scrub_that_is_cut_off_keeps_its_findings"),

@@ -1,0 +1,142 @@
+//! Creates a node's initial buckets, and keeps clients from finding them missing meanwhile.
+//!
+//! All requests, health checks included, wait for the buckets at first. A bucket that cannot be
+//! created must not keep the node from serving the others, so that wait is limited. After it, a
+//! request for a pending bucket gets status 503 in place of NoSuchBucket.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use basalt_engine::seam::{Clock, Moment};
+use basalt_s3::bucket::initial::InitialBucket;
+use basalt_s3::error::{Code, S3Error};
+
+use super::Server;
+
+/// How long after a core's start its requests wait.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The first and the longest pause between attempts.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The initial buckets of a node, each with whether it is still pending. Its cores share them.
+#[derive(Debug)]
+pub struct InitialBuckets(Vec<(InitialBucket, AtomicBool)>);
+
+impl InitialBuckets {
+    pub fn new(buckets: Vec<InitialBucket>) -> Arc<Self> {
+        Arc::new(Self(buckets.into_iter().map(|bucket| (bucket, AtomicBool::new(true))).collect()))
+    }
+
+    fn pending(&self) -> impl Iterator<Item = &(InitialBucket, AtomicBool)> {
+        self.0.iter().filter(|(_, is_pending)| is_pending.load(SeqCst))
+    }
+}
+
+/// A core's view of them, until none is pending.
+#[derive(Clone)]
+pub(super) struct Awaited {
+    buckets: Arc<InitialBuckets>,
+    deadline: Moment,
+}
+
+impl Server {
+    /// Makes this core's requests wait for `buckets`.
+    pub fn expect_buckets(&self, buckets: Arc<InitialBuckets>) {
+        let deadline = self.runtime().now().plus(START_TIMEOUT);
+        self.inner.awaited_buckets.replace(Some(Awaited { buckets, deadline }));
+    }
+
+    /// Returns when the expected buckets exist, or the time to wait for them is over.
+    pub async fn await_buckets(&self) {
+        let Some(Awaited { buckets, deadline }) = self.inner.awaited_buckets.borrow().clone()
+        else {
+            return;
+        };
+        while buckets.pending().next().is_some() {
+            if self.runtime().now() >= deadline {
+                return;
+            }
+            self.runtime().sleep(POLL_INTERVAL).await;
+        }
+        self.inner.awaited_buckets.take();
+    }
+
+    pub(super) fn awaits_buckets(&self) -> bool {
+        self.inner.awaited_buckets.borrow().is_some()
+    }
+
+    pub(super) fn awaits_bucket(&self, name: Option<&str>) -> bool {
+        self.inner.awaited_buckets.borrow().as_ref().is_some_and(|awaited| {
+            awaited.buckets.pending().any(|(bucket, _)| Some(bucket.name.as_str()) == name)
+        })
+    }
+
+    /// Creates the buckets that are missing, and retries until all exist. `remove_folder` gets the
+    /// name of each folder whose bucket exists. One core of a node calls this.
+    pub async fn create_buckets(
+        &self,
+        buckets: &InitialBuckets,
+        remove_folder: impl AsyncFn(&str),
+    ) {
+        let runtime = self.runtime();
+        let (mut pause, mut warn_at) = (RETRY_PAUSES.0, runtime.now().plus(START_TIMEOUT));
+        loop {
+            let warns = runtime.now() >= warn_at;
+            for (bucket, is_pending) in buckets.pending() {
+                match self.create_bucket(bucket, &remove_folder).await {
+                    Ok(()) => is_pending.store(false, SeqCst),
+                    Err(error) if warns => tracing::warn!(
+                        bucket = bucket.name,
+                        error = %error.message,
+                        "cannot create an initial bucket yet; will retry"
+                    ),
+                    Err(_) => {}
+                }
+            }
+            if buckets.pending().next().is_none() {
+                return;
+            }
+            if warns {
+                warn_at = runtime.now().plus(WARNING_INTERVAL);
+            }
+            runtime.sleep(pause).await;
+            pause = RETRY_PAUSES.1.min(pause * 2);
+        }
+    }
+
+    async fn create_bucket(
+        &self,
+        bucket: &InitialBucket,
+        remove_folder: &impl AsyncFn(&str),
+    ) -> Result<(), S3Error> {
+        let takeover = self.inner.takeover.get();
+        let text = "MinIO's drives are being imported or returned.";
+        let closed = || S3Error::new(Code::ServiceUnavailable, text);
+        let _permit = takeover.map(|gate| gate.admit_write().ok_or_else(closed)).transpose()?;
+        // The folder of one of MinIO's buckets stays when the bucket is deleted, and a revert needs it.
+        if bucket.is_folder
+            && takeover.is_some()
+            && self.store().minio().was_imported(&bucket.name).await?
+        {
+            return Ok(());
+        }
+        if self.inner.api.buckets.create_initial(bucket).await? {
+            tracing::info!(bucket = bucket.name, anonymous = ?bucket.access, "bucket created");
+        }
+        if bucket.is_folder {
+            remove_folder(&bucket.name).await;
+        }
+        Ok(())
+    }
+}
+
+/// Converts the failure of a request for a pending bucket.
+pub(super) fn hide_absence(failure: S3Error) -> S3Error {
+    if failure.code != Code::NoSuchBucket {
+        return failure;
+    }
+    S3Error::new(Code::ServiceUnavailable, "The server is creating this bucket; try again later.")
+}
