@@ -8,6 +8,7 @@ mod admission;
 pub(crate) mod bootstrap;
 mod console;
 mod drives;
+pub(crate) mod initial_buckets;
 mod layout;
 mod listener;
 mod memory;
@@ -233,6 +234,7 @@ pub fn run(
         ending: ending.clone(),
         takeover: takeover.clone(),
         probes: services::probes(&config),
+        initial_buckets: initial_buckets::find(&config),
         md5_lanes: Arc::new(SharedLanes::new(processors)),
         config,
         plan,
@@ -269,6 +271,7 @@ struct Shared {
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
+    initial_buckets: Arc<server::InitialBuckets>,
     md5_lanes: Arc<SharedLanes>,
     takeover: Option<Arc<NodeTakeover>>,
 }
@@ -411,6 +414,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());
     takeover::follow(&shared, &server, minio);
+    initial_buckets::start(&runtime, &shared, &server);
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
     drives::start_services(&runner, &server, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
@@ -470,6 +474,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         shared.load_watch.begin();
         let telling = async {
             takeover::await_serving(&shared, &runtime).await;
+            last.await_buckets().await;
             (shared.ready)(&shared.plan);
             telling.await;
         };
