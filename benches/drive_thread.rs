@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use basalt_engine::buffer::Arena;
-use basalt_engine::runtime::{DirectStorage, GlommioRuntime, Options, start};
+use basalt_engine::runtime::{CoreRuntime, DirectStorage, Options, start};
 use basalt_engine::seam::{Storage, WriteSync};
 use basalt_engine::units::{BlockCount, BlockIndex};
 use futures_util::future::join_all;
@@ -74,7 +74,7 @@ fn main() {
     cores.join().expect("the benchmark completes");
 }
 
-async fn measure(runtime: GlommioRuntime) {
+async fn measure(runtime: CoreRuntime) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("data");
     fs::write(&path, vec![7; FILE_LENGTH.bytes() as usize]).expect("the file fits");

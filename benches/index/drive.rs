@@ -12,7 +12,7 @@ use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::request::{
     Certificate, ListRequest, Member, Reply, Request, SetMap, SmallShard,
 };
-use basalt_engine::runtime::{DirectStorage, GlommioRuntime, Options, start};
+use basalt_engine::runtime::{CoreRuntime, DirectStorage, Options, start};
 use basalt_engine::seam::Clock;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{
@@ -25,7 +25,7 @@ use crate::emptying::{empty, tell_state};
 use crate::meter::{Meter, ROUND, ROUNDS, heading, tell};
 use crate::objects::{BUCKET, OBJECT_BYTES, key, mixed, record};
 
-pub(crate) type OneDrive = Rc<Drive<GlommioRuntime, DirectStorage>>;
+pub(crate) type OneDrive = Rc<Drive<CoreRuntime, DirectStorage>>;
 
 pub(crate) const EPOCH: Epoch = Epoch(1);
 pub(crate) const WRITERS: usize = 128;
@@ -49,7 +49,7 @@ pub(crate) fn measure(plan: &Plan) {
     std::fs::remove_file(path).expect("the file is there");
 }
 
-async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
+async fn grow(runtime: &CoreRuntime, path: &Path, plan: &Plan) {
     let storage = DirectStorage::create(runtime, path, LENGTH_MAX).await.expect("a new file");
     let format = FormatOptions {
         drive: DriveId(1),
@@ -108,7 +108,7 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
     println!("closed: {} KiB live in its segments", live >> 10);
 }
 
-async fn storage_when_free(runtime: &GlommioRuntime, path: &Path) -> DirectStorage {
+async fn storage_when_free(runtime: &CoreRuntime, path: &Path) -> DirectStorage {
     loop {
         runtime.sleep(ROUND).await;
         match DirectStorage::open(runtime, path, LENGTH_MAX).await {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use basalt_engine::request::{Certificate, Reply, Request};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Ballot, Slot};
 use futures_util::future::join_all;
@@ -20,7 +20,7 @@ const PAGE_KEYS: u32 = 1024;
 /// Longer than a drive waits before it writes a checkpoint for the sake of garbage, and a core before it gives memory back.
 const REST: Duration = Duration::from_secs(60);
 
-pub(crate) async fn empty(runtime: &GlommioRuntime, drive: &OneDrive, objects: u64) {
+pub(crate) async fn empty(runtime: &CoreRuntime, drive: &OneDrive, objects: u64) {
     tell_state(drive, "full").await;
     delete_all(drive, "DELETE, far apart", (0..objects).step_by(APART as usize)).await;
     delete_all(drive, "DELETE, the rest", (0..objects).filter(|number| number % APART > 0)).await;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use basalt_engine::buffer::Buffer;
-use basalt_engine::runtime::{DirectStorage, GlommioRuntime, Options, start};
+use basalt_engine::runtime::{CoreRuntime, DirectStorage, Options, start};
 use basalt_engine::seam::{Clock, Random, Storage, WriteSync};
 use basalt_engine::units::{BlockCount, BlockIndex};
 use futures_util::future::join_all;
@@ -39,7 +39,7 @@ fn main() {
     std::fs::remove_file(path).expect("the file is there");
 }
 
-async fn measure_all(runtime: &GlommioRuntime, path: &Path, gib: u64) {
+async fn measure_all(runtime: &CoreRuntime, path: &Path, gib: u64) {
     let length = BlockCount(gib << 18);
     let storage = DirectStorage::create(runtime, path, length).await;
     let storage = storage.expect("the file can be made");
@@ -61,7 +61,7 @@ async fn measure_all(runtime: &GlommioRuntime, path: &Path, gib: u64) {
     }
 }
 
-async fn fill(runtime: &GlommioRuntime, storage: &DirectStorage, length: BlockCount) {
+async fn fill(runtime: &CoreRuntime, storage: &DirectStorage, length: BlockCount) {
     let mut at = 0;
     while at < length.0 {
         let mut buffer = take(runtime, 256).await;
@@ -73,12 +73,12 @@ async fn fill(runtime: &GlommioRuntime, storage: &DirectStorage, length: BlockCo
     storage.flush().await.expect("flushed");
 }
 
-async fn take(runtime: &GlommioRuntime, blocks: u64) -> Buffer {
+async fn take(runtime: &CoreRuntime, blocks: u64) -> Buffer {
     runtime.arena().take_or_wait(BlockCount(blocks)).await
 }
 
 async fn measure(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     storage: &DirectStorage,
     name: &str,
     kind: Kind,

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 
-use crate::runtime::{CoreId, GlommioRuntime};
+use crate::runtime::{CoreId, CoreRuntime};
 use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 use crate::sim::SimRuntime;
 
 /// The runtime of the current core, in production or in a simulation.
 #[derive(Clone)]
 pub enum RuntimeHandle {
-    Glommio(GlommioRuntime),
+    Core(CoreRuntime),
     Sim(SimRuntime),
 }
 
@@ -23,15 +23,15 @@ impl RuntimeHandle {
     /// The core that this handle belongs to. A simulated core counts as the first one.
     pub fn core(&self) -> CoreId {
         match self {
-            Self::Glommio(runtime) => runtime.core(),
+            Self::Core(runtime) => runtime.core(),
             Self::Sim(_) => CoreId(0),
         }
     }
 }
 
-impl From<GlommioRuntime> for RuntimeHandle {
-    fn from(runtime: GlommioRuntime) -> Self {
-        Self::Glommio(runtime)
+impl From<CoreRuntime> for RuntimeHandle {
+    fn from(runtime: CoreRuntime) -> Self {
+        Self::Core(runtime)
     }
 }
 
@@ -45,13 +45,13 @@ impl From<SimRuntime> for RuntimeHandle {
 macro_rules! forward {
     (async $handle:ident.$($call:tt)+) => {
         match $handle {
-            Self::Glommio(runtime) => Either::Left(runtime.$($call)+),
+            Self::Core(runtime) => Either::Left(runtime.$($call)+),
             Self::Sim(runtime) => Either::Right(runtime.$($call)+),
         }
     };
     ($handle:ident.$($call:tt)+) => {
         match $handle {
-            Self::Glommio(runtime) => runtime.$($call)+,
+            Self::Core(runtime) => runtime.$($call)+,
             Self::Sim(runtime) => runtime.$($call)+,
         }
     };

@@ -57,11 +57,11 @@ pub use storage::{DirectStorage, file_system};
 
 /// One core, as the tasks that run on it see it. It never leaves its core.
 #[derive(Clone)]
-pub struct GlommioRuntime {
+pub struct CoreRuntime {
     core: Rc<Core>,
 }
 
-impl GlommioRuntime {
+impl CoreRuntime {
     fn new(core: Rc<Core>) -> Self {
         Self { core }
     }
@@ -76,7 +76,7 @@ impl GlommioRuntime {
     }
 }
 
-impl Clock for GlommioRuntime {
+impl Clock for CoreRuntime {
     fn now(&self) -> Moment {
         timer::now()
     }
@@ -97,7 +97,7 @@ impl Clock for GlommioRuntime {
     }
 }
 
-impl Random for GlommioRuntime {
+impl Random for CoreRuntime {
     fn random_u64(&self) -> u64 {
         self.core.random.next()
     }
@@ -106,7 +106,7 @@ impl Random for GlommioRuntime {
     }
 }
 
-impl Spawn for GlommioRuntime {
+impl Spawn for CoreRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         self.core.tasks.spawn(Box::pin(task));
     }
@@ -116,7 +116,7 @@ impl Spawn for GlommioRuntime {
     }
 }
 
-impl SpawnBlocking for GlommioRuntime {
+impl SpawnBlocking for CoreRuntime {
     fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::runtime::{CoreId, GlommioRuntime, Outbox};
+use basalt_engine::runtime::{CoreId, CoreRuntime, Outbox};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use futures_util::future::LocalBoxFuture;
@@ -109,7 +109,7 @@ pub struct CoreMailbox {
 }
 
 struct Shared {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     core: CoreId,
     /// A drive of another node may move to a third one.
     owners: Vec<Vec<Cell<Owner>>>,
@@ -129,7 +129,7 @@ struct Shared {
 
 impl CoreMailbox {
     pub fn new(
-        runtime: GlommioRuntime,
+        runtime: CoreRuntime,
         owners: Owners,
         outbox: Outbox<Envelope>,
         serve: Serve,

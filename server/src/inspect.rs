@@ -14,7 +14,7 @@ use basalt_config::error::CommandError;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Digest;
 use basalt_engine::runtime::files::{DriveStorage, Growth};
-use basalt_engine::runtime::{GlommioRuntime, Options, start};
+use basalt_engine::runtime::{CoreRuntime, Options, start};
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Key, Keyspace};
 use basalt_store::{bucket_key, incarnation_of, version};
@@ -106,7 +106,7 @@ fn ask(question: InspectRequest) -> Result<InspectResult, CommandError> {
 }
 
 async fn read(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     question: &InspectRequest,
 ) -> basalt_engine::Result<InspectResult> {
     let file = drives::storage_of(&question.directory);

@@ -53,7 +53,7 @@ use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::huge_pages::{HugePages, LoadWatch};
 use basalt_engine::runtime::signals::Signals;
-use basalt_engine::runtime::{CoreId, GlommioRuntime, Options, start};
+use basalt_engine::runtime::{CoreId, CoreRuntime, Options, start};
 use basalt_engine::seam::Spawn;
 use basalt_http::server;
 use basalt_net::cores::{CoreMailbox, Envelope, Owners};
@@ -346,7 +346,7 @@ fn form(
     formed.expect("a core that ended well has answered")
 }
 
-async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
+async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let core = runtime.core();
     let inlets = shared.inlets.lock().expect("no core panicked here")[usize::from(core.0)].take();
     let inlets = inlets.expect("each core starts once");
@@ -507,7 +507,7 @@ fn open_door<F: Future<Output = ()> + Clone + 'static>(
 }
 
 /// Waits for SIGTERM or SIGINT and tells every core.
-async fn await_signal(runtime: &GlommioRuntime, shared: &Shared) {
+async fn await_signal(runtime: &CoreRuntime, shared: &Shared) {
     shared.signals.arrived(runtime).await;
     tracing::info!("stopping: waiting for requests in flight");
     shutdown::broadcast_stop(&shared.stops, shared.config.cores, Stop::Begun);

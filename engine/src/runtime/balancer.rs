@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::affinity::CoreId;
 use super::core_queue::{CoreReceiver, Outbox, outbox};
 use super::net::{ConnectionCountGuard, Listener, ListenerHandle, TcpStream};
@@ -75,7 +75,7 @@ impl ConnectionBalancer {
     /// `serve` must spawn rather than block.
     pub fn listen(
         &self,
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         address: SocketAddr,
         receiver: CoreReceiver<ConnectionHandoff>,
         serve: impl Fn(TcpStream) + 'static,

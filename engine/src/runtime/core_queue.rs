@@ -12,7 +12,7 @@ use std::task::Poll;
 
 use crossbeam_queue::SegQueue;
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::affinity::CoreId;
 use super::doorbell::Doorbell;
 use super::event_loop::Inbox;
@@ -102,7 +102,7 @@ impl<T: Send + 'static> Outbox<T> {
     }
 
     /// As [`Self::post`], waiting for room. `runtime` is the core that posts.
-    pub async fn post_or_wait(&self, runtime: &GlommioRuntime, core: CoreId, message: T) {
+    pub async fn post_or_wait(&self, runtime: &CoreRuntime, core: CoreId, message: T) {
         let queue = &self.queues[usize::from(core.0)];
         let mut message = Some(message);
         poll_fn(|context| {
@@ -132,7 +132,7 @@ impl<T: Send + 'static> CoreReceiver<T> {
 
     /// From now on `consume` is called on this core for every message. It must not wait; it may
     /// post and spawn. A panic in it is logged and costs that message.
-    pub fn attach(self, runtime: &GlommioRuntime, consume: impl FnMut(T) + 'static) {
+    pub fn attach(self, runtime: &CoreRuntime, consume: impl FnMut(T) + 'static) {
         assert_eq!(self.core, runtime.core(), "a receiver is attached on its own core");
         let queue = &self.queues[usize::from(self.core.0)];
         let first = queue.receiver.set(Arc::clone(&runtime.core.doorbell)).is_ok();

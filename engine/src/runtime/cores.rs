@@ -22,7 +22,7 @@ use super::executor::{Executor, NEVER_PREEMPT};
 use super::limits::{self, Refusal};
 use super::reactor::Reactor;
 use super::tasks::panic_text;
-use super::{GlommioRuntime, shrinking, watchdog};
+use super::{CoreRuntime, shrinking, watchdog};
 use crate::seam::Spawn;
 
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl RunningCores {
 /// are waited for.
 pub fn start<F, Fut>(options: &Options, main: F) -> Result<RunningCores, StartError>
 where
-    F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
+    F: Fn(CoreRuntime) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = ()> + 'static,
 {
     assert!(options.cores > 0, "a process has at least one core");
@@ -152,7 +152,7 @@ struct StartingCore {
 impl StartingCore {
     fn spawn<F, Fut>(place: CorePlacement, options: Options, main: F) -> Result<Self, StartError>
     where
-        F: Fn(GlommioRuntime) -> Fut + Send + 'static,
+        F: Fn(CoreRuntime) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + 'static,
     {
         let core = place.core;
@@ -187,7 +187,7 @@ impl CorePlacement {
     /// event loop does, and ends the core.
     fn run<F, Fut>(&self, executor: Executor, own: Core, main: F)
     where
-        F: Fn(GlommioRuntime) -> Fut + 'static,
+        F: Fn(CoreRuntime) -> Fut + 'static,
         Fut: Future<Output = ()> + 'static,
     {
         self.doorbell.begin();
@@ -227,10 +227,10 @@ fn start_error(core: CoreId, what: &'static str, source: io::Error) -> StartErro
 
 async fn run<F, Fut>(own: Core, main: F) -> Result<(), String>
 where
-    F: Fn(GlommioRuntime) -> Fut + 'static,
+    F: Fn(CoreRuntime) -> Fut + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    let runtime = GlommioRuntime::new(Rc::new(own));
+    let runtime = CoreRuntime::new(Rc::new(own));
     runtime.spawn(shrinking::shrink(runtime.clone()));
     let outcome = Rc::new(Cell::new(Ok(())));
     let (report, for_main) = (Rc::clone(&outcome), runtime.clone());

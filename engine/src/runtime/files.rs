@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use futures_util::future::{join_all, try_join_all};
 
-use super::{DirectStorage, GlommioRuntime};
+use super::{CoreRuntime, DirectStorage};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
 use crate::format::Extent;
@@ -74,7 +74,7 @@ pub fn further_files(first: &Path) -> io::Result<Vec<(BlockIndex, PathBuf)>> {
 }
 
 pub struct DriveStorage {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     path: PathBuf,
     sharing: usize,
     spare_percent: u64,
@@ -142,19 +142,19 @@ impl DataFile {
 
 impl DriveStorage {
     /// Opens the data file at `path` with its further files, or the block device there.
-    pub async fn open(runtime: &GlommioRuntime, path: &Path, growth: Growth) -> Result<Self> {
+    pub async fn open(runtime: &CoreRuntime, path: &Path, growth: Growth) -> Result<Self> {
         let first = DirectStorage::open(runtime, path, BLOCKS_MAX).await?;
         Self::with_first(runtime, path, first, growth).await
     }
 
     /// Makes an empty data file at `path`, which must not exist.
-    pub async fn create(runtime: &GlommioRuntime, path: &Path, growth: Growth) -> Result<Self> {
+    pub async fn create(runtime: &CoreRuntime, path: &Path, growth: Growth) -> Result<Self> {
         let first = DirectStorage::create(runtime, path, BLOCKS_MAX).await?;
         Self::with_first(runtime, path, first, growth).await
     }
 
     async fn with_first(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         path: &Path,
         first: DirectStorage,
         growth: Growth,

@@ -26,7 +26,7 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::reactor::{Interest, Reactor, Readiness};
 use crate::seam::{Clock, Spawn};
 
@@ -48,7 +48,7 @@ pub struct Listener {
 
 impl Listener {
     /// Binds on the core of `runtime`. Every core binds the same address for itself.
-    pub fn bind(runtime: &GlommioRuntime, address: SocketAddr) -> io::Result<Self> {
+    pub fn bind(runtime: &CoreRuntime, address: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_nonblocking(true)?;
         socket.set_reuse_address(true)?;
@@ -71,7 +71,7 @@ impl Listener {
     /// rather than block.
     pub fn serve(
         self,
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         mut serve: impl FnMut(TcpStream) + 'static,
     ) -> ListenerHandle {
         let clock = runtime.clone();

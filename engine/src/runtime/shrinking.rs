@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mimalloc as _;
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::huge_pages::page_bytes;
 use crate::seam::Clock;
 
@@ -56,7 +56,7 @@ fn release_stack() {
 }
 
 /// Runs for as long as the core does.
-pub(super) async fn shrink(runtime: GlommioRuntime) {
+pub(super) async fn shrink(runtime: CoreRuntime) {
     loop {
         runtime.sleep(INTERVAL).await;
         let is_idle = IS_PROCESS_IDLE.load(Ordering::Relaxed);

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::{io, thread};
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::doorbell::Doorbell;
 
 /// The signals that ask this process to end.
@@ -58,7 +58,7 @@ impl Signals {
 
     /// Resolves when a signal has arrived, including before the call. Each call consumes one
     /// signal. Only the core that called last is woken.
-    pub async fn arrived(&self, runtime: &GlommioRuntime) {
+    pub async fn arrived(&self, runtime: &CoreRuntime) {
         let doorbell = Arc::clone(&runtime.core.doorbell);
         *self.shared.listener.lock().expect("nobody panics with it") = Some(doorbell);
         poll_fn(|context| {

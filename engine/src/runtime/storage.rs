@@ -25,7 +25,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::ring::{Finished, Operation, Ring};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ pub struct DirectStorage {
 }
 
 struct Inner {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     ring: Rc<Ring>,
     path: PathBuf,
     place: FileIdentity,
@@ -76,17 +76,13 @@ struct FileIdentity {
 
 impl DirectStorage {
     /// Opens the data file at `path`, which may grow to `length_max`; or the block device there.
-    pub async fn open(
-        runtime: &GlommioRuntime,
-        path: &Path,
-        length_max: BlockCount,
-    ) -> Result<Self> {
+    pub async fn open(runtime: &CoreRuntime, path: &Path, length_max: BlockCount) -> Result<Self> {
         Self::with_file(runtime, path, length_max, open_present).await
     }
 
     /// Makes an empty data file at `path`, which must not exist.
     pub async fn create(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         path: &Path,
         length_max: BlockCount,
     ) -> Result<Self> {
@@ -94,7 +90,7 @@ impl DirectStorage {
     }
 
     async fn with_file(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         path: &Path,
         length_max: BlockCount,
         open: fn(&Path) -> Result<(File, FileProperties)>,

@@ -61,7 +61,7 @@ pub(super) fn fail_call(number: libc::c_long, errno: i32) -> io::Result<()> {
 pub(super) fn on_one_core<T, F, Fut>(main: F) -> T
 where
     T: Send + 'static,
-    F: Fn(GlommioRuntime) -> Fut + Clone + Send + 'static,
+    F: Fn(CoreRuntime) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = T> + 'static,
 {
     let (sender, receiver) = mpsc::channel();

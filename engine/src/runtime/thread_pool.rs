@@ -11,7 +11,7 @@ use std::{io, mem, thread};
 
 use futures_channel::oneshot;
 
-use super::GlommioRuntime;
+use super::CoreRuntime;
 use super::affinity::{allowed_processors, pin_to};
 use super::doorbell::Doorbell;
 use crate::seam::Spawn;
@@ -100,7 +100,7 @@ pub struct PoolClient {
 }
 
 impl PoolClient {
-    pub fn new(runtime: &GlommioRuntime) -> Self {
+    pub fn new(runtime: &CoreRuntime) -> Self {
         let client = Self { deliveries: Arc::default(), doorbell: runtime.core.waiters.doorbell() };
         let (deliveries, core) = (Arc::clone(&client.deliveries), runtime.core.clone());
         runtime.spawn(poll_fn(move |context| {

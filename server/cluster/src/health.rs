@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_store::Store;
@@ -71,7 +71,7 @@ pub struct Overview {
 impl Overview {
     /// Nothing is known before the first look.
     pub fn new(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         places: Rc<DeploymentInventory>,
         nodes: Nodes,
         looks: CoreReceiver<SetsSnapshot>,
@@ -90,7 +90,7 @@ impl Overview {
     /// Probes the sets while the core runs, logs changes of state, and sends each snapshot to every core.
     pub async fn watch(
         self,
-        runtime: GlommioRuntime,
+        runtime: CoreRuntime,
         store: Store,
         looks: Outbox<SetsSnapshot>,
         cores: u16,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use basalt_engine::Error;
 use basalt_engine::drive::ScrubRate;
 use basalt_engine::request::{Reply, SetMap};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveId, DriveIndex, SetIndex};
 use basalt_net::cores::{DriveResponse, Serve};
@@ -22,7 +22,7 @@ use crate::supervisor::liveness::StallDetector;
 use crate::supervisor::replacement::MOUNT_GRACE_PERIOD;
 use crate::supervisor::{AcceptQueue, DriveSupervisor};
 
-pub type LocalSupervisor = Rc<DriveSupervisor<LocalDriveLocation, GlommioRuntime>>;
+pub type LocalSupervisor = Rc<DriveSupervisor<LocalDriveLocation, CoreRuntime>>;
 
 /// The supervisors of one core's drives.
 pub type CoreSupervisors = Rc<BTreeMap<(SetIndex, DriveIndex), LocalSupervisor>>;

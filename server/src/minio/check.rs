@@ -20,7 +20,7 @@ use basalt_cluster::takeover::router::{RECONNECT_TIMEOUT, Router};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::runtime::net::{Listener, ListenerHandle, TcpStream};
-use basalt_engine::runtime::{GlommioRuntime, Options};
+use basalt_engine::runtime::{CoreRuntime, Options};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::link::Stream;
 use basalt_net::peers::Peers;
@@ -128,7 +128,7 @@ fn configure(
 
 /// Returns once the node has a conclusion.
 async fn take_part(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     local: LocalService,
     shows_progress: bool,
@@ -162,7 +162,7 @@ async fn take_part(
 }
 
 async fn examine(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     router: &Rc<Router>,
     shows_progress: bool,
@@ -202,7 +202,7 @@ async fn examine(
 
 /// Waits for all other nodes, unless the check ends first.
 async fn connect(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     cluster: &Cluster,
     local: &LocalService,
@@ -226,7 +226,7 @@ async fn connect(
 }
 
 fn listen(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     (cluster, address): (&Cluster, SocketAddr),
     local: &LocalService,
@@ -247,7 +247,7 @@ fn listen(
 
 /// Serves this node's drives to authenticated peers.
 struct Endpoint {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     acceptor: Option<Acceptor>,
     identity: Identity,
     credit_bytes: u32,

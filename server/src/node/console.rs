@@ -8,7 +8,7 @@ use std::rc::Rc;
 use basalt_admin::metrics::gather::CoreCollector;
 use basalt_admin::status::traffic;
 use basalt_cluster::health::{Overview, SetState};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::console::Console;
@@ -18,7 +18,7 @@ use basalt_http::console_endpoint::ConsoleEndpoint;
 use super::listener::CoreListener;
 
 pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     site: &ConsoleEndpoint,
     door: &CoreListener<F>,
     (gathering, overview): (CoreCollector, Overview),
@@ -46,7 +46,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
 }
 
 fn listen<F: Future<Output = ()> + Clone + 'static>(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     console: &Rc<Console>,
     door: &CoreListener<F>,
 ) -> Result<(), (SocketAddr, io::Error)> {

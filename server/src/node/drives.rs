@@ -16,7 +16,7 @@ use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, revocations, upgrade};
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_http::server::Server;
@@ -30,7 +30,7 @@ use super::{NodeConfig, Shared, takeover};
 
 /// Creates the supervisor of a drive position, if the position is on this node.
 pub(super) fn new_supervisor(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     plan: &Plan,
     set: usize,
@@ -44,7 +44,7 @@ pub(super) fn new_supervisor(
     Some(DriveSupervisor::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
 }
 
-pub(super) fn own_supervisors(runtime: &GlommioRuntime, shared: &Shared) -> CoreSupervisors {
+pub(super) fn own_supervisors(runtime: &CoreRuntime, shared: &Shared) -> CoreSupervisors {
     let mut hosts = BTreeMap::new();
     for (set, owners) in shared.owners.iter().enumerate() {
         for (position, owner) in owners.iter().enumerate() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use basalt_cluster::drives::folders;
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_http::server::{InitialBuckets, Server};
 use basalt_s3::bucket::initial::InitialBucket;
@@ -50,7 +50,7 @@ pub(super) fn find(config: &NodeConfig) -> Arc<InitialBuckets> {
 }
 
 /// Makes this core's requests wait for the buckets. The first core creates them.
-pub(super) fn start(runtime: &GlommioRuntime, shared: &Arc<Shared>, server: &Server) {
+pub(super) fn start(runtime: &CoreRuntime, shared: &Arc<Shared>, server: &Server) {
     server.expect_buckets(Arc::clone(&shared.initial_buckets));
     if runtime.core() != CoreId(0) {
         return;
@@ -62,7 +62,7 @@ pub(super) fn start(runtime: &GlommioRuntime, shared: &Arc<Shared>, server: &Ser
     });
 }
 
-async fn remove_folder(runtime: &GlommioRuntime, config: &NodeConfig, name: &str) {
+async fn remove_folder(runtime: &CoreRuntime, config: &NodeConfig, name: &str) {
     let drive = config.sets[0][0].here().expect("only a single drive has folders");
     let (path, folder) = (drive.path.clone(), name.to_owned());
     let removed = runtime.spawn_blocking(move || folders::remove(&path, &folder)).await;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::peers::connection::Caller;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::CoreReceiver;
 use basalt_engine::runtime::net::{Listener, TcpStream, zero_copy};
@@ -48,7 +48,7 @@ pub(super) struct PeerEndpoint {
 /// Accepts and serves the connections of one core.
 #[derive(Clone)]
 pub(super) struct CoreListener<F> {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     pub(super) server: Server,
     peers: Option<PeerEndpoint>,
     acceptor: Option<Acceptor>,
@@ -63,7 +63,7 @@ pub(super) struct CoreListener<F> {
 
 impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
     pub(super) fn new(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         config: &NodeConfig,
         server: Server,
         peers: Option<PeerEndpoint>,

@@ -15,7 +15,7 @@ use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::cores::CoreMailbox;
@@ -34,7 +34,7 @@ pub(super) type LocalDriveSlots = Vec<(SetIndex, DriveIndex, Drive)>;
 
 /// The service that a running node offers to peers.
 pub(super) struct RunningPeerService {
-    pub(super) runtime: GlommioRuntime,
+    pub(super) runtime: CoreRuntime,
     pub(super) mailbox: CoreMailbox,
     pub(super) deployment: DeploymentId,
     pub(super) sets: SetCount,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use basalt_cluster::health::Overview;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Clock;
 
 use super::{Shared, takeover};
@@ -15,7 +15,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Waits until this core knows the state of the drives and admits requests. A node of a cluster
 /// does not wait, because its peers need its listeners.
-pub(super) async fn await_if_alone(runtime: &GlommioRuntime, shared: &Shared, overview: &Overview) {
+pub(super) async fn await_if_alone(runtime: &CoreRuntime, shared: &Shared, overview: &Overview) {
     if shared.config.cluster.is_some() {
         return;
     }

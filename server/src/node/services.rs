@@ -18,7 +18,7 @@ use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::shutdown::ExitAction;
 use basalt_cluster::takeover::router::Router;
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_http::server::{self, Server};
 use basalt_net::cores::{CoreMailbox, Forward};
@@ -35,7 +35,7 @@ use super::peer_service::RunningPeerService;
 use super::{DriveSlot, NodeConfig, Shared, layout};
 
 /// Creates this core's connections to other nodes.
-pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
+pub(super) fn peers(runtime: &CoreRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
     let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), shared.config.certificates.clone());
     let identity = connection::identity(cluster, Some(shared.plan.deployment));
     let tells = runtime.core() == CoreId(0);
@@ -53,7 +53,7 @@ pub(super) fn forward(peers: Option<NodePeers>) -> Forward {
 
 /// Creates this core's peer service.
 pub(super) fn for_peers(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     shared: &Shared,
     mailbox: &CoreMailbox,
     store: &Store,
@@ -102,7 +102,7 @@ pub(super) fn probes(config: &NodeConfig) -> Probes {
 }
 
 pub(super) fn serve_s3(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     shared: &Shared,
     store: Store,
     (overview, witness, freeze): (Overview, ActivityFeed, FreezeControl),

@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use futures_channel::oneshot::{self, Receiver};
 use futures_util::future::{FutureExt, Shared};
 
@@ -33,7 +33,7 @@ pub(super) struct CoreShutdown {
 
 impl CoreShutdown {
     pub(super) fn new(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         outbox: Outbox<Stop>,
         inlet: CoreReceiver<Stop>,
         cores: u16,

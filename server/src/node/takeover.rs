@@ -21,7 +21,7 @@ use basalt_cluster::takeover::node::{LocalService, Mode, Node};
 use basalt_cluster::takeover::router::{MinioDrives, Router};
 use basalt_cluster::takeover::{fence, is_takeover};
 use basalt_config::error::CommandError;
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_http::server::Server;
@@ -98,7 +98,7 @@ impl NodeTakeover {
 /// Attaches MinIO's drives to this core, at once if their layout is known. Returns the core's
 /// router, or `None` unless the deployment was taken over.
 pub(super) fn attach(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     shared: &Arc<Shared>,
     store: &Store,
     peers: Option<NodePeers>,
@@ -148,7 +148,7 @@ pub(super) fn when_serving(shared: &Shared, store: &Store, start: impl FnOnce() 
     when(store, move || takeover.as_ref().is_none_or(|it| it.node.gate.is_ready()), start);
 }
 
-pub(super) async fn await_serving(shared: &Shared, runtime: &GlommioRuntime) {
+pub(super) async fn await_serving(shared: &Shared, runtime: &CoreRuntime) {
     until(runtime, || shared.takeover.as_ref().is_none_or(|it| it.node.gate.is_ready())).await;
 }
 

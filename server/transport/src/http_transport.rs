@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
 use futures_util::FutureExt;
@@ -46,12 +46,12 @@ static PROXIES: LazyLock<Proxies> = LazyLock::new(|| {
 });
 
 /// The transport for one core, with the proxies that the environment of the process names.
-pub fn transport(runtime: &GlommioRuntime, authorities: TrustRoots) -> Rc<dyn Transport> {
+pub fn transport(runtime: &CoreRuntime, authorities: TrustRoots) -> Rc<dyn Transport> {
     Rc::new(Connections::new(runtime, authorities, PROXIES.clone()))
 }
 
 struct Connections {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     authorities: TrustRoots,
     proxies: Proxies,
     resolver: Resolver,
@@ -90,7 +90,7 @@ impl Transport for Connections {
 }
 
 impl Connections {
-    fn new(runtime: &GlommioRuntime, authorities: TrustRoots, proxies: Proxies) -> Self {
+    fn new(runtime: &CoreRuntime, authorities: TrustRoots, proxies: Proxies) -> Self {
         let (trust, idle) = Default::default();
         let resolver = Resolver::new(runtime.clone().into());
         Self { runtime: runtime.clone(), authorities, proxies, resolver, trust, idle }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -24,7 +24,7 @@ use crate::tls::SecureStream;
 const RECEIVED_BYTES: usize = 16 << 10;
 
 /// A dialer for one core.
-pub fn dialer(runtime: &GlommioRuntime, authorities: TrustRoots) -> Dialer {
+pub fn dialer(runtime: &CoreRuntime, authorities: TrustRoots) -> Dialer {
     let resolver = Resolver::new(runtime.clone().into());
     Rc::new(move |to| {
         let (authorities, resolver) = (authorities.clone(), resolver.clone());

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::link::Stream;
@@ -46,13 +46,13 @@ const NOT_SECURE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain
 #[derive(Clone)]
 pub struct Acceptor {
     config: Rc<RefCell<Arc<ServerConfig>>>,
-    clock: GlommioRuntime,
+    clock: CoreRuntime,
 }
 
 impl Acceptor {
     /// Loads the certificates, and again whenever they change.
     pub fn watch(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         certificates: &Certificates,
     ) -> Result<Self, CertificateLoadError> {
         let mut stamp = certificates.stamp();

@@ -11,7 +11,7 @@ fn any_port() -> SocketAddr {
 }
 
 /// A stream to itself through the loopback: the accepted and the connecting end.
-async fn pair(runtime: &GlommioRuntime) -> (TcpStream, TcpStream) {
+async fn pair(runtime: &CoreRuntime) -> (TcpStream, TcpStream) {
     let listener = Listener::bind(runtime, any_port()).expect("bound");
     let address = listener.local_address();
     let (sender, accepted) = futures_channel::oneshot::channel();

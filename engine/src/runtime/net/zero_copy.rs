@@ -24,7 +24,7 @@ use futures_util::task::AtomicWaker;
 
 use super::syscalls;
 use crate::buffer::SharedBuffer;
-use crate::runtime::GlommioRuntime;
+use crate::runtime::CoreRuntime;
 use crate::seam::{Clock, Moment, Spawn};
 
 /// Below this length, a copy costs less than pinning pages and reading a completion.
@@ -62,7 +62,7 @@ pub fn may_lock(bytes: u64) -> bool {
 }
 
 /// Turns on zero-copy sends for this core's connections to other hosts.
-pub fn enable(runtime: &GlommioRuntime, limits: Limits) {
+pub fn enable(runtime: &CoreRuntime, limits: Limits) {
     let core = Rc::new(CoreState {
         runtime: runtime.clone(),
         limits,
@@ -74,7 +74,7 @@ pub fn enable(runtime: &GlommioRuntime, limits: Limits) {
 }
 
 struct CoreState {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     limits: Limits,
     /// Includes every socket with sends in flight, and keeps it open.
     busy: RefCell<Vec<Rc<Socket>>>,

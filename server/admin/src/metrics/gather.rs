@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use basalt_cluster::runner::WorkerStatus;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
-use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_net::wire::message::{EventStreamFilter, TraceStreamFilter};
 use basalt_s3::stats::Counts;
@@ -78,7 +78,7 @@ pub struct CoreCollector {
 }
 
 struct Shared {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     words: Outbox<CollectorMessage>,
     cores: u16,
     open: RefCell<PendingQueries>,
@@ -92,12 +92,12 @@ struct PendingQueries {
 }
 
 impl CoreCollector {
-    pub fn new(runtime: &GlommioRuntime, words: Outbox<CollectorMessage>, cores: u16) -> Self {
+    pub fn new(runtime: &CoreRuntime, words: Outbox<CollectorMessage>, cores: u16) -> Self {
         let (runtime, open) = (runtime.clone(), RefCell::default());
         Self { shared: Rc::new(Shared { runtime, words, cores, open }) }
     }
 
-    pub fn runtime(&self) -> &GlommioRuntime {
+    pub fn runtime(&self) -> &CoreRuntime {
         &self.shared.runtime
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
@@ -36,7 +36,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct LocalDriveLocation {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     place: Drive,
     /// Held while the drive is open, against a second process.
     lock: RefCell<Option<File>>,
@@ -50,7 +50,7 @@ pub struct LocalDriveLocation {
 }
 
 impl LocalDriveLocation {
-    pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
+    pub fn new(runtime: CoreRuntime, place: Drive) -> Self {
         Self {
             runtime,
             place,

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
@@ -96,7 +96,7 @@ pub enum Caller {
 }
 
 impl Caller {
-    pub async fn of(runtime: &GlommioRuntime, stream: TcpStream) -> Self {
+    pub async fn of(runtime: &CoreRuntime, stream: TcpStream) -> Self {
         let mut first = vec![0; FIRST_BYTES];
         let count = {
             let reading = std::pin::pin!(stream.read(&mut first));
@@ -132,7 +132,7 @@ pub struct NodeDial {
 
 impl NodeDial {
     pub fn new(
-        runtime: &GlommioRuntime,
+        runtime: &CoreRuntime,
         cluster: Rc<Cluster>,
         certificates: Option<Certificates>,
     ) -> Self {
@@ -208,4 +208,4 @@ impl Stream for OutboundPeerStream {
 #[cfg(test)]
 mod fuzz;
 
-pub type NodePeers = Peers<GlommioRuntime, NodeDial>;
+pub type NodePeers = Peers<CoreRuntime, NodeDial>;

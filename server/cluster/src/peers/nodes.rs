@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::{
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Nodes {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     began: Moment,
     this: NodeIndex,
     /// `None`: there is no other node.
@@ -42,7 +42,7 @@ pub enum NodeState {
 
 impl Nodes {
     /// This node serves from now on.
-    pub fn new(runtime: &GlommioRuntime, this: NodeIndex, peers: Option<NodePeers>) -> Self {
+    pub fn new(runtime: &CoreRuntime, this: NodeIndex, peers: Option<NodePeers>) -> Self {
         Self { runtime: runtime.clone(), began: runtime.now(), this, peers }
     }
 
@@ -110,7 +110,7 @@ impl Nodes {
         }
     }
 
-    pub fn runtime(&self) -> &GlommioRuntime {
+    pub fn runtime(&self) -> &CoreRuntime {
         &self.runtime
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::thread_pool::PoolClient;
 use basalt_engine::seam::Clock;
 use basalt_minio::{Reply, Request};
@@ -89,12 +89,12 @@ enum Access {
 #[derive(Clone)]
 pub struct LocalService {
     pub node: Arc<Node>,
-    pub(super) runtime: GlommioRuntime,
+    pub(super) runtime: CoreRuntime,
     threads: PoolClient,
 }
 
 impl LocalService {
-    pub fn new(runtime: &GlommioRuntime, node: Arc<Node>) -> Self {
+    pub fn new(runtime: &CoreRuntime, node: Arc<Node>) -> Self {
         Self { node, runtime: runtime.clone(), threads: PoolClient::new(runtime) }
     }
 

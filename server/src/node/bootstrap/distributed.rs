@@ -23,7 +23,7 @@ use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, SetMap};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::{Listener, ListenerHandle, TcpStream};
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::superblock::SetCount;
@@ -61,7 +61,7 @@ const NOT_INITIALIZED_RESPONSE: &[u8] =
 
 /// The plan by which the node opens its drives. Returns once the nodes agree on it.
 pub(crate) async fn agree(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     cluster: &Cluster,
 ) -> Result<Plan, StartFailure> {
@@ -138,7 +138,7 @@ pub(crate) fn nodes(config: &NodeConfig, this: NodeIndex) -> Vec<Vec<NodeIndex>>
 /// A node that starts, and what it learns from the others.
 struct ClusterBootstrap {
     here: LocalBootstrap,
-    peers: Peers<GlommioRuntime, NodeDial>,
+    peers: Peers<CoreRuntime, NodeDial>,
     this: NodeIndex,
     nodes: Vec<Vec<NodeIndex>>,
 }
@@ -146,7 +146,7 @@ struct ClusterBootstrap {
 /// The local side of bootstrap.
 #[derive(Clone)]
 struct LocalBootstrap {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     ground: Rc<RefCell<BootstrapState>>,
     seats: Rc<LocalDriveSlots>,
     /// The number of sets on the command line.
@@ -501,7 +501,7 @@ impl LocalBootstrap {
         set: SetIndex,
         position: DriveIndex,
         drive: &Drive,
-    ) -> Rc<DriveSupervisor<LocalDriveLocation, GlommioRuntime>> {
+    ) -> Rc<DriveSupervisor<LocalDriveLocation, CoreRuntime>> {
         let bay = LocalDriveLocation::new(self.runtime.clone(), drive.clone());
         DriveSupervisor::new(
             bay,

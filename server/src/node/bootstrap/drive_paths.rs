@@ -9,14 +9,14 @@ use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::LocationContents;
 use basalt_cluster::format::Plan;
 use basalt_cluster::format::arrangement::{self, Move};
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use futures_util::future::join_all;
 
 use crate::node::{DriveSlot, NodeConfig};
 
 /// Reads the superblocks of this node's drives, and puts the paths in `config` into their order.
-pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
+pub(crate) async fn arrange(runtime: &CoreRuntime, config: &mut NodeConfig) {
     let look = async |seat: &DriveSlot| match seat {
         DriveSlot::Here(drive) => {
             LocalDriveLocation::new(runtime.clone(), drive.clone()).look_with_timeout().await

@@ -7,7 +7,7 @@ use basalt_cluster::format::{Decision, LocationContents, Plan, Step};
 use basalt_cluster::local_drives;
 use basalt_cluster::supervisor::DriveSupervisor;
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::{Clock, Random};
 use futures_util::future::{join_all, try_join_all};
 
@@ -16,10 +16,7 @@ use crate::node::drives::new_supervisor;
 use crate::node::{DriveSlot, NodeConfig, StartFailure};
 
 /// Formats new erasure sets if needed, and returns the plan for opening the drives.
-pub(crate) async fn form(
-    runtime: &GlommioRuntime,
-    config: &NodeConfig,
-) -> Result<Plan, StartFailure> {
+pub(crate) async fn form(runtime: &CoreRuntime, config: &NodeConfig) -> Result<Plan, StartFailure> {
     let mut found = Vec::new();
     for seats in &config.sets {
         let looks = seats.iter().map(|seat| async move {
@@ -69,7 +66,7 @@ fn report_refused(config: &NodeConfig, found: &[Vec<LocationContents>]) {
 
 /// Formats every new drive, and only then marks them as formed.
 async fn found_drives(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     plan: &Plan,
 ) -> Result<(), StartFailure> {
@@ -81,7 +78,7 @@ async fn found_drives(
             founded.push((host, *drive, plan.maps[set].clone()));
         }
     }
-    let failure = |host: &DriveSupervisor<LocalDriveLocation, GlommioRuntime>, error| {
+    let failure = |host: &DriveSupervisor<LocalDriveLocation, CoreRuntime>, error| {
         let drive = host.name();
         StartFailure::Drive { drive, error }
     };

@@ -20,7 +20,7 @@ use basalt_cluster::takeover::survey::{self, CommandLine, Survey, refused};
 use basalt_cluster::takeover::tagged;
 use basalt_config::error::CommandError;
 use basalt_config::memory::directory_cache_bytes;
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_minio::{Deployment, Kind};
@@ -56,7 +56,7 @@ pub(crate) fn router(
     Router::new(local, this, peers, distributed::nodes(config, this), None)
 }
 
-pub(super) fn service(runtime: &GlommioRuntime, config: &NodeConfig) -> LocalService {
+pub(super) fn service(runtime: &CoreRuntime, config: &NodeConfig) -> LocalService {
     LocalService::new(runtime, node(config, Mode::Starting))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn check_not_refused(local: &LocalService) -> Result<(), CommandError
 
 /// As [`prepare`], for a node without peers.
 pub(super) async fn prepare_alone(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     plan: &mut Plan,
 ) -> Result<(), CommandError> {
@@ -89,7 +89,7 @@ pub(super) async fn prepare_alone(
 /// If `plan` founds a deployment on MinIO's drives, fences them and makes it the plan of a
 /// takeover. A refusal is sent to all nodes.
 pub(super) async fn prepare(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     router: &Rc<Router>,
     plan: &mut Plan,
@@ -117,7 +117,7 @@ pub(super) async fn prepare(
 }
 
 async fn check(
-    runtime: &GlommioRuntime,
+    runtime: &CoreRuntime,
     config: &NodeConfig,
     router: &Rc<Router>,
 ) -> Result<Option<Survey>, Obstacle> {

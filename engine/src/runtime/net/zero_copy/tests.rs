@@ -24,7 +24,7 @@ const NEVER: Duration = Duration::MAX;
 
 /// A core with zero-copy sends, and the bytes charged to its budget.
 struct Fixture {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     charged: Rc<Cell<u64>>,
 }
 
@@ -37,7 +37,7 @@ impl Drop for Refund {
 }
 
 impl Fixture {
-    fn new(runtime: GlommioRuntime, budget_bytes: u64, linger: Duration) -> Self {
+    fn new(runtime: CoreRuntime, budget_bytes: u64, linger: Duration) -> Self {
         let charged = Rc::new(Cell::new(0));
         let total = Rc::clone(&charged);
         let charge = Box::new(move |bytes| {
