@@ -19,6 +19,8 @@ const ANY_REGION: &str = "us-east-1";
 /// Prints the start-up text, or logs its facts where logs are JSON.
 pub fn announce(config: &ServerConfig, memory: Budget) {
     let capacity = config.capacity();
+    // Test container libraries wait for "API:", some on standard error and some on standard output.
+    tracing::info!("API: {}", api(config));
     if config.output.json || config.output.quiet {
         tracing::info!(
                     address = %config.listen,
@@ -53,6 +55,7 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
             let _ = writeln!(out, "Console:    {}", urls.join("  "));
         }
     }
+    let _ = writeln!(out, "API:        {}", api(config));
     storage(&mut out, config);
     let _ = writeln!(
         out,
@@ -68,6 +71,14 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
         commands(&mut out, &config.credentials, nearest, config.adjustable.region.as_deref());
     }
     out
+}
+
+fn api(config: &ServerConfig) -> String {
+    let scheme = config.scheme().to_uppercase();
+    match &config.adjustable.region {
+        Some(region) => format!("S3 over {scheme}, region {region}"),
+        None => format!("S3 over {scheme}, any region"),
+    }
 }
 
 fn storage(out: &mut String, config: &ServerConfig) {
@@ -310,6 +321,7 @@ mod tests {
         let text = banner(file(false));
         for expected in [
             "Endpoint:   http://127.0.0.1:9000\n",
+            "API:        S3 over HTTP, any region\n",
             "Drives:     16 drives in 1 set of 16 (/mnt/drive{1...16})\n",
             "Parity:     STANDARD EC:4, REDUCED_REDUNDANCY EC:2\n",
             "Capacity:   12 TiB usable of 16 TiB raw (75 %)\n",

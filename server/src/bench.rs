@@ -139,23 +139,30 @@ pub(crate) fn cluster(
     }
     let mut access = access(environment)?;
     if is_secure {
-        let default = environment.home().map(|home| home.join(".minio/certs"));
-        let directory = global.certs_dir.as_deref().or(default.as_deref());
-        let config = directory.map(TrustRoots::of).unwrap_or_default().load(b"http/1.1");
-        access.trust = Some(Trust(config.map_err(|error| {
-            let what = format!("{} cannot be used", error.file.display());
-            CommandError::usage(
-                what,
-                error.cause,
-                "put CA certificates in PEM format into CAs/ under --certs-dir",
-            )
-        })?));
+        access.trust = Some(trust(global, environment)?);
     }
     let addresses: BTreeSet<String> = origins.iter().map(Origin::to_string).collect();
     Ok(Cluster { addresses: addresses.into_iter().collect(), access })
 }
 
-fn origin(text: &str) -> Result<Origin, CommandError> {
+/// Trusts the system's CAs and those under `--certs-dir`.
+pub(crate) fn trust(
+    global: &GlobalFlags,
+    environment: &Environment,
+) -> Result<Trust, CommandError> {
+    let default = environment.home().map(|home| home.join(".minio/certs"));
+    let directory = global.certs_dir.as_deref().or(default.as_deref());
+    let config = directory.map(TrustRoots::of).unwrap_or_default().load(b"http/1.1");
+    config.map(Trust).map_err(|error| {
+        CommandError::usage(
+            format!("{} cannot be used", error.file.display()),
+            error.cause,
+            "put CA certificates in PEM format into CAs/ under --certs-dir",
+        )
+    })
+}
+
+pub(crate) fn origin(text: &str) -> Result<Origin, CommandError> {
     // `Uri` accepts an invalid port, which must not turn into the default port.
     let is_plain = |url: &Uri| {
         let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
@@ -193,7 +200,7 @@ fn access(environment: &Environment) -> Result<Access, CommandError> {
     }
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
     let duration = basalt_wire::duration::nanos(text).map(Duration::from_nanos);
     duration

@@ -63,6 +63,8 @@ pub enum Command {
         after_help = "Changes nothing. Exit codes: 0 at most warnings, 1 errors, 2 invalid arguments."
     )]
     Doctor(Doctor),
+    /// Wait until a server can serve requests; for health checks
+    Ready(crate::ready::Ready),
     /// Show the contents of a drive that is not in use
     Inspect(Inspect),
     /// Mark drives as lost and heal onto their empty replacements
@@ -280,8 +282,9 @@ NAME_FILE names a file with the value, and is also looked up in /run/secrets. NA
 
 MINIO_OPTS is for the unit file, which puts it on the command line; the server itself does not read
 it. Without ROOT_USER and ROOT_PASSWORD, the first start generates both and stores them in the file
-.basalt-root-NAME beside the first drive, where NAME is the name of its directory. Both must be set
-for a deployment of several nodes, and for a node whose first drive is in /dev.
+.basalt-root-NAME beside the first drive, where NAME is the name of its directory, or in
+.basalt-root on a container's volume. Both must be set for a deployment of several nodes, and for a
+node whose first drive is in /dev.
 
 Exit codes: 0 stopped on request, 1 problem with the machine (a drive, a port, a file),
 2 invalid command line or environment."

@@ -5,6 +5,10 @@
 //! name, and has mode 0600. It contains two shell assignments, so it can be sourced or used as a
 //! unit's environment file. It is never overwritten, and never created in /dev, where a reboot
 //! would lose it.
+//!
+//! In a container, the directory beside a volume is removed with the container and may not be
+//! writable. There, each drive that is a volume holds a copy named `.basalt-root`. Elsewhere the
+//! file stays off the drives, because the credentials decrypt the secrets that are stored on them.
 
 pub mod wrapping_keys;
 
@@ -14,9 +18,11 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use basalt_cluster::drives::device;
+use basalt_cluster::drives::{Drive, ROOT_CREDENTIALS_FILE, device, is_mounted};
 use basalt_config::environment::{Environment, Variable, file};
 use basalt_config::error::CommandError;
+use basalt_config::topology::this_node::HostEnvironment;
+use basalt_engine::runtime::file_system::sync_directory;
 
 const USER_CHARACTERS_MIN: usize = 3;
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -129,10 +135,46 @@ fn check(user: &Variable<'_>, secret: &Variable<'_>) -> Result<(), CommandError>
 }
 
 /// Loads the credentials that this node generated earlier, or generates new ones.
-pub fn load_or_generate(drives: &[PathBuf]) -> Result<Credentials, CommandError> {
+pub fn load_or_generate(
+    drives: &[Drive],
+    host: HostEnvironment,
+) -> Result<Credentials, CommandError> {
+    let is_container = host == HostEnvironment::Containers;
+    let is_volume = |drive: &&Drive| {
+        is_container && drive.is_usable() && drive.path.is_dir() && is_mounted(&drive.path)
+    };
+    let path = |drive: &Drive| drive.path.clone();
+    let volumes = Vec::from_iter(drives.iter().filter(is_volume).map(path));
+    let credentials = load_or_generate_on(&Vec::from_iter(drives.iter().map(path)), &volumes)?;
+    if let (true, Origin::File { path, .. }) = (is_container, &credentials.origin) {
+        let path = path.display();
+        tracing::info!(
+            "the generated root credentials are in {path}; to get them: docker cp CONTAINER:{path} ."
+        );
+    }
+    Ok(credentials)
+}
+
+/// `volumes` are the drives that get a copy of new credentials.
+fn load_or_generate_on(
+    drives: &[PathBuf],
+    volumes: &[PathBuf],
+) -> Result<Credentials, CommandError> {
     // The drive that was named first then may be any of them now.
-    let keeping = drives.iter().find(|drive| file_beside(drive).exists());
-    kept_or_made_beside(keeping.unwrap_or(&drives[0]))
+    let beside = drives.iter().map(|drive| file_beside(drive));
+    let inside = drives.iter().map(|drive| drive.join(ROOT_CREDENTIALS_FILE));
+    if let Some(path) = beside.chain(inside).find(|path| path.exists()) {
+        return load(&path);
+    }
+    let Some((first, others)) = volumes.split_first() else {
+        return kept_or_made_beside(&drives[0]);
+    };
+    let credentials = kept_or_made(&first.join(ROOT_CREDENTIALS_FILE))?;
+    for drive in others {
+        // A drive that cannot be written does not stop the start. The node reports it when it opens it.
+        let _ = store(&credentials, &drive.join(ROOT_CREDENTIALS_FILE));
+    }
+    Ok(credentials)
 }
 
 fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> {
@@ -146,25 +188,34 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> 
             "set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
         ));
     }
-    let path = file_beside(first_drive);
-    let unusable = |error: &io::Error| {
-        CommandError::machine(
-            format!("the root credentials in {} cannot be written or read", path.display()),
-            error.to_string(),
-            "make its directory writable for the user that the server runs as, or set \
-             BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
-        )
-    };
-    match fs::metadata(&path) {
-        Ok(_) => {}
+    kept_or_made(&file_beside(first_drive))
+}
+
+fn kept_or_made(path: &Path) -> Result<Credentials, CommandError> {
+    match fs::metadata(path) {
+        Ok(_) => load(path),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return make(&path).map_err(|error| unusable(&error));
+            make(path).map_err(|error| unusable(path, &error))
         }
-        Err(error) => return Err(unusable(&error)),
+        Err(error) => Err(unusable(path, &error)),
     }
-    let text = fs::read(&path).map_err(|error| unusable(&error))?;
-    let mode = fs::metadata(&path).map_err(|error| unusable(&error))?.mode() & 0o777;
-    if mode & 0o077 != 0 {
+}
+
+fn unusable(path: &Path, error: &io::Error) -> CommandError {
+    CommandError::machine(
+        format!("the root credentials in {} cannot be written or read", path.display()),
+        error.to_string(),
+        "make its directory writable for the user that the server runs as, or set \
+         BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
+    )
+}
+
+fn load(path: &Path) -> Result<Credentials, CommandError> {
+    let text = fs::read(path).map_err(|error| unusable(path, &error))?;
+    let mode = fs::metadata(path).map_err(|error| unusable(path, &error))?.mode() & 0o777;
+    // Kubernetes gives the pod's group access to every file on a volume.
+    let forbidden = if path.ends_with(ROOT_CREDENTIALS_FILE) { 0o007 } else { 0o077 };
+    if mode & forbidden != 0 {
         return Err(CommandError::machine(
             format!("the root credentials in {} are not private", path.display()),
             format!("its mode is {mode:04o}, so others on this machine can read the secret"),
@@ -174,7 +225,7 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> 
             ),
         ));
     }
-    parse(&text, &path).map_err(|cause| {
+    parse(&text, path).map_err(|cause| {
         CommandError::machine(
             format!("the root credentials in {} cannot be parsed", path.display()),
             cause,
@@ -202,14 +253,18 @@ fn parse(text: &[u8], path: &Path) -> Result<Credentials, String> {
     Ok(Credentials { user, secret, origin })
 }
 
-/// Makes new credentials and keeps them: after a crash there is the whole file or none.
 fn make(path: &Path) -> io::Result<Credentials> {
-    let user = format!("root-{}", random_text(GENERATED_USER_CHARACTERS)?);
-    let secret = random_text(GENERATED_SECRET_CHARACTERS)?;
-    let text = format!(
-        "# Root user of the Basalt deployment whose first drive is beside this file.\n\
-         {USER}={user}\n{SECRET}={secret}\n"
-    );
+    let credentials = Credentials {
+        user: format!("root-{}", random_text(GENERATED_USER_CHARACTERS)?),
+        secret: random_text(GENERATED_SECRET_CHARACTERS)?,
+        origin: Origin::File { path: path.to_path_buf(), fresh: true },
+    };
+    store(&credentials, path).map(|()| credentials)
+}
+
+/// After a crash, the file is complete or missing.
+fn store(Credentials { user, secret, .. }: &Credentials, path: &Path) -> io::Result<()> {
+    let text = format!("# Root user of a Basalt deployment.\n{USER}={user}\n{SECRET}={secret}\n");
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let temporary = PathBuf::from(temporary);
@@ -221,8 +276,7 @@ fn make(path: &Path) -> io::Result<Credentials> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()?;
-    Ok(Credentials { user, secret, origin: Origin::File { path: path.to_path_buf(), fresh: true } })
+    sync_directory(path.parent().unwrap_or(Path::new("/")))
 }
 
 fn random_text(characters: usize) -> io::Result<String> {

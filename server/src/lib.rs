@@ -15,6 +15,7 @@ mod machine;
 pub mod manual;
 pub mod minio;
 pub mod node;
+pub mod ready;
 pub mod replace;
 pub mod start;
 mod version;

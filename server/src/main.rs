@@ -12,7 +12,7 @@ use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
-use basalt_server::{bench, doctor, inspect, io_backend, manual, minio, replace, start};
+use basalt_server::{bench, doctor, inspect, io_backend, manual, minio, ready, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -51,6 +51,7 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
             })?;
         }
         Command::Doctor(doctor) => doctor::run(doctor, &environment?)?,
+        Command::Ready(options) => ready::run(options, &cli.global, &environment?)?,
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Replace(replace) => replace::run(replace)?,
         Command::GiveUpSet(command) => replace::give_up_set(command)?,

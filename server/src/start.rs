@@ -66,7 +66,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     // Made while the drives are still locked, so that of two first starts only one makes them.
     let credentials = match settings.credentials.clone() {
         Some(given) => given,
-        None => credentials::load_or_generate(&paths)?,
+        None => credentials::load_or_generate(&examination.drives, settings.surroundings)?,
     };
     Ok(server_config(settings, this, examination.drives, credentials))
 }

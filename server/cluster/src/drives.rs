@@ -40,6 +40,7 @@ use device::Device;
 
 pub use label::Label;
 pub use marker::Loss;
+pub use mounts::is_mounted;
 pub(crate) use notice::FILE as NOTICE_FILE;
 pub use volume::Volume;
 
@@ -47,6 +48,10 @@ pub use volume::Volume;
 pub const DATA_FILE: &str = "basalt.data";
 /// The marker file in an empty directory that declares its previous drive permanently lost.
 pub const REPLACE_MARKER_FILE: &str = "basalt.replace";
+/// Generated root credentials, on a drive that is a container's volume.
+pub const ROOT_CREDENTIALS_FILE: &str = ".basalt-root";
+/// [`ROOT_CREDENTIALS_FILE`] while it is being written.
+pub const NEW_ROOT_CREDENTIALS_FILE: &str = ".basalt-root.new";
 /// The least that `BASALT_FILE_SIZE_MAX` may say.
 const FILE_BYTES_MIN: u64 = 16 << 20;
 

@@ -116,3 +116,40 @@ fn a_kept_file_that_is_open_to_others_or_damaged_is_refused() {
     let refused = kept_or_made_beside(&drive).unwrap_err();
     assert!(refused.what.contains("cannot be parsed"), "{refused}");
 }
+
+#[test]
+fn every_volume_of_a_container_holds_a_copy() {
+    let place = tempfile::tempdir().unwrap();
+    let drives = ["d1", "d2", "lost"].map(|name| place.path().join(name));
+    drives[..2].iter().for_each(|drive| fs::create_dir(drive).unwrap());
+    let made = load_or_generate_on(&drives, &drives).unwrap();
+    let [first, second, _] = drives.each_ref().map(|drive| drive.join(".basalt-root"));
+    assert_eq!(made.origin, Origin::File { path: first.clone(), fresh: true });
+    assert_eq!(fs::read_dir(place.path()).unwrap().count(), 2, "nothing is beside the drives");
+
+    fs::remove_file(first).unwrap();
+    fs::set_permissions(&second, fs::Permissions::from_mode(0o660)).unwrap();
+    assert_eq!(load_or_generate_on(&drives, &[]).unwrap().secret, made.secret);
+    fs::set_permissions(&second, fs::Permissions::from_mode(0o664)).unwrap();
+    assert!(load_or_generate_on(&drives, &drives).unwrap_err().what.contains("not private"));
+}
+
+#[test]
+fn a_file_beside_a_volume_is_still_used() {
+    let place = tempfile::tempdir().unwrap();
+    let drives = [place.path().join("d1")];
+    fs::create_dir(&drives[0]).unwrap();
+    let made = load_or_generate_on(&drives, &[]).unwrap();
+    assert_eq!(load_or_generate_on(&drives, &drives).unwrap().secret, made.secret);
+    assert_eq!(fs::read_dir(&drives[0]).unwrap().count(), 0);
+}
+
+#[test]
+fn the_files_on_a_volume_are_not_foreign_data() {
+    let place = tempfile::tempdir().unwrap();
+    let drives = [place.path().to_owned()];
+    load_or_generate_on(&drives, &drives).unwrap();
+    fs::write(place.path().join(".basalt-root.new"), "half a li").unwrap();
+    let examined = basalt_cluster::drives::examine(&drives, true).unwrap();
+    assert_eq!(examined.drives[0].state, basalt_cluster::drives::State::Blank);
+}

@@ -197,7 +197,7 @@ impl TrustRoots {
 
 /// A configuration that skips certificate verification, if the operator asks for it. An on-path
 /// attacker can read and alter the traffic.
-pub(crate) fn insecure_client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
+pub fn insecure_client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
     let provider = Arc::new(provider());
     let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;

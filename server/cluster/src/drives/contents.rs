@@ -15,7 +15,8 @@ use rustix::process::{getegid, geteuid};
 
 use super::folders::is_empty_folder;
 use super::{
-    DATA_FILE, DriveRequirements, Fault, REPLACE_MARKER_FILE, State, mounts, notice, unreadable,
+    DATA_FILE, DriveRequirements, Fault, NEW_ROOT_CREDENTIALS_FILE, REPLACE_MARKER_FILE,
+    ROOT_CREDENTIALS_FILE, State, mounts, notice, unreadable,
 };
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
@@ -57,6 +58,7 @@ impl<'a> Contents<'a> {
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
+                ROOT_CREDENTIALS_FILE | NEW_ROOT_CREDENTIALS_FILE if kind.is_file() => {}
                 _ if kind.is_file() && name.starts_with(SET_ASIDE_PREFIX) => {}
                 _ if !kind.is_dir() && further_file_start(DATA_FILE, &name).is_some() => {
                     contents.further = Some(name)

@@ -95,7 +95,7 @@ fn note_beside(directory: &Path) -> PathBuf {
 
 /// Whether a file system, or a part of one, is mounted at the directory itself. If the kernel does
 /// not say, the directory is not taken for a mount point without its mount.
-pub(crate) fn is_mounted(directory: &Path) -> bool {
+pub fn is_mounted(directory: &Path) -> bool {
     is_mount_root(directory).unwrap_or(true)
 }
 
