@@ -1,4 +1,4 @@
-# Name and tag of the image that you built from tools/container/Containerfile and pushed.
+# Name and tag of either image that you built from tools/container/Containerfile and pushed.
 image: ""
 imagePullSecrets: []
 
@@ -14,13 +14,13 @@ storage:
   size: 100Gi
   className: ""
 
-# RuntimeDefault forbids io_uring, and the Pod Security levels "baseline" and "restricted" forbid Unconfined. For those
-# levels, put tools/container/seccomp.json on every machine as /var/lib/kubelet/seccomp/basalt.json, and set
-# {type: Localhost, localhostProfile: basalt.json}
+# RuntimeDefault forbids io_uring, so the nodes use epoll, which needs more CPU. To allow io_uring, put
+# tools/container/seccomp.json on every machine as /var/lib/kubelet/seccomp/basalt.json, and set
+# {type: Localhost, localhostProfile: basalt.json}. Both meet the Pod Security level "restricted"; Unconfined does not.
 seccompProfile:
-  type: Unconfined
+  type: RuntimeDefault
 
-# For HTTPS, a Secret with tls.crt, tls.key and ca.crt, as cert-manager creates it. The certificate must also cover
+# For HTTPS, a Secret with tls.crt, tls.key and optionally ca.crt. The certificate must also cover
 # *.RELEASE-nodes.NAMESPACE.svc.CLUSTER_DOMAIN.
 tlsSecret: ""
 clusterDomain: cluster.local

@@ -37,6 +37,8 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {{ toJson .Values.seccompProfile }}
@@ -85,12 +87,18 @@ spec:
         - {name: spool, emptyDir: {}}
       {{- with .Values.tlsSecret }}
         - name: certs
-          secret:
-            secretName: {{ quote . }}
-            items:
-              - {key: tls.crt, path: public.crt}
-              - {key: tls.key, path: private.key}
-              - {key: ca.crt, path: CAs/ca.crt}
+          projected:
+            sources:
+              - secret:
+                  name: {{ quote . }}
+                  items:
+                    - {key: tls.crt, path: public.crt}
+                    - {key: tls.key, path: private.key}
+              - secret:
+                  name: {{ quote . }}
+                  optional: true
+                  items:
+                    - {key: ca.crt, path: CAs/ca.crt}
       {{- end }}
   volumeClaimTemplates:
     {{- range $drives }}
