@@ -5,7 +5,7 @@ name: basalt
 
 services:
   basalt:
-    image: localhost/basalt
+    image: localhost/basalt:minimal
     pull_policy: build
     build:
       context: ../..
@@ -19,14 +19,18 @@ services:
       - 9001:9001
     volumes:
       - data:/data
+    healthcheck:
+      test: [CMD, basalt, ready, --timeout, 3s]
+      interval: 10s
+      timeout: 5s
     read_only: true
     cap_drop: [ALL]
     security_opt:
       - no-new-privileges:true
-      # The default profile forbids io_uring.
-      - seccomp=./seccomp.json
-    ulimits:
-      memlock: -1
+      # Allows io_uring, which needs less CPU than the fallback under the default profile:
+      # - seccomp=./seccomp.json
+    # Lets io_uring send large objects without a copy:
+    # ulimits: {memlock: -1}
     stop_grace_period: 2m
     restart: unless-stopped
 
