@@ -60,6 +60,8 @@ enum Task {
     Proxies(clients::proxies::Options),
     /// Compare a takeover, and replication in both directions, with real releases of MinIO
     Minio(clients::minio::Options),
+    /// Build the container images, and run MinIO set-ups and the chart on them; needs root
+    Containers(clients::containers::Options),
     /// Check and build the pages of the console, and use them in a headless Chromium
     Console(console::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         Task::Clients(options) => clients::run(&options),
         Task::Proxies(options) => clients::proxies::run(&options),
         Task::Minio(options) => clients::minio::run(&options),
+        Task::Containers(options) => clients::containers::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Soak(options) => soak::run(&options),

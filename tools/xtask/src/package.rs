@@ -82,7 +82,7 @@ pub(crate) fn hindrance() -> Option<String> {
 }
 
 /// Of programs, each with Debian's package of it.
-fn lacking(programs: &[(&str, &str)]) -> Option<String> {
+pub(crate) fn lacking(programs: &[(&str, &str)]) -> Option<String> {
     let (program, package) = programs.iter().find(|of| command::find_program(of.0).is_none())?;
     Some(format!("There is no {program}: install the package {package}"))
 }

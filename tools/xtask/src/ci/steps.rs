@@ -79,6 +79,7 @@ const SHORT_FORMS: &[(&str, &str)] = &[
     ("clients", SHORT_CLIENTS),
     ("clients", "--drives 4 --scheme https"),
     ("minio", "--short"),
+    ("containers", "--short"),
     ("console", "--only operation --only session --only versions"),
     (
         "unit",
@@ -134,6 +135,7 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         on_server("clients", Waiting, "clients --short"),
         on_server("proxies", Waiting, "proxies").unless(clients::proxies::missing_program()),
         on_server("minio", Waiting, "minio --seed 1").unless(clients::minio::missing(!is_full)),
+        on_server("containers", Waiting, "containers").unless(clients::containers::hindrance()),
         on_server("package", Waiting, "package --test").unless(package::hindrance()),
         // These two leave cargo's lock to `programs`.
         Step::new("fmt", Background, with(command::cargo(), "fmt --all --check")),

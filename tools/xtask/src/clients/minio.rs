@@ -46,6 +46,10 @@ fn prefix(release: &str) -> PathBuf {
     command::repository().join(format!("target/toolchains/minio-{release}"))
 }
 
+pub(super) fn newest_program() -> PathBuf {
+    prefix(RELEASES[0].0).join("bin/minio")
+}
+
 /// How to install a release that this machine lacks.
 pub(crate) fn missing(is_short: bool) -> Option<String> {
     let mut releases = releases(is_short).iter().map(|(release, _)| *release);
