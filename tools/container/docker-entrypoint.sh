@@ -51,9 +51,10 @@ if [ $# -eq 0 ]; then
     MINIO_DATA_DIR=$(choose_drive)
     export MINIO_DATA_DIR
   fi
-elif [ -n "$(type -P -- "$1")" ]; then
+elif [ "$1" != minio ] && [ -n "$(type -P -- "$1")" ]; then
   command=("$@")
 else
+  # This includes `minio server` and the takeover commands, such as `minio check`.
   command=(basalt "$@")
 fi
 
