@@ -30,6 +30,8 @@ pub use shared::SharedBuffer;
 
 /// The size of a transparent huge page, where base pages have 4 KiB.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
+// A slab encloses a whole huge page, which releasing it relies on.
+const _: () = assert!(SLAB_BLOCKS as usize * BLOCK_BYTES >= 2 * HUGE_PAGE_BYTES);
 /// Ends the list of returned buffers. No arena has a block of this number.
 const NO_BLOCK: u32 = u32::MAX;
 

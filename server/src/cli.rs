@@ -122,7 +122,7 @@ pub struct Server {
     /// address]
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_address: Option<String>,
-    /// Heal lost drives onto empty directories on tmpfs or overlay, without `basalt replace`
+    /// Let an empty directory on tmpfs or overlay replace a lost drive, or join as a new pool
     #[arg(long)]
     pub allow_buffered: bool,
     /// Skip the MD5 of uploads without Content-MD5, and give them a random ETag

@@ -175,7 +175,9 @@ pub fn run(
     ready: impl Fn(&Plan) + Send + Sync + 'static,
 ) -> Result<ExitAction, StartFailure> {
     let signals = block_signals()?;
-    let huge_pages = HugePages::disable().map_err(StartFailure::Thread)?;
+    // Larger deployments keep huge pages: their speed matters more than their idle memory.
+    let is_single_drive = config.sets.iter().flatten().count() == 1;
+    let huge_pages = HugePages::new(is_single_drive).map_err(StartFailure::Thread)?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let Some((mut config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };

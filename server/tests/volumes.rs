@@ -109,6 +109,13 @@ fn overlay() {
 }
 
 #[test]
+fn overlay_on_a_layer_without_direct_io() {
+    let commands = "mount -t ramfs none below; mkdir lower below/upper below/work
+        mount -t overlay -o lowerdir=lower,upperdir=below/upper,workdir=below/work none data";
+    serves_across_a_kill(commands, "container's own file system");
+}
+
+#[test]
 fn fuse() {
     serves_across_a_kill("bindfs below data", "FUSE");
 }
@@ -249,6 +256,25 @@ fn a_node_without_its_volume_does_not_heal_into_its_container() {
 
     assert!(cluster.run(&["replace", "d2"], &[]).status.success());
     cluster.await_line(2, &["drive healed"]);
+}
+
+#[test]
+fn a_pool_whose_volumes_are_missing_is_not_added() {
+    let mut cluster = new_cluster(1);
+    let Some(_mounts) = Mounts::new(&cluster, OVERLAY) else { return };
+    start(&mut cluster, &[0], &["d{1...2}"]);
+    write_objects(&cluster);
+    cluster.stop(0);
+
+    let pools = ["d{1...2}", "data/d{1...2}"];
+    let (_, error) = cluster.refused_start(&[&["--confirm", "mounts"][..], &pools].concat(), &ROOT);
+    assert!(
+        error.contains("probably not mounted") && error.contains("--allow-buffered"),
+        "{error}"
+    );
+    assert!(!cluster.path("data/d1/basalt.data").exists());
+    start(&mut cluster, &[0], &[&["--allow-buffered"][..], &pools].concat());
+    check_objects(&cluster);
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Gives the process transparent huge pages only while it is busy or large.
+//! Can give the process transparent huge pages only while it is busy or large.
 //!
 //! Huge pages save up to a tenth of a small request's CPU time. But the allocator spreads each
-//! thread's data over several of them, so they cost an idle core about 5 MiB. The process therefore
-//! starts without them. One thread samples its load, asks the [`policy`], and converts the memory
+//! thread's data over several of them, so they cost an idle core about 5 MiB. A process that should
+//! be small therefore starts without them. One thread samples its load, asks the [`policy`], and converts the memory
 //! that is already resident ([`kernel`]).
 //!
 //! Every call to the kernel is only advice: a failure costs memory or time, and is ignored.
@@ -10,8 +10,9 @@
 mod kernel;
 mod policy;
 
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use std::{io, thread};
 
 use super::shrinking;
@@ -20,6 +21,9 @@ use policy::{PageSize, Policy, SAMPLE_INTERVAL, Sample};
 
 pub(super) use kernel::page_bytes;
 pub use kernel::resident_bytes;
+
+/// Converting a page blocks the page faults of all threads, so they get time in between.
+const CONVERSION_PAUSE: Duration = Duration::from_millis(1);
 
 enum Command {
     Begin,
@@ -37,10 +41,11 @@ pub struct HugePages {
 pub struct LoadWatch(Sender<Command>);
 
 impl HugePages {
-    /// Disables huge pages until [`LoadWatch::begin`] has been called and load arrives. If the
-    /// system or the operator has disabled them, they stay disabled.
-    pub fn disable() -> io::Result<Self> {
-        let (switch, (commands, received)) = (Switch::turn_off(), mpsc::channel());
+    /// If `on_demand`, disables huge pages until [`LoadWatch::begin`] has been called and load arrives.
+    /// If the system or the operator has disabled them, they stay disabled.
+    pub fn new(on_demand: bool) -> io::Result<Self> {
+        let switch = on_demand.then(Switch::turn_off).flatten();
+        let (commands, received) = mpsc::channel();
         // Otherwise small allocations would reuse, and so keep, the memory of the key derivation.
         shrinking::release_free_pages();
         for range in switch.iter().flat_map(|switch| switch.set(PageSize::Small)) {
@@ -92,7 +97,7 @@ fn follow_load(switch: Option<&Switch>, commands: &Receiver<Command>) {
         let Some((size, switch)) = policy.observe(sample).zip(switch) else { continue };
         tracing::debug!(?size, "changing the page size");
         for range in switch.set(size) {
-            if !matches!(commands.try_recv(), Err(TryRecvError::Empty)) {
+            if !matches!(commands.recv_timeout(CONVERSION_PAUSE), Err(RecvTimeoutError::Timeout)) {
                 return;
             }
             range.convert(size);

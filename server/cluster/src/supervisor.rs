@@ -76,6 +76,11 @@ pub trait DriveLocation: 'static {
         std::future::ready(None)
     }
 
+    /// Refuses a location to which an existing deployment should not move its data.
+    fn check_for_added_pool(&self) -> impl Future<Output = Result<(), Error>> {
+        std::future::ready(Ok(()))
+    }
+
     /// Whether the space that a drive reserves here is memory.
     fn is_in_memory(&self) -> impl Future<Output = bool> {
         std::future::ready(false)
@@ -197,6 +202,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Formats the drive as one of the first members of its set, still forming.
     pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+        if self.sets.formed != self.sets.founded {
+            self.location.check_for_added_pool().await?;
+        }
         self.format(drive, crate::format::first_level(self.sets, &map), map).await
     }
 

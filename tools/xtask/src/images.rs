@@ -71,7 +71,6 @@ fn make(program: &Path, place: &Path, options: &Options) -> Result<()> {
     let mut launch = Launch::new(program, place, Layout::FOUR)?;
     let limit = options.file_size_max.clone();
     launch.environment.extend(limit.map(|limit| ("BASALT_FILE_SIZE_MAX", limit)));
-    launch.environment.push(("BASALT_ALLOW_BUFFERED", "on".to_owned()));
     launch.environment.push(("MINIO_KMS_SECRET_KEY", MASTER_KEY.to_owned()));
     // Answers name the owner: he is the one of the server's tests.
     launch.credentials =

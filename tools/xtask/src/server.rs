@@ -141,6 +141,8 @@ impl Launch {
             .env("MINIO_ROOT_PASSWORD", &self.credentials.secret)
             .env("MINIO_PROMETHEUS_AUTH_TYPE", "public")
             .env("NO_COLOR", "1")
+            // The checkout may be in a container's own file system.
+            .env("BASALT_ALLOW_BUFFERED", "on")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

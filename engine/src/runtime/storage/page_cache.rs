@@ -9,23 +9,40 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 
 use futures_util::lock::Mutex;
 
 use super::file_system::{Kind, is_unsupported};
+use crate::buffer::Buffer;
+use crate::units::BlockCount;
 
 /// Switches `file` to direct I/O. Returns false if it has to use the page cache. This call blocks.
 pub(super) fn bypass(file: &File) -> io::Result<bool> {
-    // Their servers may accept O_DIRECT, and then reject the I/O or ignore its RWF_DSYNC.
-    if file.metadata()?.is_file() && matches!(Kind::of(file)?, Kind::Fuse | Kind::NineP) {
+    let kind = file.metadata()?.is_file().then(|| Kind::of(file)).transpose()?;
+    // They may accept O_DIRECT, and then reject the I/O or ignore its RWF_DSYNC.
+    if matches!(kind, Some(Kind::Fuse | Kind::NineP | Kind::Smb)) {
         return Ok(false);
     }
-    // SAFETY: plain system call on an open descriptor, which has no other flag that F_SETFL changes.
-    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } == 0 {
-        return Ok(true);
+    let mut outcome = set_flags(file, libc::O_DIRECT);
+    if outcome.is_ok() && kind == Some(Kind::Overlay) {
+        // An overlay accepts the flag, and passes it to its upper layer only with the first I/O.
+        outcome = file.read_at(&mut Buffer::zeroed(BlockCount(1)), 0).map(drop);
     }
-    let error = io::Error::last_os_error();
-    if error.raw_os_error().is_some_and(is_unsupported) { Ok(false) } else { Err(error) }
+    match outcome {
+        Err(error) if error.raw_os_error().is_some_and(is_unsupported) => {
+            set_flags(file, 0).map(|()| false)
+        }
+        outcome => outcome.map(|()| true),
+    }
+}
+
+fn set_flags(file: &File, flags: libc::c_int) -> io::Result<()> {
+    // SAFETY: plain system call on an open descriptor, which has no other flag that F_SETFL changes.
+    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 /// Writes back what an earlier user of `file` left in the cache, and drops it. This call blocks.

@@ -284,6 +284,15 @@ impl DriveLocation for LocalDriveLocation {
         Some(self.ask(measure).await.ok()??.total_bytes)
     }
 
+    async fn check_for_added_pool(&self) -> Result<(), Error> {
+        if self.place.terms.allow_buffered || !self.ask(|path| Ok(is_ephemeral(path))).await? {
+            return Ok(());
+        }
+        let remedy =
+            "Mount it. If the new pool is meant to be temporary, start with --allow-buffered";
+        Err(refused(&self.place.path, probably_unmounted().cause, remedy))
+    }
+
     async fn is_in_memory(&self) -> bool {
         self.ask(|path| Ok(volume_at(path))).await == Ok(Some(Volume::Memory))
     }
@@ -299,7 +308,7 @@ impl DriveLocation for LocalDriveLocation {
         });
     }
 
-    /// An empty directory on an ephemeral volume can found a deployment or a pool, but it replaces
+    /// An empty directory on an ephemeral volume can start a deployment, but it replaces
     /// a drive only with the operator's consent, or if that drive was ephemeral too.
     async fn look(&self) -> LocationContents {
         let contents = self.contents().await;

@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use basalt_engine::runtime::file_system::sync_directory;
 use basalt_minio::KeyFiles;
 use bytes::{Buf, BufMut, Bytes};
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, fsync, openat2, syncfs, unlinkat};
@@ -65,7 +66,7 @@ pub(super) fn remove_uploads(directory: &Path) -> io::Result<()> {
     for name in ["multipart", "tmp"] {
         if_present(fs::remove_dir_all(system.join(name)))?;
     }
-    File::open(system)?.sync_all()
+    sync_directory(&system)
 }
 
 /// A directory that cannot be read or removed stays: it holds nothing that conversion has to free.

@@ -1,8 +1,7 @@
 //! Creates a node's initial buckets, and keeps clients from finding them missing meanwhile.
 //!
-//! All requests, health checks included, wait for the buckets at first. A bucket that cannot be
-//! created must not keep the node from serving the others, so that wait is limited. After it, a
-//! request for a pending bucket gets status 503 in place of NoSuchBucket.
+//! ListBuckets and requests for these buckets wait for them at first. That wait is limited. After it,
+//! a request for a pending bucket gets status 503 in place of NoSuchBucket.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -64,13 +63,10 @@ impl Server {
         self.inner.awaited_buckets.take();
     }
 
-    pub(super) fn awaits_buckets(&self) -> bool {
-        self.inner.awaited_buckets.borrow().is_some()
-    }
-
+    /// Whether the bucket of this name is pending; without a name, whether any is.
     pub(super) fn awaits_bucket(&self, name: Option<&str>) -> bool {
         self.inner.awaited_buckets.borrow().as_ref().is_some_and(|awaited| {
-            awaited.buckets.pending().any(|(bucket, _)| Some(bucket.name.as_str()) == name)
+            awaited.buckets.pending().any(|(bucket, _)| name.is_none_or(|name| name == bucket.name))
         })
     }
 

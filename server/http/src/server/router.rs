@@ -73,9 +73,6 @@ impl Server {
         peer: IpAddr,
         watch: &Rc<ConnectionWatchdog>,
     ) -> S3Response {
-        if self.awaits_buckets() {
-            Box::pin(self.await_buckets()).await;
-        }
         // Audit targets, the region and allowed origins depend on the stored settings.
         if self.inner.settings.are_unread()
             && MonitoringRequest::of(&parts.method, &parts.uri).is_none()
@@ -283,6 +280,9 @@ impl Server {
         }
         self.inner.freeze.passes().await;
         let target = Target::of(hosted, uri)?;
+        if self.awaits_bucket(target.bucket.as_deref()) {
+            Box::pin(self.await_buckets()).await;
+        }
         let is_pending = self.awaits_bucket(target.bucket.as_deref());
         self.inner
             .api

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::file_system::sync_directory;
 use bytes::Bytes;
 
 use super::CoreShare;
@@ -61,7 +62,7 @@ pub(super) fn write_queue_file(
     file.write_all(&lines)?;
     file.sync_all()?;
     fs::rename(&unfinished, &path)?;
-    File::open(folder)?.sync_all()?;
+    sync_directory(folder)?;
     Ok(QueueFile { number, documents: documents_count, bytes: lines.len() - documents_count, path })
 }
 

@@ -29,7 +29,6 @@ impl SmallDrives {
         let mut mounted = Self(Vec::new());
         let size = format!("size={DRIVE_BYTES}");
         for launch in &mut fleet.launches {
-            launch.environment.push(("BASALT_ALLOW_BUFFERED", "on".to_owned()));
             for drive in (0..fleet.shape.drives).map(|index| launch.drive(index)) {
                 let place = mount_point(&drive);
                 fs::create_dir(&place).context("creating a mount point")?;
