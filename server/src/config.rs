@@ -152,7 +152,7 @@ impl Settings {
         let mut warnings = Vec::new();
         minio_flags::review(&server.minio_flags, &mut warnings)?;
         minio_variables::review(environment, rustix::process::geteuid().is_root(), &mut warnings)?;
-        environment.warn_of_value_files(&mut warnings);
+        environment.review_value_files(&mut warnings)?;
         let launch = Launch::decide(server, global, environment, working_directory, &mut warnings)?;
         let confirmed = environment::confirmed(&server.confirm, environment)?;
         let Addresses { listen, console, peers } = Addresses::decide(&launch, server, environment)?;
@@ -165,12 +165,7 @@ impl Settings {
         let (certificates, authorities) = certificates::find(&launch.certs_dir)?;
         certificates::check_scheme(&topology, certificates.as_ref())?;
         if certificates.is_none() && !confirmed.contains(&StartupCheck::PlainHttp) {
-            certificates::check_http_is_meant(
-                &launch.certs_dir,
-                &topology,
-                environment,
-                &mut warnings,
-            )?;
+            certificates::check_http_is_meant(&launch, &topology, environment, &mut warnings)?;
         }
         let doubts = arguments::argument_warnings(&launch.drive_words(), &topology)
             .chain(environment.doubts())

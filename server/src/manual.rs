@@ -135,6 +135,8 @@ fn unsupported() -> String {
 fn condition(stop: &Stop) -> String {
     let condition = match stop.condition {
         Condition::Set => "set".to_owned(),
+        Condition::SetWith(other) => format!("set with `{other}`"),
+        Condition::SetWithout(other) => format!("set without `{other}`"),
         Condition::NotOff => "not `off`".to_owned(),
         Condition::NotZero => "not `0`".to_owned(),
         Condition::ShorterThan(limit) => format!("below `{}h`", limit.as_secs() / 3600),

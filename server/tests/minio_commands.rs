@@ -154,10 +154,10 @@ fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
         ("--sftp=address=:8022", ("", ""), "rclone serve sftp"),
         ("--ftp=address=:8021", ("", ""), "rclone serve ftp"),
         ("--interface=lo", ("", ""), "ip vrf exec"),
-        ("--quiet", ("MINIO_KMS_KES_KEY_NAME", "key"), "MINIO_KMS_SECRET_KEY"),
+        ("--quiet", ("MINIO_KMS_KES_ENDPOINT", "https://127.0.0.1"), "MINIO_KMS_SECRET_KEY"),
         ("--quiet", ("MINIO_KMS_AUTO_ENCRYPTION", "on"), "MINIO_KMS_SECRET_KEY"),
         ("--quiet", ("MINIO_AUDIT_KAFKA_ENABLE", "on"), "MINIO_AUDIT_WEBHOOK_ENDPOINT"),
-        ("--quiet", ("MINIO_SCHEME", "https"), "public.crt"),
+        ("--quiet", ("BASALT_SCHEME", "https"), "public.crt"),
     ] {
         let variables =
             Vec::from_iter(ROOT.into_iter().chain([variable]).filter(|it| !it.0.is_empty()));
@@ -166,6 +166,10 @@ fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
                 cluster.refusal(&["minio", command, &address, flag, "data"], &variables);
             assert!(code == 2 && said.split_once("remedy: ").unwrap().1.contains(remedy), "{said}");
         }
+    }
+    for name in ["MINIO_SCHEME_FILE", "MINIO_BROWSER_FILE"] {
+        let (code, said) = cluster.refusal(&["server", &address, "data"], &[(name, "missing")]);
+        assert!(code == 1 && said.contains(name), "{said}");
     }
     assert!(!cluster.path("data").exists());
 }

@@ -38,6 +38,10 @@ pub struct Stop {
 #[derive(Clone, Copy, Debug)]
 pub enum Condition {
     Set,
+    /// This other variable is set too. A trailing `…` stands for the variable's target.
+    SetWith(&'static str),
+    /// This other variable is not set.
+    SetWithout(&'static str),
     NotOff,
     NotZero,
     ShorterThan(Duration),
@@ -132,6 +136,8 @@ impl Stop {
         }
         match self.condition {
             Condition::Set => true,
+            Condition::SetWith(other) => value(&other.replace('…', target)).is_some(),
+            Condition::SetWithout(other) => value(other).is_none(),
             Condition::NotOff => !is_off(name),
             Condition::NotZero => value(name) != Some("0"),
             Condition::ShorterThan(limit) => {

@@ -8,6 +8,9 @@ use std::ffi::{OsStr, OsString};
 use basalt_config::parse::is_on;
 use clap::{Arg, Command};
 
+/// Words after `--log-compress` that are its value, besides those for on and off.
+const COMPRESSIONS: [&str; 7] = ["bzip2", "gz", "gzip", "lz4", "none", "xz", "zstd"];
+
 /// `server` is the built subcommand. Command lines of other subcommands are returned unchanged.
 pub(super) fn rewrite(arguments: Vec<OsString>, server: &Command) -> Vec<OsString> {
     let mut words = arguments.iter().peekable();
@@ -22,12 +25,13 @@ pub(super) fn rewrite(arguments: Vec<OsString>, server: &Command) -> Vec<OsStrin
                 Some(value) if !takes_value && is_on(value).is_ok() => {
                     rest.extend((is_on(value) == Ok(true)).then(|| format!("--{name}").into()));
                 }
-                Some(value) => rest.push(format!("--{name}={value}").into()),
                 // Release 0.2.0 required a value for this switch. It must not become a drive.
-                None if name == "log-compress" => {
+                _ if name == "log-compress" => {
+                    let is_value = |word: &str| is_on(word).is_ok() || COMPRESSIONS.contains(&word);
                     rest.push(format!("--{name}").into());
-                    words.next_if(|word| word.to_str().is_some_and(|word| is_on(word).is_ok()));
+                    words.next_if(|word| value.is_none() && word.to_str().is_some_and(is_value));
                 }
+                Some(value) => rest.push(format!("--{name}={value}").into()),
                 None => {
                     rest.push(format!("--{name}").into());
                     rest.extend(words.next_if(|_| takes_value).cloned());
@@ -87,6 +91,8 @@ mod tests {
             ("server --quiet=true --json=false /data", "server --quiet /data"),
             ("minio check -address :1 /data", "minio check --address :1 /data"),
             ("server --log-compress true /data", "server --log-compress /data"),
+            ("server --log-compress=gzip on", "server --log-compress on"),
+            ("server --log-compress gzip /data", "server --log-compress /data"),
             ("minio --version", "--version"),
             ("-v", "--version"),
         ] {

@@ -10,7 +10,7 @@ const DATA_DIR: &str = "/bitnami/minio/data";
 const CERTS_DIR: &str = "/certs";
 const UNUSED_REASON: &str = "Bitnami's variables apply only if no other drives are named";
 
-/// `SCHEME` is not among them, because `https` always requires a certificate.
+/// `SCHEME` is not among them, because `BASALT_SCHEME` applies with any drives.
 const VARIABLES: [&str; 6] = [
     "API_PORT_NUMBER",
     "CERTS_DIR",

@@ -13,7 +13,7 @@ use basalt_config::topology::Topology;
 use basalt_config::topology::node_address::Scheme;
 use basalt_transport::certificates::{AUTHORITIES, Certificates, TrustRoots};
 
-use super::CertsDir;
+use super::{CertsDir, Launch};
 
 /// Files of a directory that a message names.
 const NAMES_SHOWN: usize = 6;
@@ -90,7 +90,7 @@ pub(super) fn check_scheme(
 
 /// Checks a node that has no certificate and will serve HTTP.
 pub(super) fn check_http_is_meant(
-    certs_dir: &CertsDir,
+    Launch { certs_dir, is_bitnami, .. }: &Launch,
     topology: &Topology,
     environment: &Environment,
     warnings: &mut Vec<String>,
@@ -106,7 +106,13 @@ pub(super) fn check_http_is_meant(
     {
         let directory = certs_dir.path().unwrap_or(Path::new("--certs-dir")).display();
         let cause = format!("there are no public.crt and private.key in {directory}");
-        return refusal(format!("{} asks for HTTPS", scheme.name), cause);
+        if *is_bitnami || scheme.name.starts_with("BASALT_") {
+            return refusal(format!("{} asks for HTTPS", scheme.name), cause);
+        }
+        warnings.push(format!(
+            "set in the environment, but without effect in this release: {} ({cause})",
+            scheme.name
+        ));
     }
     let CertsDir::Named(directory) = certs_dir else { return Ok(()) };
     let what = format!("there are no public.crt and private.key in {}", directory.display());

@@ -11,7 +11,7 @@ use basalt_config::topology::pool_list::{AtLine, PoolList};
 use basalt_wire::text_encoding;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_saphyr::{Spanned, UserMessageFormatter};
+use serde_saphyr::Spanned;
 
 use super::addresses;
 use crate::cli::minio_flags::NO_FILE_TRANSFER;
@@ -161,9 +161,19 @@ pub(super) fn locate(path: &Path, AtLine { line, value }: AtLine<CommandError>) 
     CommandError { cause: format!("{} (line {line} of {})", value.cause, path.display()), ..value }
 }
 
+/// The parser's own messages are not used, because they quote keys, tags and values.
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, CommandError> {
     serde_saphyr::from_str_with_options(text, serde_saphyr::options! { with_snippet: false })
-        .map_err(|error| invalid(path, error.render_with_formatter(&UserMessageFormatter)))
+        .map_err(|error| {
+            let place = error.location().map_or("it".to_owned(), |at| {
+                format!("line {}, column {}", at.line(), at.column())
+            });
+            let problem = match error {
+                serde_saphyr::Error::DuplicateMappingKey { .. } => "repeats a key",
+                _ => "is not valid YAML, or does not have the fields and lists of this version",
+            };
+            invalid(path, format!("{place} {problem}"))
+        })
 }
 
 fn address(

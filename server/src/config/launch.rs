@@ -1,10 +1,13 @@
 //! Chooses the drives, listen addresses and certificate directory among their sources.
 //!
-//! As in MinIO, the file of `--config` overrides flags and variables. The variables of Bitnami's
-//! image replace a whole command line, so they apply only if no other source names drives.
+//! As in MinIO, the file of `--config` overrides flags and variables. Release 0.2.0 ignored
+//! `MINIO_CONFIG`, so the file of that variable yields to an existing deployment. The variables of
+//! Bitnami's image replace a whole command line, so they apply only if no other source names
+//! drives.
 
 use std::path::{Path, PathBuf};
 
+use basalt_cluster::drives::is_first_start;
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::topology::{self, Topology};
@@ -14,11 +17,16 @@ use super::{arguments, bitnami, certificates};
 use crate::cli::{GlobalFlags, Server};
 use crate::credentials::{self, EnvCredentials};
 
+/// For comparing the paths of drives, which do not depend on it.
+const ANY_PORT: u16 = 9000;
+
 pub struct Launch {
     drives: Drives,
     pub address: Option<String>,
     pub console_address: Option<String>,
     pub certs_dir: CertsDir,
+    /// The drives come from the variables of Bitnami's image.
+    pub(super) is_bitnami: bool,
 }
 
 enum Drives {
@@ -59,9 +67,47 @@ impl Launch {
         let mut named_certs = global.certs_dir.clone();
         let mut default_certs = server.config_dir.as_deref().map(certificates::in_config_dir);
 
-        let drives = if let Some(path) = given(&server.config, "CONFIG") {
-            let file = ConfigFile::read(path.as_ref(), warnings)?;
-            if !server.drives.is_empty() || environment.first_of(&arguments::VARIABLES).is_some() {
+        let mut is_bitnami = false;
+        let mut arguments = arguments::decide(server, environment, working_directory, warnings);
+        let is_named =
+            !server.drives.is_empty() || environment.first_of(&arguments::VARIABLES).is_some();
+        let file = match (
+            server.config.as_deref().filter(|path| !path.is_empty()),
+            environment.get("CONFIG"),
+        ) {
+            (Some(path), _) => Some(ConfigFile::read(path.as_ref(), warnings)?),
+            (None, None) => None,
+            (None, Some(variable)) => {
+                let path = Path::new(variable.value);
+                let file = ConfigFile::read(path, warnings);
+                let is_missing = is_named && matches!(path.try_exists(), Ok(false));
+                let reason = match is_missing {
+                    true => Some("its file does not exist"),
+                    false => reason_to_keep(
+                        &arguments,
+                        file.as_ref().ok(),
+                        environment,
+                        working_directory,
+                    ),
+                };
+                match reason {
+                    None => Some(file?),
+                    Some(reason) => {
+                        let name = variable.name;
+                        warnings.push(format!(
+                            "{name} does not replace the drives named elsewhere: {reason}"
+                        ));
+                        // Ignoring this field could turn HTTPS into HTTP.
+                        named_certs = named_certs.or(file.ok().and_then(|file| file.certs_dir));
+                        None
+                    }
+                }
+            }
+        };
+
+        let drives = if let Some(file) = file {
+            if is_named {
+                let path = file.path.display();
                 warnings.push(format!("the pools in {path} override the drives named elsewhere"));
             }
             address = file.address.clone().or(address);
@@ -70,10 +116,10 @@ impl Launch {
             bitnami::warn_if_set(environment, warnings);
             Drives::File(file)
         } else {
-            let mut arguments = arguments::decide(server, environment, working_directory, warnings);
             if !arguments.is_empty() {
                 bitnami::warn_if_set(environment, warnings);
             } else if let Some(bitnami) = bitnami::CommandLine::of(environment)? {
+                is_bitnami = true;
                 arguments = bitnami.drives;
                 address = address.or(Some(bitnami.address));
                 console_address = console_address.or(Some(bitnami.console_address));
@@ -88,7 +134,7 @@ impl Launch {
             Some(directory) => CertsDir::Named(directory),
             None => CertsDir::Default(default_certs.or_else(in_home)),
         };
-        Ok(Self { drives, address, console_address, certs_dir })
+        Ok(Self { drives, address, console_address, certs_dir, is_bitnami })
     }
 
     /// The drives as they are written, before their patterns are expanded.
@@ -134,6 +180,30 @@ impl Launch {
             _ => Ok(found),
         }
     }
+}
+
+/// Why the drives in `arguments` stay in use although `MINIO_CONFIG` names a file.
+fn reason_to_keep(
+    arguments: &[String],
+    file: Option<&ConfigFile>,
+    environment: &Environment,
+    working_directory: &Path,
+) -> Option<&'static str> {
+    let paths =
+        |topology: Topology| Vec::from_iter(topology.drives().map(|drive| drive.path.clone()));
+    let set_drives =
+        topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT")).ok()?;
+    let named = paths(Topology::parse(arguments, set_drives, working_directory, ANY_PORT).ok()?);
+    if !is_first_start(&named) {
+        return Some("they hold a deployment");
+    }
+    // Formatting a drive of both lists would make the next start choose differently.
+    let listed =
+        paths(Topology::of_lists(&file?.pools, set_drives, working_directory, ANY_PORT).ok()?);
+    listed
+        .iter()
+        .any(|path| named.contains(path))
+        .then_some("its file lists some of the same paths")
 }
 
 #[cfg(test)]

@@ -138,10 +138,10 @@ fn certificates_are_used_or_refused_and_never_ignored() {
     for config_dir in [given, &format!("{home_text}/.minio")] {
         assert!(decide(&["-C", config_dir, "/data"], &[]).unwrap().certificates.is_some());
     }
-    let https = [("MINIO_SCHEME", "https")];
+    let https = [("BASALT_SCHEME", "https")];
     assert!(decide(&["-S", given, "/data"], &https).is_ok());
     let refused = decide(&["-S", "/no/such/place", "/data"], &https).unwrap_err();
-    assert!(refused.what.contains("MINIO_SCHEME asks for HTTPS"), "{refused}");
+    assert!(refused.what.contains("BASALT_SCHEME asks for HTTPS"), "{refused}");
 }
 
 #[test]

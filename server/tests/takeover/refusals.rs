@@ -105,6 +105,12 @@ fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
     cluster.serve(&[CONFIRM, &["--accept", "event-target/notify_kafka"]].concat());
     cluster.kill_all();
     cluster.serve(&[]);
+
+    // A variable that security depends on cannot be accepted, even after the takeover.
+    cluster.kill_all();
+    cluster.set("MINIO_AUDIT_KAFKA_ENABLE", "on");
+    cluster.begin_all(&["--accept", "log-target/audit_kafka"]);
+    cluster.expect_exit(2, "MINIO_AUDIT_KAFKA_ENABLE is not supported");
 }
 
 #[test]

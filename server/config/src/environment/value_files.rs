@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use basalt_wire::text_encoding;
 
@@ -32,7 +32,10 @@ pub const WITH_FILE: [&str; 13] = [
 ];
 
 /// An unusable file for one of these stops the start. For the others it causes a warning.
-const REQUIRED: [&str; 3] = ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY"];
+const REQUIRED: [&str; 5] = ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY", "BROWSER", "SCHEME"];
+
+const SECRETS: [&str; 5] =
+    ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY", "ACCESS_KEY", "SECRET_KEY"];
 
 /// MinIO's image sets these file names, whether or not the files exist.
 const IMAGE_DEFAULTS: [&str; 3] = ["access_key", "secret_key", "kms_master_key"];
@@ -42,6 +45,7 @@ const IMAGE_DEFAULTS: [&str; 3] = ["access_key", "secret_key", "kms_master_key"]
 pub(super) struct FileProblem {
     /// The `_FILE` variable, with its prefix.
     variable: String,
+    /// As messages show it.
     path: String,
     kind: ProblemKind,
 }
@@ -59,6 +63,7 @@ enum ProblemKind {
     /// This variable has another value.
     Overridden {
         by: String,
+        is_secret: bool,
     },
     SeveralLines,
 }
@@ -70,6 +75,11 @@ impl Environment {
             let Some(file) = self.effective(&format!("{name}_FILE")) else { continue };
             let (variable, path) = (file.name, file.value.to_owned());
             if let Some(kind) = self.read_value_file(name, &variable, &path, secrets) {
+                let path = if is_clearly_a_path(&path, secrets) {
+                    path
+                } else {
+                    "a nonexistent path".to_owned()
+                };
                 self.file_problems.push(FileProblem { variable, path, kind });
             }
         }
@@ -82,28 +92,35 @@ impl Environment {
         path: &str,
         secrets: &Path,
     ) -> Option<ProblemKind> {
-        // As in MinIO, the files of the deprecated names set the current ones.
+        // As in MinIO, the files of the deprecated names set the current ones, unless the pair is
+        // given under the deprecated names.
+        let has_any = |names: [&str; 2]| names.iter().any(|name| self.effective(name).is_some());
+        let uses_current_names =
+            has_any(["ROOT_USER", "ROOT_PASSWORD"]) || !has_any(["ACCESS_KEY", "SECRET_KEY"]);
         let name_in_effect = match name {
-            "ACCESS_KEY" if self.effective(name).is_none() => "ROOT_USER",
-            "SECRET_KEY" if self.effective(name).is_none() => "ROOT_PASSWORD",
+            "ACCESS_KEY" if uses_current_names => "ROOT_USER",
+            "SECRET_KEY" if uses_current_names => "ROOT_PASSWORD",
             name => name,
         };
         let given = self.effective(name_in_effect);
         if given.as_ref().is_some_and(|given| given.name.ends_with("_FILE")) {
             return None;
         }
-        let text = match read(path, secrets) {
+        let file = locate(path, secrets);
+        if IMAGE_DEFAULTS.contains(&path) && is_absent(&file) {
+            return None;
+        }
+        let text = match read(&file) {
             Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound && IMAGE_DEFAULTS.contains(&path) => {
-                return None;
-            }
             Err(error) if given.is_none() && REQUIRED.contains(&name) => {
                 return Some(ProblemKind::Required { name, cause: error.to_string() });
             }
             Err(error) => return Some(ProblemKind::Skipped { cause: error.to_string() }),
         };
         if let Some(given) = given {
-            return (given.value != text).then_some(ProblemKind::Overridden { by: given.name });
+            let is_secret = SECRETS.contains(&name);
+            return (given.value != text)
+                .then_some(ProblemKind::Overridden { by: given.name, is_secret });
         }
         let has_several_lines = text.contains(['\n', '\r']);
         let prefix = PREFIXES.into_iter().find(|prefix| variable.starts_with(prefix))?;
@@ -127,7 +144,16 @@ impl Environment {
         Ok(self.get(wanted))
     }
 
-    pub fn warn_of_value_files(&self, warnings: &mut Vec<String>) {
+    /// Fails if security depends on an unusable file, and warns of the other problems.
+    pub fn review_value_files(&self, warnings: &mut Vec<String>) -> Result<(), CommandError> {
+        for name in REQUIRED {
+            self.get_or_file(name)?;
+        }
+        self.warn_of_value_files(warnings);
+        Ok(())
+    }
+
+    fn warn_of_value_files(&self, warnings: &mut Vec<String>) {
         for FileProblem { variable, path, kind } in &self.file_problems {
             match kind {
                 ProblemKind::Skipped { cause } => warnings
@@ -135,6 +161,10 @@ impl Environment {
                 ProblemKind::SeveralLines => warnings.push(format!(
                     "{variable} names a file of several lines; all of them are part of the value"
                 )),
+                ProblemKind::Overridden { by, is_secret: false } => {
+                    warnings
+                        .push(format!("{variable} has no effect, because {by} has another value"));
+                }
                 ProblemKind::Required { .. } | ProblemKind::Overridden { .. } => {}
             }
         }
@@ -144,7 +174,7 @@ impl Environment {
     /// could replace credentials unnoticed, so a first start asks.
     pub(super) fn overridden_files(&self) -> impl Iterator<Item = LikelyMistake> {
         self.file_problems.iter().filter_map(|FileProblem { variable, kind, .. }| {
-            let ProblemKind::Overridden { by } = kind else { return None };
+            let ProblemKind::Overridden { by, is_secret: true } = kind else { return None };
             let question = CommandError::usage(
                 format!("is the value of {by} intended?"),
                 format!("it overrides another value in the file that {variable} names"),
@@ -155,14 +185,30 @@ impl Environment {
     }
 }
 
-/// The trimmed text of the file at `path`, or else at `path` below `secrets`. An empty file counts
-/// as not found.
-fn read(path: &str, secrets: &Path) -> io::Result<String> {
+/// The file at `path`, or else at `path` below `secrets`.
+fn locate(path: &str, secrets: &Path) -> PathBuf {
     let secret = secrets.join(path.trim_start_matches('/'));
-    let is_secret = !Path::new(path).is_file() && secret.try_exists().unwrap_or(false);
-    let bytes = fs::read(if is_secret { &secret } else { Path::new(path) })?;
+    if Path::new(path).is_file() || is_absent(&secret) { path.into() } else { secret }
+}
+
+/// A dangling link, or a file in an inaccessible directory, is not absent.
+fn is_absent(file: &Path) -> bool {
+    file.symlink_metadata()
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+}
+
+/// Whether the file or its directory exists. Otherwise `path` may be a secret that was put into the
+/// wrong variable. The root directory does not count, because base64 can begin with a slash.
+fn is_clearly_a_path(path: &str, secrets: &Path) -> bool {
+    let directory = Path::new(path).parent().filter(|directory| directory.parent().is_some());
+    directory.is_some_and(Path::is_dir) || locate(path, secrets).symlink_metadata().is_ok()
+}
+
+/// The trimmed text of the file, which must not be empty.
+fn read(file: &Path) -> io::Result<String> {
+    let bytes = fs::read(file)?;
     match text_encoding::decode(&bytes).map_err(io::Error::other)?.trim() {
-        "" => Err(io::Error::new(ErrorKind::NotFound, "it is empty")),
+        "" => Err(io::Error::other("it is empty")),
         text => Ok(text.to_owned()),
     }
 }
@@ -238,20 +284,20 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_file_fails_only_if_a_secret_depends_on_it() {
-        for name in REQUIRED {
+    fn an_unusable_file_fails_only_if_security_depends_on_it() {
+        for name in ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY", "BROWSER", "SCHEME"] {
             for (path, cause) in
                 [("missing", "No such file"), ("empty", "empty"), ("/", "directory")]
             {
                 let file = (&*format!("MINIO_{name}_FILE"), path);
-                let error = load(&[file]).get_or_file(name).unwrap_err();
+                let error = load(&[file]).review_value_files(&mut Vec::new()).unwrap_err();
                 assert!(error.what.contains(file.0) && error.cause.contains(cause), "{error}");
                 let given = load(&[file, (&format!("BASALT_{name}"), "given")]);
                 assert!(value(&given, name).unwrap().ends_with(": given"));
                 assert!(warnings(&given).contains(file.0));
             }
         }
-        let optional = load(&[("MINIO_SERVER_URL_FILE", "missing")]);
+        let optional = load(&[("MINIO_SERVER_URL_FILE", "./missing")]);
         assert_eq!(value(&optional, "SERVER_URL"), None);
         assert!(warnings(&optional).contains("missing is unusable"));
     }
@@ -268,6 +314,50 @@ mod tests {
             assert_eq!(environment.first_of(&["ROOT_USER", "ACCESS_KEY"]).unwrap().value, "given");
             let question = environment.doubts().next().unwrap().question.to_string();
             assert!(question.contains(file) && !question.contains("operator"), "{question}");
+        }
+    }
+
+    #[test]
+    fn only_secrets_are_questioned() {
+        let environment = load(&[("MINIO_BROWSER", "off"), ("MINIO_BROWSER_FILE", "user")]);
+        assert_eq!(environment.doubts().count(), 0);
+        assert!(warnings(&environment).contains("MINIO_BROWSER has another value"));
+    }
+
+    #[test]
+    fn a_default_file_that_is_empty_or_a_dangling_link_is_not_skipped() {
+        let secrets = tempfile::tempdir().unwrap();
+        fs::write(secrets.path().join("kms_master_key"), "").unwrap();
+        std::os::unix::fs::symlink("gone", secrets.path().join("secret_key")).unwrap();
+        for (name, path) in [("KMS_SECRET_KEY", "kms_master_key"), ("ROOT_PASSWORD", "secret_key")]
+        {
+            let variables = [(format!("MINIO_{name}_FILE").into(), path.into())].into_iter();
+            let environment = Environment::load_with_secrets(variables, secrets.path()).unwrap();
+            assert!(environment.get_or_file(name).unwrap_err().what.contains(path));
+        }
+    }
+
+    #[test]
+    fn a_secret_in_place_of_a_path_is_not_shown() {
+        for secret in ["key:swordfish=", "key:a/swordfish=", "/swordfish"] {
+            let environment =
+                load(&[("MINIO_KMS_SECRET_KEY_FILE", secret), ("MINIO_SECRET_KEY_FILE", secret)]);
+            let error = environment.get_or_file("KMS_SECRET_KEY").unwrap_err();
+            let said = format!("{error} {}", warnings(&environment));
+            assert!(
+                said.contains("MINIO_SECRET_KEY_FILE") && !said.contains("swordfish"),
+                "{said}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_deprecated_variable_pairs_with_a_deprecated_file() {
+        for (given, from_file) in [("ACCESS_KEY", "SECRET_KEY"), ("SECRET_KEY", "ACCESS_KEY")] {
+            let [variable, file] = [format!("MINIO_{given}"), format!("MINIO_{from_file}_FILE")];
+            let environment = load(&[(&variable, "given"), (&file, "other")]);
+            assert_eq!(environment.get(from_file).unwrap().value, "another");
+            assert_eq!(environment.first_of(&["ROOT_USER", "ROOT_PASSWORD"]), None);
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::Condition::{self, AsRootWith, NotOff, NotZero, Set, ShorterThan};
+use super::Condition::{self, AsRootWith, NotOff, NotZero, Set, SetWith, SetWithout, ShorterThan};
 use super::{Rule, Stop};
 
 const CONSOLE_SESSION: Duration = Duration::from_hours(12);
@@ -34,36 +34,29 @@ impl Rule {
 
 pub const RULES: &[Rule] = &[
     stops(
-        &[
-            "KMS_KES_…",
-            "KMS_SERVER",
-            "KMS_API_KEY",
-            "KMS_ENCLAVE",
-            "KMS_SSE_KEY",
-            "KMS_VAULT_ENDPOINT",
-        ],
+        &["KMS_KES_ENDPOINT", "KMS_SERVER", "KMS_VAULT_ENDPOINT", "SSE_VAULT_ENDPOINT"],
         Set,
         "Basalt cannot use an external key service",
         "remove the service's variables, and set a master key in MINIO_KMS_SECRET_KEY. Objects \
          that are encrypted under the service's keys must be copied",
     ),
     stops(
+        &["KMS_MASTER_KEY", "SSE_MASTER_KEY"],
+        SetWithout("KMS_SECRET_KEY"),
+        "the server would run without a master key",
+        "set the key in MINIO_KMS_SECRET_KEY as NAME:KEY, in base64 instead of hexadecimal",
+    ),
+    stops(
+        &["SSE_AUTO_ENCRYPTION"],
+        NotOff,
+        "new objects would not be encrypted",
+        "rename the variable to MINIO_KMS_AUTO_ENCRYPTION",
+    ),
+    stops(
         &["POLICY_PLUGIN_URL", "POLICY_OPA_URL", "IAM_OPA_URL"],
         Set,
         "Basalt would allow requests without asking this service",
         "express its rules as policies, and remove the variable",
-    ),
-    stops(
-        &["IDENTITY_PLUGIN_URL"],
-        Set,
-        "Basalt cannot authenticate users through a plugin",
-        "use OpenID Connect or LDAP, and remove the variable",
-    ),
-    stops(
-        &["IDENTITY_TLS_ENABLE"],
-        NotOff,
-        "Basalt does not verify client certificates",
-        "give these clients access keys, and remove the variable",
     ),
     stops(
         &["IDENTITY_OPENID_VENDOR…"],
@@ -86,6 +79,13 @@ pub const RULES: &[Rule] = &[
          sts:DurationSeconds",
     ),
     stops(
+        &["IDENTITY_LDAP_STS_EXPIRY"],
+        ShorterThan(LONGEST_TEMPORARY_CREDENTIALS),
+        "LDAP users' temporary credentials would last as long as their client requests",
+        "set the duration in the clients, and remove the variable",
+    )
+    .unless_off("IDENTITY_LDAP_ENABLE"),
+    stops(
         &["AUDIT_KAFKA_ENABLE…"],
         NotOff,
         "Kafka would receive no audit entries",
@@ -99,7 +99,7 @@ pub const RULES: &[Rule] = &[
     ),
     stops(
         &["AUDIT_WEBHOOK_CLIENT_CERT…", "AUDIT_WEBHOOK_CLIENT_KEY…"],
-        Set,
+        SetWith("AUDIT_WEBHOOK_ENDPOINT…"),
         "Basalt sends no client certificate, so the endpoint would reject audit entries",
         "authenticate with MINIO_AUDIT_WEBHOOK_AUTH_TOKEN, and remove the variable",
     )
@@ -137,6 +137,8 @@ pub const RULES: &[Rule] = &[
         "the server would run as root instead of as this user",
         "start it as that user, for example with `docker run --user` or `user:` in a Compose file",
     ),
+    ignored(&["IDENTITY_PLUGIN_URL"], "users cannot sign in through a plugin"),
+    ignored(&["IDENTITY_TLS_ENABLE"], "users cannot sign in with client certificates"),
     ignored(&["GROUPNAME", "UID", "GID"], "the server keeps the user that started it"),
     ignored(
         &[
@@ -145,7 +147,11 @@ pub const RULES: &[Rule] = &[
             "IAM_OPA_…",
             "IDENTITY_PLUGIN_…",
             "IDENTITY_TLS_…",
+            "KMS_API_KEY",
+            "KMS_ENCLAVE",
+            "KMS_KES_…",
             "KMS_REPLICATE_KEYID",
+            "KMS_SSE_KEY",
             "POLICY_OPA_…",
             "POLICY_PLUGIN_…",
         ],

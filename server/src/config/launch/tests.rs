@@ -92,8 +92,40 @@ fn errors_name_their_line_and_show_no_password() {
         assert!(error.contains(expected) && !error.contains("swordfish"), "{lines}\n{error}");
     }
     assert!(with_file("", &[], &[]).unwrap_err().cause.contains("no version"));
-    let missing = decide(&["/data"], &[("MINIO_CONFIG", "/no/such/file")]).unwrap_err();
+    let missing = decide(&[], &[("MINIO_CONFIG", "/no/such/file")]).unwrap_err();
     assert!(missing.what.contains("/no/such/file"), "{missing}");
+    assert!(decide(&["--config", "/no/such/file", "/data"], &[]).is_err());
+    for password in ["{swordfish, swordfish}", "*swordfish", "!!swordfish a", "[swordfish]"] {
+        let text = format!("version: v2\nrootPassword: {password}\n{POOLS}");
+        let error = with_file(&text, &[], &[]).unwrap_err().to_string();
+        assert!(!error.contains("swordfish"), "{error}");
+    }
+}
+
+#[test]
+fn the_file_of_the_variable_replaces_only_drives_without_a_deployment() {
+    let place = tempfile::tempdir().unwrap();
+    let path = |name| place.path().join(name).display().to_string();
+    let (data, file) = (path("data"), path("pools.yaml"));
+    let chosen = || decide(&[&data], &[("MINIO_CONFIG", &file)]);
+    let assert_kept = |reason| {
+        let settings = chosen().unwrap();
+        assert_eq!((drives(&settings), settings.credentials), (vec![data.clone()], None));
+        assert!(settings.warnings[0].ends_with(reason), "{:?}", settings.warnings);
+    };
+    assert_kept("does not exist");
+    std::fs::write(&file, format!("version: v2\npools: [args: ['{data}', /elm]]")).unwrap();
+    assert_kept("the same paths");
+    let valid = format!("version: v2\nrootUser: operator\nrootPassword: swordfish\n{POOLS}");
+    std::fs::write(&file, &valid).unwrap();
+    assert_eq!(drives(&chosen().unwrap()), ["/oak", "/elm"]);
+
+    std::fs::create_dir(&data).unwrap();
+    std::fs::write(Path::new(&data).join(basalt_cluster::drives::DATA_FILE), "data").unwrap();
+    for text in [valid.as_str(), "version: v3"] {
+        std::fs::write(&file, text).unwrap();
+        assert_kept("they hold a deployment");
+    }
 }
 
 #[test]
@@ -104,6 +136,8 @@ fn bitnamis_variables_apply_only_without_other_drives() {
     let settings = decide(&["/data"], &variables).unwrap();
     assert_eq!((drives(&settings), settings.listen.port()), (vec!["/data".to_owned()], 9000));
     assert!(settings.warnings[0].contains("MINIO_API_PORT_NUMBER, MINIO_DATA_DIR"));
+    let settings = decide(&["/data"], &[("MINIO_SCHEME", "https")]).unwrap();
+    assert!(settings.warnings[0].contains("MINIO_SCHEME"));
     for wrong in [
         ("MINIO_CONSOLE_PORT_NUMBER", "console"),
         ("MINIO_SCHEME", "htps"),
