@@ -18,7 +18,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use basalt_cluster::drives::{Drive, ROOT_CREDENTIALS_FILE, device, is_mounted};
+use basalt_cluster::drives::{Drive, ROOT_CREDENTIALS_FILE, device, hung, is_mounted};
 use basalt_config::environment::{Environment, Variable, file};
 use basalt_config::error::CommandError;
 use basalt_config::topology::this_node::HostEnvironment;
@@ -155,26 +155,54 @@ pub fn load_or_generate(
     Ok(credentials)
 }
 
-/// `volumes` are the drives that get a copy of new credentials.
+/// `volumes` are the drives that hold a copy, unless the credentials are stored beside a drive.
 fn load_or_generate_on(
     drives: &[PathBuf],
     volumes: &[PathBuf],
 ) -> Result<Credentials, CommandError> {
-    // The drive that was named first then may be any of them now.
-    let beside = drives.iter().map(|drive| file_beside(drive));
-    let inside = drives.iter().map(|drive| drive.join(ROOT_CREDENTIALS_FILE));
-    if let Some(path) = beside.chain(inside).find(|path| path.exists()) {
-        return load(&path);
-    }
-    let Some((first, others)) = volumes.split_first() else {
-        return kept_or_made_beside(&drives[0]);
+    let (hung, responding): (Vec<_>, Vec<_>) = drives.iter().partition(|it| hung::is_hung(it));
+    // The drive that was named first then may be any of them now. If there are files of both kinds,
+    // the one inside is the original.
+    let inside = responding.iter().map(|drive| drive.join(ROOT_CREDENTIALS_FILE));
+    let inside = Vec::from_iter(inside.filter(|path| path.exists()));
+    let beside = drives.iter().map(|drive| file_beside(drive)).find(|path| path.exists());
+    let credentials = match (&inside[..], beside, volumes.first(), hung.first()) {
+        ([_, ..], beside, ..) => load_copies(&inside, beside.as_deref())?,
+        ([], Some(beside), ..) => return load(&beside),
+        ([], None, None, _) => return kept_or_made_beside(&drives[0]),
+        ([], None, Some(_), Some(hung)) => {
+            return Err(CommandError::machine(
+                "the generated root credentials cannot be found",
+                format!("they may be on {}, which does not respond", hung.display()),
+                "make that drive available, or set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
+            ));
+        }
+        ([], None, Some(first), None) => kept_or_made(&first.join(ROOT_CREDENTIALS_FILE))?,
     };
-    let credentials = kept_or_made(&first.join(ROOT_CREDENTIALS_FILE))?;
-    for drive in others {
+    let copies = volumes.iter().map(|drive| drive.join(ROOT_CREDENTIALS_FILE));
+    for path in copies.filter(|path| !path.exists()) {
         // A drive that cannot be written does not stop the start. The node reports it when it opens it.
-        let _ = store(&credentials, &drive.join(ROOT_CREDENTIALS_FILE));
+        let _ = store(&credentials, &path);
     }
     Ok(credentials)
+}
+
+/// Returns the first usable one of `copies`, and warns about each file that differs from it.
+fn load_copies(copies: &[PathBuf], beside: Option<&Path>) -> Result<Credentials, CommandError> {
+    let chosen = copies.iter().map(|path| load(path)).reduce(|first, next| match next {
+        Ok(_) if first.is_err() => next,
+        _ => first,
+    });
+    let chosen = chosen.expect("there is a copy")?;
+    for path in copies.iter().map(PathBuf::as_path).chain(beside) {
+        let cause = match load(path) {
+            Ok(other) if (&other.user, &other.secret) == (&chosen.user, &chosen.secret) => continue,
+            Ok(_) => "it holds other credentials".to_owned(),
+            Err(error) => error.cause,
+        };
+        tracing::warn!(file = %path.display(), cause, "this file of generated root credentials is ignored");
+    }
+    Ok(chosen)
 }
 
 fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, CommandError> {
@@ -220,7 +248,7 @@ fn load(path: &Path) -> Result<Credentials, CommandError> {
             format!("the root credentials in {} are not private", path.display()),
             format!("its mode is {mode:04o}, so others on this machine can read the secret"),
             format!(
-                "chmod 600 {}; if others may have read it, delete it to generate new credentials",
+                "chmod 600 {}; if others may have read it, delete it and any copies on other drives to generate new credentials",
                 path.display()
             ),
         ));
@@ -229,7 +257,7 @@ fn load(path: &Path) -> Result<Credentials, CommandError> {
         CommandError::machine(
             format!("the root credentials in {} cannot be parsed", path.display()),
             cause,
-            "restore the file, or delete it to generate new credentials",
+            "restore the file, or delete it and any copies on other drives to generate new credentials",
         )
     })
 }

@@ -86,6 +86,7 @@ fn examine(files: &SystemFiles, path: &Path, is_single: bool) -> DriveFacts {
         Err(_) => (None, Vec::new()),
     };
     let risk = path.is_dir().then(|| Volume::of(path).ok()?.risk()).flatten();
+    let risk = risk.or_else(|| machine::temporary_volume(path));
     let volume =
         risk.map(|it| Finding::new(Severity::Warning, path.display(), it.cause).advice(&it.remedy));
     DriveFacts {

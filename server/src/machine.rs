@@ -1,8 +1,11 @@
 //! Connects this process and its drives to [`basalt_machine`], which makes the decisions.
 
+use std::path::Path;
+
+use basalt_cluster::drives::Fault;
 use basalt_engine::runtime::{CoreId, allowed_processors};
 use basalt_machine::placement::{self, CoreRole, Placement, majority_node};
-use basalt_machine::{CpuSet, DeviceNumber, Disk, Machine, SystemFiles};
+use basalt_machine::{CpuSet, DeviceNumber, Disk, Machine, Mount, SystemFiles};
 use basalt_net::cores::Owner;
 use rustix::fs::{major, minor};
 
@@ -19,6 +22,17 @@ pub(crate) fn default_cores() -> u16 {
 
 pub(crate) fn usable_memory() -> Option<u64> {
     basalt_machine::usable_memory(&SystemFiles::of_this_machine())
+}
+
+/// How the drive can lose its data, if it is on a volume that belongs to one container or pod.
+pub(crate) fn temporary_volume(drive: &Path) -> Option<Fault> {
+    let mount = Mount::containing(&SystemFiles::of_this_machine(), &drive.canonicalize().ok()?)?;
+    mount.is_temporary_volume().then(|| Fault {
+        cause:
+            "it is on an anonymous volume or an emptyDir, which a new container or pod does not get"
+                .to_owned(),
+        remedy: "to keep it, mount a named or persistent volume at this path".to_owned(),
+    })
 }
 
 /// Reads only sysfs, so a hung drive cannot block it.

@@ -63,6 +63,11 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     for warning in &examination.warnings {
         tracing::warn!("{warning}");
     }
+    for drive in examination.drives.iter().filter(|drive| drive.is_usable()) {
+        if let Some(risk) = machine::temporary_volume(&drive.path) {
+            tracing::warn!("drive {} can lose its data: {risk}", drive.path.display());
+        }
+    }
     // Made while the drives are still locked, so that of two first starts only one makes them.
     let credentials = match settings.credentials.clone() {
         Some(given) => given,

@@ -37,6 +37,15 @@ impl Mount {
         })
     }
 
+    /// Whether it is an anonymous volume of Docker or Podman, or a Kubernetes `emptyDir`. Only the
+    /// name of its directory on the host shows that.
+    pub fn is_temporary_volume(&self) -> bool {
+        let is_id = |name: &str| name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
+        let root = self.root.to_string_lossy();
+        matches!(Vec::from_iter(root.split('/'))[..], [.., id, "_data"] if is_id(id))
+            || root.contains("/volumes/kubernetes.io~empty-dir/")
+    }
+
     pub(crate) fn has_option(&self, name: &str) -> bool {
         self.options.split(',').any(|option| option == name)
     }
@@ -45,4 +54,22 @@ impl Mount {
 fn unescape(path: &str) -> PathBuf {
     let escapes = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
     escapes.iter().fold(path.to_owned(), |path, (code, plain)| path.replace(code, plain)).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_volumes_and_empty_dirs_are_temporary() {
+        for (root, is_temporary) in [
+            (format!("/var/lib/docker/volumes/{}/_data", "3f".repeat(32)), true),
+            ("/var/lib/kubelet/pods/7/volumes/kubernetes.io~empty-dir/data".to_owned(), true),
+            ("/var/lib/docker/volumes/objects/_data".to_owned(), false),
+            ("/".to_owned(), false),
+        ] {
+            let mount = Mount::parse(&format!("9 8 254:0 {root} /data rw - ext4 /dev/vda rw"));
+            assert_eq!(mount.unwrap().is_temporary_volume(), is_temporary, "{root}");
+        }
+    }
 }

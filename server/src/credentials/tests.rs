@@ -153,3 +153,22 @@ fn the_files_on_a_volume_are_not_foreign_data() {
     let examined = basalt_cluster::drives::examine(&drives, true).unwrap();
     assert_eq!(examined.drives[0].state, basalt_cluster::drives::State::Blank);
 }
+
+#[test]
+fn copies_on_volumes_survive_a_replaced_drive_a_damaged_copy_and_a_start_without_them() {
+    let place = tempfile::tempdir().unwrap();
+    let drives = ["d1", "d2"].map(|name| place.path().join(name));
+    drives.iter().for_each(|drive| fs::create_dir(drive).unwrap());
+    let made = load_or_generate_on(&drives, &drives).unwrap();
+    let copies = drives.each_ref().map(|drive| drive.join(".basalt-root"));
+    let secret = || load_or_generate_on(&drives, &drives).unwrap().secret;
+
+    for copy in &copies {
+        fs::remove_file(copy).unwrap();
+        assert_eq!(secret(), made.secret);
+    }
+    fs::write(&copies[0], "damaged").unwrap();
+    assert_eq!(secret(), made.secret);
+    assert_ne!(kept_or_made_beside(&drives[0]).unwrap().secret, made.secret);
+    assert_eq!(secret(), made.secret);
+}

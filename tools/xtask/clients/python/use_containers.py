@@ -177,7 +177,8 @@ def no_arguments() -> None:
     server.read_generated_credentials()
     put(server.client())
     assert server.get("/", 9001).status_code == 200
-    assert "warning: " not in podman.logs(server.name)
+    log = podman.logs(server.name)
+    assert "the I/O backend is epoll" in log and "warning: " not in log and "can lose its data" not in log, log
     server.stop()
     again = start("--volume=objects:/data", COMPATIBLE)
     again.variables = server.variables
@@ -190,6 +191,7 @@ def any_user_and_read_only_root() -> None:
     server = start(*options, "--cap-drop=ALL", COMPATIBLE)
     server.read_generated_credentials()
     put(server.client())
+    assert "anonymous volume" in podman.logs(server.name)
     checked = server.shell("mc alias set own http://localhost:9000 user password && mc ready own")
     assert checked.returncode == 0, checked.stdout
     server.stop()

@@ -61,7 +61,7 @@ impl Step {
 }
 
 const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
-const SHORT_PROGRAMS_ON_EPOLL: &str = "--test cli --test devices --test exhaustion --test hung_device --test storage --test system_calls";
+const SHORT_PROGRAMS_ON_EPOLL: &str = "--test cli --test devices --test exhaustion --test hung_device --test storage --test system_calls --test volumes";
 /// The unit tests that use the production runtime.
 const ON_REAL_CORES: &str =
     "runtime:: cores::tests http_transport:: tcp_dialer:: resolver:: metrics::gather::";

@@ -61,7 +61,14 @@ pub(crate) fn hindrance() -> Option<String> {
         let error = command::output(isolated(&["--net"]).arg("true"), LIMIT).err()?;
         Some(format!("Containers need root and namespaces: {error}"))
     };
+    let on_overlay = || {
+        let mut stat = Command::new("stat");
+        stat.args(["--file-system", "--format=%T"]).arg(command::repository());
+        (command::output(&mut stat, LIMIT).ok()?.trim_ascii() == b"overlayfs")
+            .then(|| "Podman cannot store images on an overlay. Move the checkout.".to_owned())
+    };
     package::lacking(&PROGRAMS)
+        .or_else(on_overlay)
         .or_else(missing_tools)
         .or_else(|| minio::missing(true))
         .or_else(no_namespaces)
