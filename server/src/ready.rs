@@ -82,7 +82,8 @@ pub fn run(
             return Err(CommandError::machine(
                 format!("the server at {} is not ready", target.address),
                 problem,
-                "check the address and the server's log, or raise --timeout",
+                "check the address, the scheme and the server's log, or raise --timeout. For a \
+                 self-signed certificate, add --insecure",
             ));
         }
         reported = Some(status);

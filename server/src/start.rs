@@ -251,7 +251,7 @@ pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
         StartFailure::Cores(_) => CommandError::machine(
             "the cores cannot start",
             cause,
-            "give the process more memory, processors or open files, as the cause says",
+            "give the process more memory, threads, processors or open files, as the cause says",
         ),
         StartFailure::Formation(refusal) => CommandError::machine(
             "the drives do not match the formatted layout",

@@ -38,6 +38,13 @@ fn defaults() {
 }
 
 #[test]
+fn a_missing_environment_file_is_named_unless_it_is_the_default_of_the_image() {
+    let warnings = |file| decide(&["/data"], &[("MINIO_CONFIG_ENV_FILE", file)]).unwrap().warnings;
+    assert!(warnings("/absent/minio.env").concat().contains("FILE=/absent/minio.env"));
+    assert_eq!(warnings("config.env"), [""; 0]);
+}
+
+#[test]
 fn the_environment_file_of_a_minio_unit_works_untouched() {
     let variables = [
         ("MINIO_VOLUMES", "/mnt/drive{1...8}"),
