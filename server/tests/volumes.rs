@@ -267,6 +267,7 @@ fn a_pool_whose_volumes_are_missing_is_not_added() {
     cluster.stop(0);
 
     let pools = ["d{1...2}", "data/d{1...2}"];
+    ["data/d1", "data/d2"].iter().for_each(|drive| fs::create_dir(cluster.path(drive)).unwrap());
     let (_, error) = cluster.refused_start(&[&["--confirm", "mounts"][..], &pools].concat(), &ROOT);
     assert!(
         error.contains("probably not mounted") && error.contains("--allow-buffered"),
