@@ -109,10 +109,7 @@ pub(super) fn check_http_is_meant(
         if *is_bitnami || scheme.name.starts_with("BASALT_") {
             return refusal(format!("{} asks for HTTPS", scheme.name), cause);
         }
-        warnings.push(format!(
-            "set in the environment, but without effect in this release: {} ({cause})",
-            scheme.name
-        ));
+        warnings.push(format!("{} is set to https, but HTTP is served: {cause}", scheme.name));
     }
     let CertsDir::Named(directory) = certs_dir else { return Ok(()) };
     let what = format!("there are no public.crt and private.key in {}", directory.display());
