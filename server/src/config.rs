@@ -153,7 +153,7 @@ impl Settings {
         minio_flags::review(&server.minio_flags, &mut warnings)?;
         minio_variables::review(environment, rustix::process::geteuid().is_root(), &mut warnings)?;
         environment.review_value_files(&mut warnings)?;
-        warnings.extend(missing_environment_file(environment));
+        warn_of_missing_environment_file(environment, &mut warnings);
         let launch = Launch::decide(server, global, environment, working_directory, &mut warnings)?;
         let confirmed = environment::confirmed(&server.confirm, environment)?;
         let Addresses { listen, console, peers } = Addresses::decide(&launch, server, environment)?;
@@ -212,14 +212,14 @@ impl Settings {
 }
 
 /// MinIO starts without this file too, and its image always names `config.env`.
-fn missing_environment_file(environment: &Environment) -> Option<String> {
-    let file = environment.get("CONFIG_ENV_FILE")?;
-    (file.value != "config.env" && !Path::new(file.value).exists()).then(|| {
-        format!(
+fn warn_of_missing_environment_file(environment: &Environment, warnings: &mut Vec<String>) {
+    let Some(file) = environment.get("CONFIG_ENV_FILE") else { return };
+    if file.value != "config.env" && !Path::new(file.value).exists() {
+        warnings.push(format!(
             "the environment file does not exist, so its settings do not apply: {}={}",
             file.name, file.value
-        )
-    })
+        ));
+    }
 }
 
 fn accepted(server: &Server, environment: &Environment) -> Result<Accepted, CommandError> {
