@@ -26,7 +26,8 @@ use crate::seam::Moment;
 
 /// The threads that remain without work: one for the next call, and its spare.
 const THREADS_MIN: usize = 2;
-/// The threads that may be in a read or write. The others are left for flushes and probes.
+/// The threads that may be in a read or write. The others are left for flushes and probes,
+/// unless the [`BUDGET`] prevents them from starting.
 const TRANSFERS_MAX: usize = 32;
 const THREADS_MAX: usize = TRANSFERS_MAX + THREADS_MIN;
 /// Idle threads end once the drive has not needed all of its threads for this long.

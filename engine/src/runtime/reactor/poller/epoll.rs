@@ -1,7 +1,7 @@
 //! The reactor's poller on epoll.
 //!
 //! mio's registrations are edge-triggered, but registering again makes the kernel check the socket's
-//! present state. Every watch therefore registers its socket anew, and ends as it would on io_uring.
+//! present state. Every watch therefore registers its socket again, and ends as it would on io_uring.
 //! A registration stays until its socket is closed, and its events are ignored while nothing waits.
 //!
 //! epoll rounds timeouts up to whole milliseconds.
