@@ -250,14 +250,20 @@ fn a_new_node_reads_minios_files_and_later_replaces_the_pool() {
     read_all(cluster);
     let decommission = Request::new("POST", "minio", "admin/v3/pools/decommission")
         .query(&[("by-id", "true"), ("pool", "0")]);
-    let refusal = String::from_utf8(cluster.call(&decommission).body).unwrap();
-    assert!(refusal.contains("MinIO"), "{refusal}");
-    steps::convert(cluster);
-    cluster.wait_for("decommissioning", || cluster.call(&decommission).status == 200);
-    cluster.wait_for("an empty pool", || {
+    cluster.wait_for("decommissioning", || {
+        let response = cluster.call(&decommission);
+        let text = String::from_utf8(response.body).unwrap();
+        assert!(response.status == 200 || text.contains("still being counted"), "{text}");
+        response.status == 200
+    });
+    let is_complete = |cluster: &Cluster| {
         let pools = cluster.call(&Request::new("GET", "minio", "admin/v3/pools/list")).body;
         serde_json::from_slice::<Value>(&pools).unwrap()[0]["decommissionInfo"]["complete"] == true
-    });
+    };
+    read_all(cluster);
+    assert!(!is_complete(cluster), "the pool still has MinIO's files");
+    steps::convert(cluster);
+    cluster.wait_for("an empty pool", || is_complete(cluster));
     cluster.kill_all();
     cluster.addresses.remove(0);
     cluster.drives.remove(0);
