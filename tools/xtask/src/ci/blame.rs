@@ -14,6 +14,8 @@ pub(super) struct Blame {
     left_out: usize,
     /// The line before named a panic, so this one is its message.
     is_in_panic: bool,
+    /// The task has ended with an error, to which all further lines belong.
+    is_in_error: bool,
 }
 
 impl Blame {
@@ -22,9 +24,10 @@ impl Blame {
         let is_message = std::mem::replace(&mut self.is_in_panic, begins_panic);
         let is_check = line.starts_with("FAIL ") || line.starts_with("  ! ");
         let is_test = line.starts_with("test ") && line.ends_with(" FAILED");
+        self.is_in_error |= line.starts_with("xtask: ");
         if line.contains("to run it again: ") {
             self.rerun = Some(line.to_owned());
-        } else if begins_panic || is_message || is_check || is_test {
+        } else if begins_panic || is_message || is_check || is_test || self.is_in_error {
             self.add(line.to_owned());
         }
     }
@@ -72,6 +75,12 @@ mod tests {
                       test result: FAILED. 1 passed; 1 failed";
         let expected = ["test b ... FAILED", "thread 'b' (5) panicked at b.rs:1:1:", "1 is not 2"];
         assert_eq!(blamed(output), expected);
+    }
+
+    #[test]
+    fn keeps_the_error_of_a_task_that_reached_no_check() {
+        let output = "building the images\nxtask: podman: exit status: 1\nno such image";
+        assert_eq!(blamed(output), ["xtask: podman: exit status: 1", "no such image"]);
     }
 
     #[test]
