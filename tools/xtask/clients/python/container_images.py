@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 import podman
-from podman import run
+from podman import run, run_with_retries
 
 REPOSITORY = Path(__file__).resolve().parents[4]
 DEBIAN = "localhost/debian"
@@ -38,7 +38,8 @@ COPY mc /usr/bin/
 def build(tag: str, *arguments: object) -> None:
     ulimits = [f"--ulimit={limit}" for limit in podman.ULIMITS]
     # The default isolation needs control groups of its own.
-    run("podman", "build", "--layers", "--isolation=chroot", "--pull-never", *ulimits, "--tag", tag, *arguments)
+    options = ["--layers", "--isolation=chroot", "--pull-never", *ulimits]
+    run_with_retries("podman", "build", *options, "--tag", tag, *arguments)
 
 
 def build_with(tag: str, containerfile: str, program: Path, name: str) -> None:
@@ -53,7 +54,7 @@ def import_debian() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         archive = Path(scratch, "debian.tar")
         options = ["--variant=minbase", "--dpkgopt=force-unsafe-io", '--aptopt=Acquire::Retries "5"']
-        run("mmdebstrap", "--mode=root", *options, "bookworm", archive)
+        run_with_retries("mmdebstrap", "--mode=root", *options, "bookworm", archive)
         run("podman", "import", archive, DEBIAN)
 
 

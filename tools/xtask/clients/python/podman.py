@@ -30,6 +30,17 @@ def run(*command: object) -> str:
     return result.stdout
 
 
+def run_with_retries(*command: object) -> str:
+    """For set-up and clean-up, which depend on a package mirror or on processes that are still ending."""
+    for _ in range(3):
+        result = attempt(*command)
+        if result.returncode == 0:
+            return result.stdout
+        print(f"retrying {' '.join(result.args)}: {result.stdout[-2000:]}")
+        time.sleep(5)
+    return run(*command)
+
+
 def wait_until(what: str, holds: Callable[[], object]) -> None:
     deadline = time.monotonic() + HANG_SECONDS
     while not holds():
@@ -97,5 +108,5 @@ def containers() -> list[str]:
 
 
 def remove_all() -> None:
-    run("podman", "rm", "--all", "--force", "--time=0", "--volumes")
-    run("podman", "volume", "prune", "--force")
+    run_with_retries("podman", "rm", "--all", "--force", "--time=0", "--volumes")
+    run_with_retries("podman", "volume", "prune", "--force")

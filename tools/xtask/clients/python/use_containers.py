@@ -12,6 +12,7 @@ import os
 import random
 import re
 import subprocess
+import sys
 import tempfile
 import time
 import traceback
@@ -279,7 +280,14 @@ def checks(with_minio: bool) -> dict[str, Callable[[], None]]:
     return found | {check.__name__.replace("_", "-"): check for check in others}
 
 
+def report_failure(name: str, error: BaseException) -> None:
+    line = error.__traceback__ and traceback.extract_tb(error.__traceback__)[-1].line
+    print(f"FAIL {name}: {' '.join(repr(error).split())[:1500]} at `{line}`")
+
+
 def main() -> None:
+    # The summary of a test run repeats only the lines that begin with FAIL.
+    sys.excepthook = lambda _kind, error, _trace: report_failure("set-up", error)
     parser = argparse.ArgumentParser()
     parser.add_argument("folder", type=Path)
     parser.add_argument("tools")
@@ -301,10 +309,9 @@ def main() -> None:
                 known[name]()
                 print(f"PASS {name} ({time.monotonic() - begun:.0f} s)")
             except Exception as error:  # noqa: BLE001 - one failed check does not stop the others
+                report_failure(name, error)
                 for container in podman.containers():
                     print(f"log of {container}:\n{podman.logs(container)[-3000:]}")
-                line = error.__traceback__ and traceback.extract_tb(error.__traceback__)[-1].line
-                print(f"FAIL {name}: {' '.join(repr(error).split())[:1500]} at `{line}`")
             podman.remove_all()
             os.chdir(options.folder)
 
