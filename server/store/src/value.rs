@@ -3,6 +3,7 @@
 //!
 //! Short values are stored in the record, so a listing returns them. Longer values are payloads.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use basalt_engine::units::{
@@ -10,7 +11,7 @@ use basalt_engine::units::{
 };
 use basalt_net::cross_set::Expected;
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
@@ -27,6 +28,9 @@ use crate::register::{RegisterState, Registers};
 use crate::sets::{ErasureSets, Feature};
 use crate::staging::{Stager, StagerState, stage};
 
+/// How many values a scan loads at once, if they are payloads.
+const LOADS_IN_FLIGHT: usize = 32;
+
 /// A value as read, for a later compare-and-swap.
 pub struct Value {
     pub bytes: Option<Bytes>,
@@ -38,6 +42,8 @@ pub struct Value {
 pub struct Values {
     scan: RecordScan,
     folder_bytes: usize,
+    /// The next results.
+    loaded: VecDeque<Result<(String, Bytes)>>,
 }
 
 impl Values {
@@ -53,14 +59,35 @@ impl Values {
     ) -> LocalBoxFuture<'a, Result<Option<(String, Bytes)>>> {
         Box::pin(async move {
             let records = values.records();
-            while let Some((key, read)) = self.scan.next(&records).await? {
-                let name = String::from_utf8_lossy(&key.name()[self.folder_bytes..]).into_owned();
-                if let (_, Some(value)) = records.load_value(&key, read).await? {
-                    return Ok(Some((name, value)));
-                }
-            }
-            Ok(None)
+            while self.loaded.is_empty() && self.load_more(&records).await {}
+            self.loaded.pop_front().transpose()
         })
+    }
+
+    /// Loads the next value. If that needs the drives, it loads those after it at the same time.
+    /// Returns `false` at the end.
+    async fn load_more(&mut self, records: &ClusterRecords) -> bool {
+        let mut listed = Vec::new();
+        while listed.len() < LOADS_IN_FLIGHT
+            && let Some(next) = self.scan.next(records).await.transpose()
+        {
+            let goes_on = next.as_ref().is_ok_and(|(_, read)| {
+                !listed.is_empty() || read.live().is_some_and(|record| record.size() > 0)
+            });
+            listed.push(next);
+            if !goes_on {
+                break;
+            }
+        }
+        let (has_more, folder_bytes) = (!listed.is_empty(), self.folder_bytes);
+        let loads = listed.into_iter().map(async |listed| {
+            let (key, read) = listed?;
+            let (_, value) = records.load_value(&key, read).await?;
+            let name = String::from_utf8_lossy(&key.name()[folder_bytes..]).into_owned();
+            Ok(value.map(|value| (name, value)))
+        });
+        self.loaded.extend(join_all(loads).await.into_iter().filter_map(Result::transpose));
+        has_more
     }
 }
 
@@ -110,7 +137,7 @@ impl SystemValues {
     /// As [`Self::list`], but as an iterator for large folders.
     pub fn scan(&self, prefix: &str) -> Values {
         let scan = RecordScan::new(value_key(prefix), Consistency::Acknowledged);
-        Values { scan, folder_bytes: prefix.len() }
+        Values { scan, folder_bytes: prefix.len(), loaded: VecDeque::new() }
     }
 
     pub fn get_for_update<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<Value>> {
