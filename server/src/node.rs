@@ -444,6 +444,9 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
             }
             CoreQuery::Workers => CoreReport::Workers(runner.statuses()),
             CoreQuery::Services => CoreReport::Services(Box::new(server.service_status())),
+            CoreQuery::Sessions(filter) => {
+                CoreReport::Sessions(server.identities().issued_sessions(&filter))
+            }
             CoreQuery::Pulse => CoreReport::Done,
             CoreQuery::Background { wants_scan } => {
                 CoreReport::Background(Box::new(gauges.read(wants_scan)))
@@ -488,6 +491,9 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     // Other nodes go on writing to these drives meanwhile.
     let shards = local_drives::drain(&hosts);
     futures_util::join!(shards, join_all(door.iter().map(CoreListener::drain)));
+    if core == CoreId(0) {
+        services::store_sessions(&last, &gathering).await;
+    }
     last.settle_webhooks().await;
     stopping.await_others().await;
     door.iter().for_each(CoreListener::close_to_peers);

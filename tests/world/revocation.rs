@@ -1,6 +1,8 @@
 //! Repeatedly grants and revokes a user's access in every supported way, while nodes are killed and
 //! paused. A request that begins after an acknowledged revocation must be denied, whether it uses
-//! the user's access key or a service account. A request that begins after a grant must be allowed.
+//! the user's access key, a service account or temporary credentials that any core has just issued.
+//! A request that begins after a grant must be allowed, unless its credentials were revoked. Other
+//! changes are published at the same time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,7 +14,8 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_iam::identity::{
-    AccessKey, Group, IamRecord, Identities, NamedPolicy, Rights, Subject, User,
+    AccessKey, Group, Holder, IamRecord, Identities, NamedPolicy, Rights, Subject,
+    TemporaryCredentials, User,
 };
 use basalt_iam::policy::{AccessRequest, Action, Caller, Resource, Verdict, decide};
 use basalt_store::wrapping::WrappingKeys;
@@ -31,6 +34,7 @@ const KEY: &str = "key-of-alice";
 const GROUP: &str = "staff";
 const POLICY: &str = "of-staff";
 const LOOKERS: u64 = 4;
+const BYSTANDERS: u64 = 2;
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// What a run came to.
@@ -62,7 +66,7 @@ const BARS: [Bar; 5] =
     [Bar::Disabled, Bar::Removed, Bar::OutOfGroup, Bar::GroupDisabled, Bar::PolicyRemoved];
 
 /// Writes the user, its key, its group and that one's policy, all in order but for `bar`. Whether that was done.
-async fn write(known: &Known, bar: Option<Bar>) -> bool {
+async fn write(known: &Known, bar: Option<Bar>, now_ms: u64) -> bool {
     async fn set<T: IamRecord + Clone>(known: &Known, name: &str, value: Option<T>) -> bool {
         known.change(name, |_| Ok::<_, Infallible>(value.clone())).await.is_ok()
     }
@@ -84,10 +88,14 @@ async fn write(known: &Known, bar: Option<Bar>) -> bool {
         r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}"#
             .to_owned();
     let policy = NamedPolicy { document, created_ms: 0, updated_ms: 0 };
+    let keep_revocations = |before: Option<User>| {
+        let revoked_ms = before.map_or(now_ms, |before| before.revoked_ms);
+        Ok::<_, Infallible>(unless(Bar::Removed).then(|| User { revoked_ms, ..user.clone() }))
+    };
     set(known, KEY, Some(key)).await
         && set(known, POLICY, unless(Bar::PolicyRemoved).then_some(policy)).await
         && set(known, GROUP, Some(group)).await
-        && set(known, USER, unless(Bar::Removed).then_some(user)).await
+        && known.change(USER, keep_revocations).await.is_ok()
 }
 
 fn may_read(subject: &Subject) -> bool {
@@ -117,6 +125,10 @@ pub fn run(seed: u64, publishes: bool) -> Came {
             let looking = look_forever(world.clone(), story.shared.clone(), door.clone(), prng);
             world.spawn(looking);
         }
+        for bystander in 0..BYSTANDERS {
+            let prng = Prng::new(seed ^ 0xb1 ^ (bystander << 40));
+            world.spawn(publish_forever(world.clone(), story.shared.clone(), door.clone(), prng));
+        }
         let (machine, shared) = (story.machine.clone(), story.shared.clone());
         world.spawn(strike_forever(world.clone(), machine, shared, Prng::new(seed ^ 0xdead)));
         let mut prng = Prng::new(seed ^ 0xad_0000);
@@ -126,6 +138,9 @@ pub fn run(seed: u64, publishes: bool) -> Came {
             if door.change(&world, &story.shared, &mut prng, is_let_in, publishes).await {
                 door.stands.set(Some((is_let_in, world.now())));
                 door.came.borrow_mut().acknowledged += 1;
+                if is_let_in && publishes {
+                    door.revoke_tokens(&world, &story.shared, &mut prng).await;
+                }
             }
             world.sleep(prng.duration(Duration::ZERO..Duration::from_secs(3))).await;
         }
@@ -166,10 +181,53 @@ impl Door {
     ) -> bool {
         let Some((core, known)) = self.any(shared, prng) else { return false };
         let bar = (!is_let_in).then(|| BARS[prng.index(BARS.len())]);
+        let now_ms = core.wall().0;
         let changing = async move {
-            write(&known, bar).await && (!publishes || known.publish().await.is_ok())
+            write(&known, bar, now_ms).await && (!publishes || known.publish().await.is_ok())
         };
         run_on(world, &core, changing).await == Some(true)
+    }
+
+    /// Gets temporary credentials from any core.
+    async fn issue(
+        &self,
+        world: &SimRuntime,
+        shared: &Shared,
+        prng: &mut Prng,
+    ) -> Option<TemporaryCredentials> {
+        let (core, known) = self.any(shared, prng)?;
+        let lifetime = Duration::from_secs(3600);
+        let issuing = async move { known.make_temporary(Holder::User(USER), lifetime, None).await };
+        run_on(world, &core, issuing).await?.ok()
+    }
+
+    /// Revokes credentials through a core that need not know them, and then tries them.
+    async fn revoke_tokens(&self, world: &SimRuntime, shared: &Shared, prng: &mut Prng) {
+        let Some(made) = self.issue(world, shared, prng).await else { return };
+        let Some((core, known)) = self.any(shared, prng) else { return };
+        // Other credentials may be refused meanwhile.
+        let stood = self.stands.take();
+        let revoking = async move {
+            known.revoke_temporary(USER).await.is_ok() && known.publish().await.is_ok()
+        };
+        if run_on(world, &core, revoking).await != Some(true) {
+            return;
+        }
+        self.stands.set(stood.map(|(is_let_in, _)| (is_let_in, world.now())));
+        let Some((core, known)) = self.any(shared, prng) else { return };
+        let using = async move { known.temporary(&made.access_key, &made.token).await };
+        if let Some(Ok(Some(_))) = run_on(world, &core, using).await {
+            self.came.borrow_mut().wrong.push("revoked temporary credentials are accepted".into());
+        }
+    }
+}
+
+/// Publishes now and then, as other administrators do.
+async fn publish_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut prng: Prng) {
+    loop {
+        world.sleep(prng.duration(Duration::ZERO..Duration::from_secs(4))).await;
+        let Some((core, known)) = door.any(&shared, &mut prng) else { continue };
+        run_on(&world, &core, async move { known.publish().await }).await;
     }
 }
 
@@ -179,7 +237,17 @@ async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut
         world.sleep(prng.duration(Duration::ZERO..Duration::from_millis(60))).await;
         let Some((core, known)) = door.any(&shared, &mut prng) else { continue };
         let (began, name) = (world.now(), if prng.coin() { USER } else { KEY });
-        let found = run_on(&world, &core, async move { known.subject(name).await }).await;
+        let made = match prng.index(3) {
+            0 => door.issue(&world, &shared, &mut prng).await,
+            _ => None,
+        };
+        let looking = async move {
+            match made {
+                Some(made) => known.temporary(&made.access_key, &made.token).await,
+                None => known.subject(name).await,
+            }
+        };
+        let found = run_on(&world, &core, looking).await;
         let Some((Ok(found), (is_let_in, since))) = found.zip(door.stands.get()) else { continue };
         if began <= since {
             continue;

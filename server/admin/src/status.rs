@@ -10,6 +10,7 @@ pub mod offline_drives;
 pub mod pools;
 mod rebalance;
 mod scanner;
+pub mod sessions;
 pub(crate) mod storage;
 pub mod takeover;
 #[cfg(test)]

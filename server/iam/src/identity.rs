@@ -13,6 +13,7 @@ mod records;
 mod retired_keys;
 mod revocation;
 mod scan;
+mod session_table;
 mod sessions;
 mod sign_ins;
 mod site_tokens;
@@ -35,6 +36,7 @@ use bytes::Bytes;
 
 use crate::providers::ldap;
 use cache::IamCache;
+use sessions::IssuedSessions;
 
 pub use keyring::Keys;
 pub use minio_sessions::MinioSession;
@@ -42,7 +44,8 @@ pub use records::{
     AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
 };
 pub use scan::Records;
-pub use sessions::{Session, Sessions};
+pub use session_table::{Session, SessionFilter, SessionList, SessionTable, Sessions};
+pub use sessions::GatherSessions;
 pub use site_tokens::SiteTokenKey;
 pub use sites::{Address, EncryptedSiteEntry, LinkOptions, Membership, Site};
 pub use subject::{Rights, Subject};
@@ -97,6 +100,8 @@ pub struct Identities {
     /// Says with the stored settings which providers there are.
     environment: Arc<Environment>,
     known: Rc<IamCache>,
+    issued: Rc<IssuedSessions>,
+    gather_sessions: Option<GatherSessions>,
     ldap: Option<Rc<ldap::Client>>,
     /// Only after [`Self::for_revoking`].
     revoking: Option<Rc<revocation::RevokingCall>>,
@@ -114,6 +119,8 @@ impl Clone for Identities {
             wrapping: Rc::clone(&self.wrapping),
             environment: Arc::clone(&self.environment),
             known: Rc::clone(&self.known),
+            issued: Rc::clone(&self.issued),
+            gather_sessions: self.gather_sessions.clone(),
             ldap: self.ldap.clone(),
             revoking: self.revoking.clone(),
         }
@@ -129,6 +136,7 @@ impl Identities {
         environment: Arc<Environment>,
     ) -> Self {
         let (wrapping, known) = (Rc::new(wrapping), Rc::new(IamCache::new(&store.shared_memory())));
+        let issued = Rc::new(IssuedSessions::new(&store.shared_memory()));
         Self {
             store,
             root: root.into(),
@@ -136,6 +144,8 @@ impl Identities {
             wrapping,
             environment,
             known,
+            issued,
+            gather_sessions: None,
             ldap: None,
             revoking: None,
         }
@@ -155,10 +165,7 @@ impl Identities {
     }
 
     pub async fn read<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
-        match self.restricted_bytes::<T>(name).await? {
-            Some(bytes) => self.open(name, &bytes).await.map(Some),
-            None => Ok(None),
-        }
+        self.open_if_present(name, self.restricted_bytes::<T>(name).await?).await
     }
 
     /// As [`Self::read`], but a secret that is lost is left empty.
@@ -244,6 +251,17 @@ impl Identities {
             }
         }
         Err(basalt_store::Error::Conflict.into())
+    }
+
+    async fn open_if_present<T: IamRecord>(
+        &self,
+        name: &str,
+        bytes: Option<Bytes>,
+    ) -> Result<Option<T>> {
+        match bytes {
+            Some(bytes) => self.open(name, &bytes).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     async fn open<T: IamRecord>(&self, name: &str, bytes: &Bytes) -> Result<T> {

@@ -1,7 +1,7 @@
 //! Answers the requests and calls of other nodes.
 
 use basalt_admin::status::activity::{self, ActivityReporter};
-use basalt_admin::status::{offline_drives, traffic};
+use basalt_admin::status::{offline_drives, sessions, traffic};
 use basalt_cluster::format::command_line::Paths;
 use basalt_store::Store;
 use serde_json::json;
@@ -112,6 +112,9 @@ impl RunningPeerService {
                 activity::REPORT => reporter.of_node().await,
                 offline_drives::REPORT => offline_drives::of_node(&reporter).await,
                 traffic::REPORT => traffic::of_node(&reporter.collector).await.map(|it| json!(it)),
+                name if name.starts_with(sessions::REPORT) => {
+                    sessions::for_peer(&reporter.collector, name).await.map(|it| json!(it))
+                }
                 _ => Err(format!("its release has no report named {name}")),
             };
             report.map_or_else(CallAnswer::Refused, |json| CallAnswer::Report(json.to_string()))

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use basalt_admin::bench::Probes;
 use basalt_admin::freeze::FreezeControl;
+use basalt_admin::metrics::gather::CoreCollector;
 use basalt_admin::metrics::{self, MetricPages};
 use basalt_admin::monitoring;
-use basalt_admin::status::ClusterStatus;
 use basalt_admin::status::activity::ActivityReporter;
+use basalt_admin::status::{ClusterStatus, sessions};
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_bench::probe;
 use basalt_cluster::drives::DATA_FILE;
@@ -101,6 +102,13 @@ pub(super) fn probes(config: &NodeConfig) -> Probes {
     }
 }
 
+/// Stores the temporary credentials that this node's cores remember, before the node stops.
+pub(super) async fn store_sessions(server: &Server, collector: &CoreCollector) {
+    if let Ok(issued) = sessions::of_node(collector, Default::default()).await {
+        server.identities().store_sessions(issued).await;
+    }
+}
+
 pub(super) fn serve_s3(
     runtime: &CoreRuntime,
     shared: &Shared,
@@ -122,6 +130,10 @@ pub(super) fn serve_s3(
     )
     .with_takeover(minio);
     let admin = move |question| admin.clone().answer(question);
+    let (cluster, collector) = (overview.clone(), pages.activity_reporter().collector);
+    let sessions = move |filter| {
+        sessions::of_cluster(cluster.clone(), collector.clone(), filter).boxed_local()
+    };
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
     let page = Box::new(move |page| {
         let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
@@ -165,6 +177,7 @@ pub(super) fn serve_s3(
         metrics,
         admin: Rc::new(admin),
         poll_nodes: Rc::new(look),
+        sessions: Rc::new(sessions),
         probes: shared.probes.clone(),
         transport: http_transport::transport(runtime, config.authorities.clone()),
         lines: tcp_dialer::dialer(runtime, config.authorities.clone()),

@@ -85,7 +85,7 @@ pub use payload::tier::{TierRequest, TierTransport};
 pub use placement::KeyLocation;
 pub use register::Registers;
 pub use register::bucket_record::bucket_key;
-pub use register::cluster::{ClusterRecords, Restrictions, SyncCounts};
+pub use register::cluster::{ClusterRecords, Restrictions, Revision, SyncCounts};
 pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};

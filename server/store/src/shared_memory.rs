@@ -29,6 +29,8 @@ const RECHECK: Duration = Duration::from_secs(1);
 pub enum Purpose {
     /// Users and policies, which every request needs. No other cache may displace them.
     IdentityCaches,
+    /// The temporary credentials that cores remember for listings.
+    Sessions,
     VersionCaches,
     ManifestCaches,
     /// What workers can find again in a later pass.
@@ -50,6 +52,7 @@ impl Purpose {
         match self {
             // These may stay idle for long, so each takes only half of what the others leave.
             Self::IdentityCaches
+            | Self::Sessions
             | Self::VersionCaches
             | Self::ManifestCaches
             | Self::WorkerLists

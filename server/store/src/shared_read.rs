@@ -30,11 +30,19 @@ pub(crate) type Read<T> = LocalBoxFuture<'static, Result<T>>;
 pub(crate) struct SharedRead<T> {
     next: RefCell<Option<Pending<T>>>,
     previous: RefCell<Option<Pending<T>>>,
+    collect_max: Duration,
 }
 
 impl<T> Default for SharedRead<T> {
     fn default() -> Self {
-        Self { next: RefCell::default(), previous: RefCell::default() }
+        Self::collecting_for(COLLECT_MAX)
+    }
+}
+
+impl<T> SharedRead<T> {
+    /// With another limit than [`COLLECT_MAX`].
+    pub(crate) fn collecting_for(collect_max: Duration) -> Self {
+        Self { next: RefCell::default(), previous: RefCell::default(), collect_max }
     }
 }
 
@@ -57,7 +65,7 @@ impl<T: Clone + 'static> SharedRead<T> {
             // The requests that are ready now join first.
             clock.idle_point().await;
             if let Some(previous) = this.previous.take().filter(|read| read.peek().is_none()) {
-                select(previous, pin!(clock.sleep(COLLECT_MAX))).await;
+                select(previous, pin!(clock.sleep(this.collect_max))).await;
             }
             this.previous.replace(this.next.take());
             drop(sender.send(read.await));

@@ -11,6 +11,7 @@ use basalt_cluster::runner::WorkerStatus;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_iam::identity::{SessionFilter, SessionList};
 use basalt_net::wire::message::{EventStreamFilter, TraceStreamFilter};
 use basalt_s3::stats::Counts;
 use futures_channel::mpsc;
@@ -31,7 +32,7 @@ pub enum CollectorMessage {
     Answer { ticket: u64, known: CoreReport },
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub enum CoreQuery {
     Counts,
     Workers,
@@ -51,6 +52,8 @@ pub enum CoreQuery {
         after: Moment,
         until: Moment,
     },
+    /// The temporary credentials that the core has issued.
+    Sessions(SessionFilter),
     /// Has requests of S3 wait, or go on.
     Freeze(bool),
     /// Only whether the core answers.
@@ -64,6 +67,7 @@ pub enum CoreReport {
     Lines(Vec<(Moment, String)>),
     Workers(Vec<WorkerStatus>),
     Services(Box<ServiceStatus>),
+    Sessions(SessionList),
     Done,
 }
 
@@ -173,6 +177,7 @@ impl CoreCollector {
         let ticket = self.shared.open.borrow_mut().issue(sender);
         let from = self.shared.runtime.core();
         for core in 0..self.shared.cores {
+            let question = question.clone();
             self.shared.send(CoreId(core), CollectorMessage::Ask { from, ticket, question });
         }
         let answers = pin!(answers.take(usize::from(self.shared.cores)).collect());
@@ -239,6 +244,7 @@ mod tests {
                     | CoreQuery::Freeze(_)
                     | CoreQuery::Workers
                     | CoreQuery::Services
+                    | CoreQuery::Sessions(_)
                     | CoreQuery::Pulse => CoreReport::Done,
                 });
                 let wanted = TraceStreamFilter {

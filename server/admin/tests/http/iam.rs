@@ -1,5 +1,6 @@
 //! Tests IAM administration as clients use it, and the requests that it must reject.
 
+mod costs;
 mod export;
 mod import;
 mod revocation;

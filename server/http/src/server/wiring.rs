@@ -10,7 +10,7 @@ use basalt_admin::monitoring::{Metrics, Monitoring};
 use basalt_admin::status::usage_cache::UsageCache;
 use basalt_admin::status::{self, NodeQueries};
 use basalt_cluster::health::{Health, HealthResponse};
-use basalt_iam::identity::Identities;
+use basalt_iam::identity::{GatherSessions, Identities};
 use basalt_iam::providers::{ldap, openid};
 use basalt_iam::users_file::User;
 use basalt_notify::subscription::{self, PollNodes};
@@ -87,6 +87,7 @@ pub struct NodeServices {
     /// Builds the status reports of the admin API.
     pub admin: NodeQueries,
     pub poll_nodes: PollNodes,
+    pub sessions: GatherSessions,
     pub probes: Probes,
     /// Sends outbound HTTP requests.
     pub transport: Rc<dyn Transport>,
@@ -176,6 +177,7 @@ fn authorizer(store: &Store, configured: &ServerSettings, node: &NodeServices) -
         wrapping,
         Arc::new(base_config.environment.clone()),
     )
+    .with_other_cores(Rc::clone(&node.sessions))
     .with_ldap(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines)));
     let mut authorizer = Authorizer::new(
         store.clone(),

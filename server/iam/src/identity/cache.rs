@@ -1,6 +1,6 @@
 //! The per-core IAM cache and its lease.
 //!
-//! Every change rewrites one register, the *revision*. A core trusts its cache for one [`LEASE`]
+//! Every change is followed by a new [`Revision`]. A core trusts its cache for one [`LEASE`]
 //! from the moment it began to read the revision, and clears the cache when the revision changes. A
 //! writer updates the revision and then waits longer than a lease. After that no core uses the old
 //! state, even on an unreachable node. The protocol compares only durations, never two clocks.
@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment, Random};
-use basalt_store::Error;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_store::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
 use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_store::{Error, Revision};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -21,8 +21,10 @@ use futures_util::future::LocalBoxFuture;
 use sha2::{Digest, Sha256};
 
 use super::keyring::Keys;
+use super::records::IamRecord;
+use super::sites::Site;
 use super::subject::{Rights, Subject};
-use super::{Identities, Result};
+use super::{Identities, Result, name_of};
 use crate::policy::Policy;
 use crate::providers::Providers;
 
@@ -41,6 +43,7 @@ pub(super) struct IamCache {
     /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
     generation: Cell<u64>,
     revision: RefCell<Bytes>,
+    revision_writer: Revision,
     /// When the revision was last begun to be read.
     read_at: Cell<Option<Moment>>,
     /// Nothing that is remembered was begun to be looked up before.
@@ -52,9 +55,12 @@ pub(super) struct IamCache {
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` caches an unknown key.
     subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
-    /// By name.
-    policies: RefCell<BTreeMap<String, Rc<Policy>>>,
-    /// Of `subjects` and `policies`.
+    /// By name; `None` caches an unknown one.
+    policies: RefCell<BTreeMap<String, Option<Rc<Policy>>>>,
+    /// What the lookups of many credentials have in common, by the name of its stored value.
+    records: RefCell<BTreeMap<String, Option<Bytes>>>,
+    site_ids: RefCell<Option<Rc<[String]>>>,
+    /// Of `subjects`, `policies` and `records`.
     memory: RefCell<Charge>,
 }
 
@@ -84,6 +90,7 @@ impl IamCache {
         Self {
             generation: Cell::default(),
             revision: RefCell::default(),
+            revision_writer: Revision::new(REVISION),
             read_at: Cell::default(),
             since: Cell::default(),
             renewal: Rc::default(),
@@ -92,6 +99,8 @@ impl IamCache {
             providers: RefCell::default(),
             subjects: RefCell::default(),
             policies: RefCell::default(),
+            records: RefCell::default(),
+            site_ids: RefCell::default(),
             memory: RefCell::new(pool.for_purpose(Purpose::IdentityCaches).charge(0)),
         }
     }
@@ -120,18 +129,36 @@ impl IamCache {
         }
     }
 
-    pub(super) fn policy(&self, name: &str) -> Option<Rc<Policy>> {
+    pub(super) fn policy(&self, name: &str) -> Option<Option<Rc<Policy>>> {
         self.policies.borrow().get(name).cloned()
     }
 
-    pub(super) fn keep_policy(&self, generation: u64, name: &str, policy: &Rc<Policy>) {
-        let bytes = ENTRY_BYTES + name.len() as u64 + policy.memory_bytes();
+    pub(super) fn keep_policy(&self, generation: u64, name: &str, policy: &Option<Rc<Policy>>) {
+        let bytes =
+            ENTRY_BYTES + name.len() as u64 + policy.as_deref().map_or(0, Policy::memory_bytes);
         let mut policies = self.policies.borrow_mut();
         if generation == self.generation.get()
             && !policies.contains_key(name)
             && self.memory.borrow_mut().try_grow(bytes)
         {
-            policies.insert(name.to_owned(), Rc::clone(policy));
+            policies.insert(name.to_owned(), policy.clone());
+        }
+    }
+
+    fn keep_record(&self, generation: u64, name: String, record: Option<&[u8]>) {
+        if generation != self.generation.get() {
+            return;
+        }
+        let (mut records, mut memory) = (self.records.borrow_mut(), self.memory.borrow_mut());
+        let bytes = |record: Option<&[u8]>| {
+            ENTRY_BYTES + (name.len() + record.map_or(0, <[u8]>::len)) as u64
+        };
+        let freed = records.remove(&name).map_or(0, |former| bytes(former.as_deref()));
+        let kept = memory.bytes() - freed;
+        memory.resize(kept);
+        if memory.try_grow(bytes(record)) {
+            // The bytes that were read may be part of a much larger buffer.
+            records.insert(name, record.map(Bytes::copy_from_slice));
         }
     }
 
@@ -160,12 +187,14 @@ impl IamCache {
         self.read_at.set(None);
         *self.keys.borrow_mut() = None;
         *self.providers.borrow_mut() = None;
+        *self.site_ids.borrow_mut() = None;
         self.clear_entries();
     }
 
     fn clear_entries(&self) {
         self.subjects.borrow_mut().clear();
         self.policies.borrow_mut().clear();
+        self.records.borrow_mut().clear();
         self.memory.borrow_mut().resize(0);
     }
 
@@ -220,12 +249,54 @@ impl Identities {
         Ok(subject)
     }
 
+    /// As [`Self::read`], but it may miss changes that are not published.
+    pub(super) async fn cached<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
+        self.cached_if(name, |_| true).await
+    }
+
+    /// As [`Self::cached`], but it reads the record again unless the cached one `suffices`.
+    pub(super) fn cached_if<'a, T: IamRecord>(
+        &'a self,
+        name: &'a str,
+        suffices: impl FnOnce(&Option<T>) -> bool + 'a,
+    ) -> LocalBoxFuture<'a, Result<Option<T>>> {
+        Box::pin(async move {
+            self.revalidate_cache().await?;
+            let stored_name = name_of::<T>(name);
+            let cached = self.known.records.borrow().get(&stored_name).cloned();
+            if let Some(bytes) = cached
+                && let Ok(record) = self.open_if_present(name, bytes).await
+                && suffices(&record)
+            {
+                return Ok(record);
+            }
+            let generation = self.known.generation();
+            let bytes = self.restricted_bytes::<T>(name).await?;
+            self.known.keep_record(generation, stored_name, bytes.as_deref());
+            self.open_if_present(name, bytes).await
+        })
+    }
+
+    /// The IDs of the peer sites, reflecting all published changes.
+    pub(super) async fn site_ids(&self) -> Result<Rc<[String]>> {
+        self.revalidate_cache().await?;
+        if let Some(ids) = self.known.site_ids.borrow().clone() {
+            return Ok(ids);
+        }
+        let generation = self.known.generation();
+        let ids = Rc::from(self.records::<Site>().await?.names(|_| true).await?);
+        if generation == self.known.generation() {
+            self.known.site_ids.replace(Some(Rc::clone(&ids)));
+        }
+        Ok(ids)
+    }
+
     /// Returns when all changes so far are in force on every core of every node.
     pub fn publish(&self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let written = self.write_revision().await;
+            let records = self.store.values().records();
+            let written = self.known.revision_writer.replace(&records).await;
             if self.revoking.as_ref().is_some_and(|call| call.met_restriction.get()) {
-                let records = self.store.values().records();
                 records.await_restrictions().await;
                 if records.restrictions().await?.ids().next().is_some() {
                     return Err(Error::RevocationPending.into());
@@ -239,18 +310,6 @@ impl Identities {
                 None => Ok(()),
             }
         })
-    }
-
-    async fn write_revision(&self) -> basalt_store::Result<()> {
-        let revision = Bytes::copy_from_slice(&self.store.runtime().random_u128().to_le_bytes());
-        loop {
-            let before = self.store.values().get_for_update(REVISION).await?;
-            match self.store.values().update(before, Some(revision.clone())).await {
-                // The competing revision may have been written before our change.
-                Err(Error::Conflict) => {}
-                outcome => return outcome,
-            }
-        }
     }
 
     /// The current revision, which differs after each published change.

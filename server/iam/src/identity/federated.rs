@@ -74,7 +74,7 @@ impl Identities {
             Some(PolicySource::Policies(names)) => return Ok(Some(names)),
             Some(PolicySource::Entries(entries)) => entries,
         };
-        let read = entries.iter().map(|dn| self.read::<DirectoryEntry>(dn));
+        let read = entries.iter().map(|dn| self.cached::<DirectoryEntry>(dn));
         let found: Vec<_> = stream::iter(read).buffered(READS_AT_ONCE).try_collect().await?;
         Ok(Some(found.into_iter().flatten().flat_map(|entry| entry.policies).collect()))
     }

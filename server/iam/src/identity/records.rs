@@ -45,6 +45,13 @@ pub struct User {
     pub birth: Option<u64>,
 }
 
+impl User {
+    /// Whether a key that was derived from this user at `made_ms` is valid.
+    pub(super) fn accepts_key_of(&self, made_ms: u64) -> bool {
+        self.enabled && made_ms > self.revoked_ms
+    }
+}
+
 /// Policies that several users share. Membership is stored in the user records.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Group {

@@ -1,85 +1,192 @@
-//! Records the temporary credentials issued to a user or root, only so that administrators can list
-//! them. Authentication never uses these records, and they hold no secrets.
+//! Lists the temporary credentials of users and root. Neither authentication nor revocation depends
+//! on these lists.
 //!
-//! Each holder has one value with its newest sessions, so no sweeping is needed and sign-ins cannot
-//! fill the drives.
+//! Issuing credentials writes nothing. The core remembers them, a listing asks all cores of all
+//! nodes, and a node that stops stores what its cores remember. Each holder has one stored value
+//! with its newest sessions, so no sweeping is needed.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use futures_util::future::{Either, select};
-use serde::{Deserialize, Serialize};
+use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use futures_util::future::{Either, LocalBoxFuture, select, try_join};
+use futures_util::{FutureExt, StreamExt, stream};
 
-use super::records::IamRecord;
+use super::records::User;
+use super::session_table::{
+    Session, SessionFilter, SessionList, SessionTable, Sessions, TABLE_BYTES_MAX,
+};
 use super::{Identities, Result};
 
-pub(super) const RECORDED_SESSIONS_MAX: usize = 32;
-/// After this timeout, credentials are issued even if they were not recorded.
+/// After this timeout, credentials are issued even if a write for them has not finished.
 pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Nodes with an earlier message version list only stored sessions.
+const VERSION_SESSION_REPORTS: u8 = 11;
+/// How long a node that stops goes on storing sessions.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITES_IN_FLIGHT: usize = 16;
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Session {
-    pub access_key: String,
-    pub expires_ms: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub policy: Option<String>,
-    pub(super) made_ms: u64,
-    /// The one that signed its token.
-    pub key: u32,
-    /// Of its holder's credentials, where these have one.
-    #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
-    pub(super) mark: Option<String>,
+/// Collects [`Identities::issued_sessions`] from the cores of all nodes that respond.
+pub type GatherSessions = Rc<dyn Fn(SessionFilter) -> LocalBoxFuture<'static, SessionList>>;
+
+/// The sessions that one core has issued.
+pub(super) struct IssuedSessions {
+    table: RefCell<SessionTable>,
+    memory: RefCell<Charge>,
 }
 
-/// One holder's sessions, newest first, stored under its name. Some may have expired.
-#[derive(Default, Serialize, Deserialize)]
-pub struct Sessions {
-    sessions: Vec<Session>,
-}
+impl IssuedSessions {
+    pub(super) fn new(pool: &SharedMemory) -> Self {
+        let memory = RefCell::new(pool.for_purpose(Purpose::Sessions).charge(0));
+        Self { table: RefCell::default(), memory }
+    }
 
-impl IamRecord for Sessions {
-    const FOLDER: &'static str = "sessions/";
+    fn insert(&self, holder: &str, session: Session, now_ms: u64) {
+        let (mut table, mut memory) = (self.table.borrow_mut(), self.memory.borrow_mut());
+        table.remove_expired(now_ms);
+        table.insert(holder, session);
+        table.shrink_to(TABLE_BYTES_MAX);
+        if !memory.try_resize(table.memory_bytes()) {
+            table.shrink_to(memory.bytes());
+        }
+    }
 }
 
 impl Identities {
-    /// Records a session on a best-effort basis: sign-in must work without write quorum.
+    /// Sets how listings learn the sessions that other cores have issued.
+    #[must_use]
+    pub fn with_other_cores(self, gather: GatherSessions) -> Self {
+        Self { gather_sessions: Some(gather), ..self }
+    }
+
+    /// Makes a new session appear in listings.
     pub(super) async fn record_session(&self, holder: &str, session: Session) {
-        let noting = self.change::<Sessions, Infallible>(holder, |before| {
-            let mut sessions = before.unwrap_or_default().sessions;
-            sessions.retain(|one| one.expires_ms > session.made_ms);
-            sessions.insert(0, session.clone());
-            sessions.truncate(RECORDED_SESSIONS_MAX);
-            Ok(Some(Sessions { sessions }))
-        });
-        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
-        if !matches!(select(pin!(noting), pin!(late)).await, Either::Left((Ok(()), _))) {
+        self.issued.insert(holder, session.clone(), self.store.runtime().wall().0);
+        if self.store.sets().connected_peers_support(VERSION_SESSION_REPORTS) {
+            return;
+        }
+        let storing = self.add_to_stored(holder, vec![session]).boxed_local();
+        let timeout = pin!(self.store.runtime().sleep(RECORD_TIMEOUT));
+        if !matches!(select(storing, timeout).await, Either::Left((true, _))) {
             tracing::debug!(
                 holder,
-                "temporary credentials were issued but may be missing from listings"
+                "temporary credentials were issued, but nodes of an earlier release may not list them"
             );
         }
     }
 
-    /// The valid sessions that are `wanted`, each with its holder.
-    pub async fn sessions(
-        &self,
-        wanted: impl Fn(&str, &Session) -> bool,
-    ) -> Result<Vec<(String, Session)>> {
+    /// The unexpired sessions that this core has issued. They may have been revoked.
+    pub fn issued_sessions(&self, filter: &SessionFilter) -> SessionList {
+        self.issued.table.borrow().select(filter, self.store.runtime().wall().0)
+    }
+
+    /// The selected sessions that are valid, each with its holder.
+    pub fn sessions<'a>(
+        &'a self,
+        filter: &'a SessionFilter,
+    ) -> LocalBoxFuture<'a, Result<SessionList>> {
+        Box::pin(async move {
+            let mut table = SessionTable::default();
+            table.extend(self.issued_sessions(filter));
+            if let Some(gather) = &self.gather_sessions {
+                table.extend(gather(filter.clone()).await);
+            }
+            // The drives come last, because a node reports its sessions until it has stored them.
+            table.extend(self.stored_sessions(filter).await?);
+            self.without_ended(table.into_list()).await
+        })
+    }
+
+    /// Stores the sessions of a node that stops, so that they remain in listings.
+    pub fn store_sessions(&self, sessions: SessionList) -> LocalBoxFuture<'_, ()> {
+        let storing = async move {
+            let mut by_holder: BTreeMap<String, Vec<Session>> = BTreeMap::new();
+            let Ok(valid) = self.without_ended(sessions).await else { return false };
+            for (holder, session) in valid {
+                by_holder.entry(holder).or_default().push(session);
+            }
+            let write =
+                async |(holder, added): (String, _)| self.add_to_stored(&holder, added).await;
+            let written = stream::iter(by_holder).map(write).buffer_unordered(WRITES_IN_FLIGHT);
+            written.fold(true, async |all, is_stored| all && is_stored).await
+        };
+        Box::pin(async move {
+            let timeout = pin!(self.store.runtime().sleep(STORE_TIMEOUT));
+            if !matches!(select(pin!(storing), timeout).await, Either::Left((true, _))) {
+                tracing::info!(
+                    "listings will omit some temporary credentials that this node issued, because they could not be stored; they remain valid, and can be revoked"
+                );
+            }
+        })
+    }
+
+    /// Returns whether it succeeded. `added` is newest first.
+    async fn add_to_stored(&self, holder: &str, added: Vec<Session>) -> bool {
+        let now_ms = self.store.runtime().wall().0;
+        let add = |before: Option<Sessions>| {
+            let mut stored = before.unwrap_or_default();
+            stored.sessions.retain(|session| now_ms < session.expires_ms);
+            // Earlier releases keep them in the order of their writes.
+            stored.sessions.sort_by_key(|session| std::cmp::Reverse(session.made_ms));
+            for session in added.iter().rev() {
+                stored.insert(session.clone());
+            }
+            Ok::<_, Infallible>(Some(stored))
+        };
+        self.change(holder, add).await.is_ok()
+    }
+
+    /// The selected sessions on the drives that have not expired.
+    async fn stored_sessions(&self, filter: &SessionFilter) -> Result<SessionList> {
         let (now_ms, mut found) = (self.store.runtime().wall().0, Vec::new());
-        let mut holders = self.records::<Sessions>().await?;
-        while let Some((name, noted)) = holders.next().await? {
-            for one in noted.sessions {
-                if wanted(&name, &one)
-                    && now_ms < one.expires_ms
-                    && one.key == self.keys().await?.newest()
-                    && self.holder(&name, one.mark.as_deref(), one.made_ms).await?.is_some()
-                {
-                    found.push((name.clone(), one));
-                }
+        let mut add = |holder: &str, Sessions { sessions }| {
+            let is_wanted = |one: &Session| now_ms < one.expires_ms && filter.selects(holder, one);
+            found.extend(sessions.into_iter().filter(is_wanted).map(|one| (holder.into(), one)));
+        };
+        if let Some(holder) = &filter.holder {
+            add(holder, self.read(holder).await?.unwrap_or_default());
+        } else {
+            let mut records = self.records().await?;
+            while let Some((holder, sessions)) = records.next().await? {
+                add(&holder, sessions);
             }
         }
         Ok(found)
+    }
+
+    /// Leaves out the sessions that [`Self::holder`] would refuse, without a read for each holder.
+    async fn without_ended(&self, mut sessions: SessionList) -> Result<SessionList> {
+        if sessions.is_empty() {
+            return Ok(sessions);
+        }
+        let is_configured = |name: &str| self.is_root(name) || self.declared.contains_key(name);
+        let names = sessions.iter().map(|(name, _)| name.as_str());
+        let names = names.filter(|name| !is_configured(name)).collect();
+        let (keys, users) = try_join(self.keys(), self.users_named(names)).await?;
+        sessions.retain(|(name, session)| {
+            let is_accepted = |user: &User| user.accepts_key_of(session.made_ms);
+            session.key == keys.newest()
+                && session.mark == self.mark_of(name, &keys)
+                && (is_configured(name) || users.get(name).is_some_and(is_accepted))
+        });
+        Ok(sessions)
+    }
+
+    async fn users_named(&self, names: BTreeSet<&str>) -> Result<BTreeMap<String, User>> {
+        let mut users = BTreeMap::new();
+        if names.len() > 1 {
+            let mut records = self.records::<User>().await?;
+            while let Some(user) = records.next().await? {
+                users.extend(Some(user).filter(|(name, _)| names.contains(name.as_str())));
+            }
+        } else if let Some(&name) = names.first() {
+            users.extend(self.read_to_change(name).await?.map(|user| (name.to_owned(), user)));
+        }
+        Ok(users)
     }
 }

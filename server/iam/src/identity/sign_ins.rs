@@ -72,6 +72,16 @@ impl Identities {
         expires_ms: u64,
     ) -> Option<String> {
         let name = name_of(guest);
+        let is_current = |stored: &Option<StoredSignIn>| {
+            stored.as_ref().is_some_and(|one| one.until_ms >= expires_ms && one.guest == *guest)
+        };
+        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
+        let reading = self.cached_if(&name, is_current);
+        if let Either::Left((Ok(stored), _)) = select(reading, pin!(late)).await
+            && is_current(&stored)
+        {
+            return stored.map(|stored| stored.visit);
+        }
         let new = match guest.source {
             Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
             Source::OpenId { .. } => name.clone(),
@@ -113,7 +123,10 @@ impl Identities {
             Source::Ldap { .. } => name_of(guest),
             Source::OpenId { .. } => visit.to_owned(),
         };
-        let visitor = self.read::<StoredSignIn>(&name).await?;
+        // A new sign-in is not published.
+        let is_meant =
+            |stored: &Option<StoredSignIn>| stored.as_ref().is_some_and(|one| one.visit == visit);
+        let visitor = self.cached_if(&name, is_meant).await?;
         Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
     }
 
@@ -130,7 +143,9 @@ impl Identities {
         {
             return Ok(None);
         }
-        if let Some(stored) = self.read::<StoredSignIn>(&name_of(guest)).await? {
+        if let Some(stored) =
+            self.cached_if::<StoredSignIn>(&name_of(guest), Option::is_some).await?
+        {
             return Ok(Some(stored.guest));
         }
         let (Some(client), Some(directory)) = (&self.ldap, &providers.ldap) else {

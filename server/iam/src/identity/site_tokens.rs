@@ -26,7 +26,7 @@ use serde_json::json;
 
 use super::records::{IamRecord, User};
 use super::sessions::RECORD_TIMEOUT;
-use super::sites::{Membership, Site};
+use super::sites::Membership;
 use super::temporary::{Claims, SESSION_TOKEN_BYTES_MAX, VerifiedToken};
 use super::{Identities, IdentityUpdateError, Result};
 
@@ -180,8 +180,10 @@ impl Identities {
         if let Some(credentials) = self.configured_credentials(&claims.parent) {
             return Ok(Some(credentials));
         }
-        let birth = self.read::<User>(&claims.parent).await?.and_then(|user| user.birth);
-        Ok(birth.map(|birth| format!("user {birth}")))
+        // Giving a user its birth is not published.
+        let birth = |user: &Option<User>| user.as_ref()?.birth;
+        let user = self.cached_if(&claims.parent, |user| birth(user).is_some()).await?;
+        Ok(birth(&user).map(|birth| format!("user {birth}")))
     }
 
     /// Makes a token for all current sites; `None` if only a local token is possible.
@@ -194,17 +196,19 @@ impl Identities {
         if !self.store.sets().supports(Feature::SITE_TOKENS) {
             return Ok(None);
         }
-        let own = self.read::<Membership>(Membership::OWN).await?;
+        let own = self.cached::<Membership>(Membership::OWN).await?;
         let Some(own) = own.filter(|own| !own.has_left) else { return Ok(None) };
-        if claims.guest.is_none() {
+        let mut identity = self.identity_of(claims).await?;
+        if identity.is_none() {
             // Site sync may not have seen an older user yet. Sign-in must work without write quorum.
             let timeout = self.store.runtime().sleep(RECORD_TIMEOUT);
             select(pin!(self.user_with_birth(&claims.parent)), pin!(timeout)).await;
+            identity = self.identity_of(claims).await?;
         }
-        let Some(identity) = self.identity_of(claims).await? else { return Ok(None) };
+        let Some(identity) = identity else { return Ok(None) };
         let mut token_keys = vec![self.own_token_key().await?];
-        for (site, _) in self.list::<Site>().await? {
-            token_keys.push(self.token_key_for(&site).await?);
+        for site in self.site_ids().await?.iter() {
+            token_keys.push(self.token_key_for(site).await?);
         }
         let claims = BASE64.encode(serde_json::to_vec(claims).expect("texts and numbers"));
         let grant =
@@ -224,10 +228,10 @@ impl Identities {
         if let Some(secret) = token.secret(&self.own_token_key().await?, &identity) {
             return Ok(Some(VerifiedToken { claims: token.claims, secret, is_from_peer: false }));
         }
-        if self.read::<Site>(&token.header.site).await?.is_none() {
+        if !self.site_ids().await?.contains(&token.header.site) {
             return Ok(None);
         }
-        let key = self.read::<SiteTokenKey>(&token.header.site).await?;
+        let key = self.cached::<SiteTokenKey>(&token.header.site).await?;
         let key = key
             .filter(|key| token.claims.visit.as_ref().is_none_or(|id| !key.revoked.contains(id)));
         let secret = key.and_then(|key| token.secret(&key.secret, &identity));

@@ -136,8 +136,8 @@ impl Identities {
             } else if let Some(subject) = self.declared.get(name) {
                 subject.rights.clone()
             } else {
-                match self.read::<User>(name).await? {
-                    Some(user) if user.enabled && made_ms > user.revoked_ms => {
+                match self.cached_if::<User>(name, Option::is_some).await? {
+                    Some(user) if user.accepts_key_of(made_ms) => {
                         Rights::Of(self.policies_of(&user).await?)
                     }
                     _ => return Ok(None),
@@ -150,7 +150,7 @@ impl Identities {
     async fn policies_of(&self, user: &User) -> Result<Vec<Rc<Policy>>> {
         let mut names = user.policies.clone();
         for group in &user.groups {
-            match self.read::<Group>(group).await? {
+            match self.cached::<Group>(group).await? {
                 Some(group) if group.enabled => names.extend(group.policies),
                 Some(_) => return Ok(vec![Rc::new(parse(group, DENIAL)?)]),
                 None => {}
@@ -172,17 +172,15 @@ impl Identities {
 
     async fn policy(&self, name: &str) -> Result<Option<Rc<Policy>>> {
         if let Some(policy) = self.known.policy(name) {
-            return Ok(Some(policy));
+            return Ok(policy);
         }
         let generation = self.known.generation();
         let kept = self.read::<NamedPolicy>(name).await?.map(|kept| kept.document);
         let builtin = BUILTIN.iter().find(|(there, _)| *there == name);
-        let Some(document) = kept.or_else(|| builtin.map(|(_, text)| (*text).to_owned())) else {
-            return Ok(None);
-        };
-        let policy = Rc::new(parse(name, &document)?);
+        let document = kept.or_else(|| builtin.map(|(_, text)| (*text).to_owned()));
+        let policy = document.map(|document| parse(name, &document)).transpose()?.map(Rc::new);
         self.known.keep_policy(generation, name, &policy);
-        Ok(Some(policy))
+        Ok(policy)
     }
 }
 

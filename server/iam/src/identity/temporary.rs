@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::keyring::Keys;
 use super::records::User;
-use super::sessions::Session;
+use super::session_table::Session;
 use super::sign_ins::{UNRECORDED_LIFETIME_SECONDS, abridged};
 use super::subject::{Owner, Subject, parse};
 use super::{Error, Identities, Result};
@@ -149,7 +149,9 @@ impl Identities {
             Holder::User(name) => {
                 claims.mark = self.mark_of(name, keys);
                 // The clock that created the user or revoked its credentials may be ahead of this one.
-                if let Ok(Some(user)) = self.read::<User>(name).await {
+                if claims.mark.is_none()
+                    && let Ok(Some(user)) = self.cached_if::<User>(name, Option::is_some).await
+                {
                     claims.iat_ms = claims.iat_ms.max(user.revoked_ms + 1);
                 }
             }

@@ -9,8 +9,11 @@ use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::testing::TestStore;
 
+use super::session_table::SESSIONS_PER_HOLDER_MAX;
+use super::subject;
 use super::*;
-use super::{sessions, subject};
+
+mod costs;
 
 type Core = Identities;
 
@@ -544,15 +547,15 @@ fn the_newest_sessions_are_noted_and_all_are_good() {
     let (core, off) = (core(&world), Rc::clone(&world.mailbox.off));
     world.simulation.block_on(&world.runtime, async move {
         let first = session(&core, "root").await;
-        for _ in 0..sessions::RECORDED_SESSIONS_MAX {
+        for _ in 0..SESSIONS_PER_HOLDER_MAX {
             session(&core, "root").await;
         }
-        let noted = core.sessions(|_, _| true).await.expect("read");
-        assert_eq!(noted.len(), sessions::RECORDED_SESSIONS_MAX);
+        let noted = core.sessions(&SessionFilter::default()).await.expect("read");
+        assert_eq!(noted.len(), SESSIONS_PER_HOLDER_MAX);
         assert!(noted.iter().all(|(_, one)| one.access_key != first.access_key));
         assert!(is_good(&core, &first).await);
         core.store.runtime().sleep(Duration::from_secs(900)).await;
-        assert_eq!(core.sessions(|_, _| true).await, Ok(Vec::new()));
+        assert_eq!(core.sessions(&SessionFilter::default()).await, Ok(Vec::new()));
         off.borrow_mut().extend([DriveIndex(0), DriveIndex(1)]);
         assert!(
             is_good(&core, &session(&core, "root").await).await,

@@ -9,6 +9,7 @@ mod membership;
 mod read;
 mod restore;
 mod restrictions;
+mod revision;
 mod scan;
 mod sync;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use read::Consistency;
 pub(crate) use read::RecordRead;
 pub(crate) use restrictions::KnownRestrictions;
 pub use restrictions::Restrictions;
+pub use revision::Revision;
 pub(crate) use scan::RecordScan;
 pub use sync::SyncCounts;
 pub(crate) use write::Stored;

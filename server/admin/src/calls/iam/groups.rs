@@ -1,6 +1,6 @@
 //! Admin calls for groups. Membership is stored in the user records.
 
-use basalt_iam::identity::{Group, User};
+use basalt_iam::identity::{Group, IdentityUpdateError, User};
 use basalt_iam::policy::Action;
 use basalt_wire::admin::error::{AdminError, Reason};
 use basalt_wire::date::iso;
@@ -50,11 +50,7 @@ pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result
 
 async fn add_members(context: &Context<'_>, group: &str, members: &[String]) -> Result<()> {
     check_name(group)?;
-    let make = |before: Option<Group>| {
-        let new = || Group { enabled: true, ..Group::default() };
-        Ok(Some(Group { updated_ms: context.now_ms, ..before.unwrap_or_else(new) }))
-    };
-    context.change(group, make).await?;
+    create_or_touch(context, group).await?;
     for member in members {
         let join = |before: Option<User>| {
             let mut user = before.ok_or_else(no_such_user)?;
@@ -71,6 +67,23 @@ async fn add_members(context: &Context<'_>, group: &str, members: &[String]) -> 
         return Err(no_such_group().into());
     }
     Ok(())
+}
+
+/// Creates the group, or updates its time. If a concurrent call does so first, that suffices, so
+/// calls that add different members do not retry against each other.
+async fn create_or_touch(context: &Context<'_>, group: &str) -> Result<()> {
+    let mut is_retry = false;
+    let touch = |before: Option<Group>| {
+        if std::mem::replace(&mut is_retry, true) && before.is_some() {
+            return Err(());
+        }
+        let new = || Group { enabled: true, ..Group::default() };
+        Ok(Some(Group { updated_ms: context.now_ms, ..before.unwrap_or_else(new) }))
+    };
+    match context.identities.change(group, touch).await {
+        Ok(()) | Err(IdentityUpdateError::Refused(())) => Ok(()),
+        Err(IdentityUpdateError::Failed(error)) => Err(error.into()),
+    }
 }
 
 pub(super) async fn remove_members(

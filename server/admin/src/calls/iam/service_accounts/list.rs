@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_iam::identity::{AccessKey, User};
+use basalt_iam::identity::{AccessKey, SessionFilter, User};
 use basalt_iam::policy::{Action, DENIAL, Json, combined};
 use basalt_iam::providers::FederatedUser;
 use basalt_wire::admin::error::{AdminError, Reason};
@@ -143,9 +143,12 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
         }
     }
     if with_temporary {
-        for (name, key) in temporary::keys(context, |user, _| told.contains_key(user)).await? {
-            let [_, keys] = told.get_mut(&key.parent).expect("it was asked for");
-            keys.push(&short(&name, &key), memory)?;
+        let holder = told.keys().next().filter(|_| told.len() == 1).cloned();
+        let filter = SessionFilter { holder, access_key: None };
+        for (name, key) in temporary::keys(context, &filter).await? {
+            if let Some([_, keys]) = told.get_mut(&key.parent) {
+                keys.push(&short(&name, &key), memory)?;
+            }
         }
     }
     let mut all = JsonItems::default();

@@ -1,16 +1,16 @@
 //! Admin calls that list and revoke temporary credentials.
 
-use basalt_iam::identity::{AccessKey, IdentityUpdateError, Session};
+use basalt_iam::identity::{AccessKey, IdentityUpdateError, Session, SessionFilter};
 use basalt_iam::policy::Action;
 use basalt_wire::admin::error::{AdminError, Reason};
 
 use crate::calls::iam::users::no_such_user;
 use crate::calls::iam::{Context, Error, Result};
 
-/// The temporary keys that are `wanted`, by name, in the same form as service accounts.
+/// The temporary keys that `filter` selects, by name, in the same form as service accounts.
 pub(super) async fn keys(
     context: &Context<'_>,
-    wanted: impl Fn(&str, &Session) -> bool,
+    filter: &SessionFilter,
 ) -> Result<Vec<(String, AccessKey)>> {
     let as_key = |(parent, session): (String, Session)| {
         let (policy, expires_ms) = (session.policy, Some(session.expires_ms));
@@ -19,7 +19,7 @@ pub(super) async fn keys(
             AccessKey { parent, enabled: true, policy, expires_ms, ..AccessKey::default() },
         )
     };
-    let sessions = context.identities.sessions(wanted).await?;
+    let sessions = context.identities.sessions(filter).await?;
     for (_, session) in &sessions {
         context.memory.add_entry(session.policy.as_ref().map_or(0, String::len))?;
     }
@@ -27,7 +27,8 @@ pub(super) async fn keys(
 }
 
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<AccessKey>> {
-    Ok(keys(context, |_, one| one.access_key == name).await?.pop().map(|(_, key)| key))
+    let filter = SessionFilter { holder: None, access_key: Some(name.to_owned()) };
+    Ok(keys(context, &filter).await?.pop().map(|(_, key)| key))
 }
 
 /// Ends all of a user's at once. They are of one kind here.

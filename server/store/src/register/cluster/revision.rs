@@ -1,0 +1,62 @@
+//! A cluster record of random bytes, which tells the cores that what they have cached is outdated.
+//!
+//! A writer only needs the value to change after its own change. Writers therefore do not retry
+//! against each other: those of one core share a write, and a write that loses to another core's
+//! counts as done.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::{Incarnation, Key, Keyspace};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+
+use super::{ClusterRecords, Consistency};
+use crate::error::{Error, Result};
+use crate::shared_read::SharedRead;
+
+/// How long a write collects callers while the core's previous one is still running.
+const COLLECT_MAX: Duration = Duration::from_secs(1);
+/// A writer pauses for up to this long after its read. Of cores that start together, the first
+/// then writes, and most others find its value instead of competing with its ballot.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// One core's writer of a revision record.
+pub struct Revision {
+    key: Key,
+    writes: Rc<SharedRead<()>>,
+}
+
+impl Revision {
+    pub fn new(name: &str) -> Self {
+        let key = Key::new(Keyspace::System, Incarnation::default(), name.as_bytes());
+        Self { key, writes: Rc::new(SharedRead::collecting_for(COLLECT_MAX)) }
+    }
+
+    /// Returns when a write quorum has a value that no core had read before this call.
+    pub fn replace<'a>(&'a self, records: &'a ClusterRecords) -> LocalBoxFuture<'a, Result<()>> {
+        let write = || replace(records.clone(), self.key.clone()).boxed_local();
+        self.writes.join(records.runtime(), write).boxed_local()
+    }
+}
+
+async fn replace(records: ClusterRecords, key: Key) -> Result<()> {
+    let runtime = records.runtime();
+    let value = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
+    loop {
+        let before = records.read(&key, Consistency::Acknowledged).await?;
+        let pause_us = runtime.random_u64() % PAUSE_MAX.as_micros() as u64;
+        runtime.sleep(Duration::from_micros(pause_us)).await;
+        match records.write(&key, before.unchanged(), Some(records.content(value.clone()))).await {
+            // The other value was chosen after the read. Its writer may fail before it is complete.
+            Err(Error::Conflict) if before.consistency == Consistency::Linearizable => {
+                return records.complete(&key).await.map(drop);
+            }
+            // The other value may be older than this call.
+            Err(Error::Conflict) => {}
+            outcome => return outcome.map(drop),
+        }
+    }
+}
