@@ -11,6 +11,7 @@
 //! `net` never parses S3 and never touches a file.
 
 pub mod budget;
+pub mod changes;
 pub mod cores;
 pub mod cross_set;
 pub mod drive_map;

@@ -2,9 +2,7 @@
 //! the frames.
 //!
 //! Outgoing frames are queued, and one task writes them with as few system calls as possible.
-//! Queued replies share a frame. An idle side sends a heartbeat every [`HEARTBEAT_INTERVAL`], and a
-//! side that receives nothing for [`SILENCE_MAX`] closes the connection. Time during which this
-//! core was not running does not count, because data may be waiting unread.
+//! Queued replies share a frame. [`heartbeats`] decides when a silent connection is closed.
 //!
 //! Payload is sent from and received into drive buffers, and each side reads it at most once. A
 //! frame's checksum is combined from its block CRCs, which the writer already has and the reader
@@ -12,6 +10,8 @@
 //!
 //! Flow control bounds the queue: the handshake's credit limits requests, and requests limit
 //! replies.
+
+pub mod heartbeats;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Digest, ListEntry, Reply};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::Runtime;
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -36,13 +36,10 @@ use crate::wire::frame::{HEADER_BYTES, Header, Kind};
 use crate::wire::message::{
     self, Body, Call, CallAnswer, EncodedMessage, ReceivedReplies, ReceivedRequests, RequestBatch,
 };
+use heartbeats::{
+    Action, Heartbeats, KEEPALIVE_INTERVAL, SERVER_CHECK_INTERVAL, SILENCE_MAX, Side,
+};
 
-/// The time without input after which the peer counts as disconnected.
-pub const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The idle time after which a heartbeat is sent.
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two looks at the clock.
-const LOOK: Duration = Duration::from_millis(250);
 /// Received and not yet looked at.
 const INCOMING_BYTES: usize = 64 << 10;
 /// So much after a frame with payload: that of the next is to go straight to its buffers.
@@ -55,13 +52,19 @@ const WRITE_BYTES: usize = 4 << 20;
 
 thread_local! {
     static FRAMES: Cell<u64> = const { Cell::new(0) };
+    static HEARTBEATS: Cell<u64> = const { Cell::new(0) };
     static SENT: Cell<u64> = const { Cell::new(0) };
     static RECEIVED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Frames that this core has sent to other nodes, excluding heartbeats.
+/// Frames that this core has sent to other nodes, excluding heartbeats and beacons.
 pub fn frames_sent() -> u64 {
     FRAMES.get()
+}
+
+/// The heartbeats and beacons that this core has sent.
+pub fn heartbeats_sent() -> u64 {
+    HEARTBEATS.get()
 }
 
 /// Bytes of all frames of this core, without TLS.
@@ -119,6 +122,7 @@ pub enum Frame {
     Answers(Vec<(u32, DriveIndex, Reply)>),
     Call(u32, Call),
     CallAnswer(u32, CallAnswer),
+    Beacon { has_changed: bool },
 }
 
 /// The sending handle of a connection. Clones share its queue.
@@ -139,10 +143,15 @@ struct Shared<R> {
     writer: AtomicWaker,
     /// [`Link::run`] has ended: nothing will be sent any more.
     ended: Cell<bool>,
-    heard: Cell<Moment>,
-    said: Cell<Moment>,
-    /// When [`Link::watch`] was up last; it is every [`LOOK`] while this core runs.
-    looked: Cell<Moment>,
+    side: Side,
+    heartbeats: RefCell<Heartbeats>,
+    /// A check has found the other side silent for too long.
+    is_silent: Cell<bool>,
+    /// A request or call has arrived in part.
+    is_receiving: Cell<bool>,
+    /// Part of a request or call has arrived since the last check.
+    has_requests: Cell<bool>,
+    is_writing: Cell<bool>,
 }
 
 enum Outgoing {
@@ -152,7 +161,7 @@ enum Outgoing {
 
 impl<R: Runtime> Link<R> {
     /// `version` is what the handshake agreed upon.
-    pub fn new(runtime: R, version: u8) -> Self {
+    pub fn new(runtime: R, side: Side, version: u8) -> Self {
         let now = runtime.now();
         let shared = Shared {
             runtime,
@@ -160,9 +169,12 @@ impl<R: Runtime> Link<R> {
             outgoing: RefCell::default(),
             writer: AtomicWaker::new(),
             ended: Cell::new(false),
-            heard: Cell::new(now),
-            said: Cell::new(now),
-            looked: Cell::new(now),
+            side,
+            heartbeats: RefCell::new(Heartbeats::new(side, version, now)),
+            is_silent: Cell::new(false),
+            is_receiving: Cell::new(false),
+            has_requests: Cell::new(false),
+            is_writing: Cell::new(false),
         };
         Self { shared: Rc::new(shared) }
     }
@@ -182,15 +194,52 @@ impl<R: Runtime> Link<R> {
         self.queue(Outgoing::Answer(ticket, drive, reply));
     }
 
-    /// For how long nothing has been heard of the other side while this core ran.
-    pub fn silent_for(&self) -> Duration {
-        let since_heard = self.shared.runtime.now().since(self.shared.heard.get());
-        since_heard.saturating_sub(self.overslept())
+    /// Queues a client's request or call, and starts to measure silence.
+    pub fn send_request(&self, kind: Kind, packed: EncodedMessage) {
+        if !self.shared.heartbeats.borrow().is_waiting() {
+            self.shared.heartbeats.borrow_mut().begin_waiting(self.shared.runtime.now());
+        }
+        self.send(kind, packed);
     }
 
-    /// For how long this core has not run, if it did not a moment ago: by so much a look is late.
-    fn overslept(&self) -> Duration {
-        self.shared.runtime.now().since(self.shared.looked.get()).saturating_sub(LOOK)
+    /// Queues a client's beacon, unless the other side does not know them.
+    pub fn send_beacon(&self, has_changed: bool) {
+        if self.shared.version >= message::VERSION_BEACONS {
+            let mut body = Body::new();
+            body.push(has_changed.into());
+            self.send(Kind::Beacon, EncodedMessage { body, payload: Vec::new() });
+        }
+    }
+
+    /// For how long this side has waited for the other without input, while this core ran.
+    pub fn silent_for(&self) -> Duration {
+        let heartbeats = self.shared.heartbeats.borrow();
+        match heartbeats.is_waiting() {
+            true => heartbeats.silent_for(self.shared.runtime.now()),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// A client has no timer of its own. Its owner calls this every [`heartbeats::CLIENT_CHECK_INTERVAL`].
+    pub fn check_client(&self, awaits_replies: bool, is_overdue: bool) {
+        let (shared, now) = (&self.shared, self.shared.runtime.now());
+        let action = shared.heartbeats.borrow_mut().check_client(now, awaits_replies, is_overdue);
+        self.act(action);
+    }
+
+    fn act(&self, action: Action) {
+        match action {
+            Action::None => {}
+            Action::SendHeartbeat => self.send_heartbeat(),
+            Action::Close => {
+                self.shared.is_silent.set(true);
+                self.shared.writer.wake();
+            }
+        }
+    }
+
+    fn send_heartbeat(&self) {
+        self.send(Kind::Alive, EncodedMessage { body: Body::new(), payload: Vec::new() });
     }
 
     fn queue(&self, outgoing: Outgoing) {
@@ -222,27 +271,53 @@ impl<R: Runtime> Link<R> {
 
     async fn watch(&self) -> LinkError {
         let shared = &self.shared;
-        loop {
-            shared.runtime.sleep(LOOK).await;
-            let now = shared.runtime.now();
-            shared.heard.set(shared.heard.get().plus(self.overslept()).min(now));
-            shared.looked.set(now);
-            if self.silent_for() > SILENCE_MAX {
-                return LinkError::Silent;
-            }
-            if now.since(shared.said.get()) >= HEARTBEAT_INTERVAL {
-                let nothing = EncodedMessage { body: Body::new(), payload: Vec::new() };
-                self.send(Kind::Alive, nothing);
-            }
+        while shared.side == Side::Server && !shared.is_silent.get() {
+            self.sleep_while_idle().await;
+            shared.runtime.sleep(SERVER_CHECK_INTERVAL).await;
+            let (now, has_requests) = (shared.runtime.now(), shared.has_requests.take());
+            let is_writing = shared.is_writing.get();
+            let action = shared.heartbeats.borrow_mut().check_server(now, has_requests, is_writing);
+            self.act(action);
+        }
+        self.until(|| shared.is_silent.get()).await;
+        LinkError::Silent
+    }
+
+    async fn sleep_while_idle(&self) {
+        let shared = &self.shared;
+        let is_busy = || shared.has_requests.get() || shared.is_writing.get();
+        if !is_busy() && !shared.heartbeats.borrow().is_waiting() {
+            let limit = std::pin::pin!(shared.runtime.sleep(KEEPALIVE_INTERVAL));
+            select(std::pin::pin!(self.until(is_busy)), limit).await;
+            shared.heartbeats.borrow_mut().resume_checks(shared.runtime.now());
+        }
+    }
+
+    /// Waits for a `condition` that changes only with the reader or the writer. [`Self::run`] polls
+    /// this after them, so it needs a waker only for what wakes the writer.
+    async fn until(&self, condition: impl Fn() -> bool) {
+        poll_fn(|context| {
+            self.shared.writer.register(context.waker());
+            if condition() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    /// Any frame that is already queued serves as the echo.
+    fn echo_heartbeat(&self) {
+        if self.shared.heartbeats.borrow().echoes() && self.shared.outgoing.borrow().is_empty() {
+            self.send_heartbeat();
         }
     }
 
     async fn write_all<S: Stream>(&self, stream: &S) -> LinkError {
         loop {
             let parts = self.gathered().await;
+            self.shared.is_writing.set(true);
             if let Err(error) = self.write(stream, &parts).await {
                 return LinkError::Io(error);
             }
+            self.shared.is_writing.set(false);
         }
     }
 
@@ -259,7 +334,7 @@ impl<R: Runtime> Link<R> {
     /// The bytes of the frames that wait, as many as one call may write.
     fn gather(&self) -> Vec<Bytes> {
         let mut outgoing = self.shared.outgoing.borrow_mut();
-        let (mut parts, mut length) = (Vec::new(), 0);
+        let (mut parts, mut length, mut only_beacons) = (Vec::new(), 0, true);
         while length < WRITE_BYTES {
             let (kind, packed) = match outgoing.pop_front() {
                 None => break,
@@ -269,8 +344,15 @@ impl<R: Runtime> Link<R> {
                     (Kind::Answers, message::pack_answers(answers))
                 }
             };
-            FRAMES.set(FRAMES.get() + u64::from(kind != Kind::Alive));
+            match kind {
+                Kind::Alive | Kind::Beacon => HEARTBEATS.set(HEARTBEATS.get() + 1),
+                _ => FRAMES.set(FRAMES.get() + 1),
+            }
+            only_beacons &= kind == Kind::Beacon;
             length += push_frame(&mut parts, kind, self.shared.version, packed);
+        }
+        if !only_beacons {
+            self.shared.heartbeats.borrow_mut().note_sent(self.shared.runtime.now());
         }
         parts
     }
@@ -283,7 +365,6 @@ impl<R: Runtime> Link<R> {
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            self.shared.said.set(self.shared.runtime.now());
             SENT.set(SENT.get() + written as u64);
             IoSlice::advance_slices(&mut slices, written);
         }
@@ -297,8 +378,13 @@ impl<R: Runtime> Link<R> {
     ) -> LinkError {
         let mut incoming = Incoming::new(stream, &self.shared);
         loop {
-            let taken = match incoming.next_frame(self.shared.version).await {
-                Ok(None) => continue,
+            let frame = incoming.next_frame(self.shared.version).await;
+            self.shared.is_receiving.set(false);
+            let taken = match frame {
+                Ok(None) => {
+                    self.echo_heartbeat();
+                    continue;
+                }
                 Ok(Some(frame)) => take(frame).map_err(LinkError::from),
                 Err(end) => Err(end),
             };
@@ -396,6 +482,10 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header).await?;
         let header = Header::decode(&header, version)?;
+        if matches!(header.kind, Kind::Ask | Kind::Call) {
+            self.shared.is_receiving.set(true);
+            self.shared.has_requests.set(true);
+        }
         self.ahead_bytes =
             if header.payload_bytes > 0 { BETWEEN_PAYLOADS_BYTES } else { INCOMING_BYTES };
         let mut body = Body::with_capacity(header.body_bytes as usize);
@@ -410,6 +500,12 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }
         Ok(Some(match header.kind {
             Kind::Alive => return Ok(None),
+            Kind::Beacon => match body[..] {
+                [flag @ (0 | 1)] if version >= message::VERSION_BEACONS => {
+                    Frame::Beacon { has_changed: flag == 1 }
+                }
+                _ => return Err(Malformed("invalid beacon").into()),
+            },
             Kind::Ask => {
                 let arrived = ReceivedRequests::check(body, payload_bytes)?;
                 let (buffers, _) = self.payload(arrived.segments(), &header).await?;
@@ -483,7 +579,8 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
     }
 
     fn heard(&self, count: usize) -> Result<(), LinkError> {
-        self.shared.heard.set(self.shared.runtime.now());
+        self.shared.heartbeats.borrow_mut().note_received(self.shared.runtime.now());
+        self.shared.has_requests.update(|has| has || self.shared.is_receiving.get());
         RECEIVED.set(RECEIVED.get() + count as u64);
         match count {
             0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),

@@ -3,8 +3,9 @@
 //!
 //! A request to a disconnected node fails immediately as unavailable and was not executed. A
 //! request in flight when a connection ends gets no reply and may have been executed. A node that
-//! sends no heartbeat for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which
-//! bounds the wait for a hung node.
+//! is silent for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which bounds the
+//! wait for a hung node. An idle channel tests its node only while that node's [beacon](crate::changes)
+//! is overdue.
 //!
 //! A caller that requires a node uses [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required). Its
 //! request is held until the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any
@@ -32,6 +33,8 @@ use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
+use crate::changes::{BeaconSchedule, Changes, next_tick};
+use crate::link::heartbeats::{CLIENT_CHECK_INTERVAL, Side};
 use crate::link::{Frame, Link, Stream, read_exact, write_all};
 use crate::mailbox::ReplySender;
 use crate::node::NodeIndex;
@@ -45,12 +48,12 @@ use crate::wire::handshake::{
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
 use stepwise::LaterSteps;
 
-/// A node that was silent for so long is not waited for. It says twice as often that it lives.
+/// A node that was silent for so long is not waited for.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
 /// A node that was away for so long is not held anything for: it is dead, until it is connected again.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two looks at who is silent.
-const SUSPICION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const SUSPICION_CHECK_INTERVAL: Duration = CLIENT_CHECK_INTERVAL;
 /// Asks that wait for credit on one lane, and as many that are held for a node that is away.
 const WAITING_MAX: usize = 1024;
 /// Between two attempts to connect: doubled from one to the other.
@@ -177,9 +180,18 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         for node in self.others() {
             for &channel in lanes {
                 self.shared.runtime.spawn(self.clone().keep_connected(node, channel));
-                self.shared.runtime.spawn(self.clone().watch(node, channel));
             }
         }
+        self.shared.runtime.spawn(self.clone().watch(lanes.to_vec()));
+    }
+
+    /// Sends this node's beacons while the core runs. One core of a serving node calls this.
+    pub fn start_beacons(&self) {
+        self.shared.runtime.spawn(self.clone().send_beacons());
+    }
+
+    pub fn changes(&self) -> &Changes {
+        self.shared.reach.changes()
     }
 
     /// Every node but this one.
@@ -344,7 +356,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         stream: D::Stream,
         agreed: Negotiated,
     ) {
-        let link = Link::new(self.shared.runtime.clone(), agreed.version);
+        let link = Link::new(self.shared.runtime.clone(), Side::Client, agreed.version);
         let _connected = self.shared.reach.connected(node);
         let line = self.line(node, channel);
         *line.state.borrow_mut() = State::Up(ConnectedChannel::new(link.clone(), agreed));
@@ -364,10 +376,34 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Stops waiting for a node that hangs, and for one that stays away.
-    async fn watch(self, node: NodeIndex, channel: ChannelKind) {
+    async fn watch(self, lanes: Vec<ChannelKind>) {
         loop {
-            self.shared.runtime.sleep(SUSPICION_CHECK_INTERVAL).await;
-            self.line(node, channel).look();
+            next_tick(&self.shared.runtime).await;
+            let now = self.shared.runtime.now();
+            for node in self.others() {
+                let is_overdue = self.changes().is_overdue(node, now);
+                for channel in lanes.iter().map(|lane| self.line(node, *lane)) {
+                    if let State::Up(up) = &*channel.state.borrow() {
+                        up.link.check_client(up.awaits_replies(), is_overdue);
+                    }
+                    channel.look();
+                }
+            }
+        }
+    }
+
+    async fn send_beacons(self) {
+        let mut schedule = BeaconSchedule::default();
+        loop {
+            next_tick(&self.shared.runtime).await;
+            let now = self.shared.runtime.now();
+            let Some(has_changed) = schedule.take_due(self.changes(), now) else { continue };
+            self.changes().note_beacon(self.shared.identity.this, has_changed, now);
+            for node in self.others() {
+                if let State::Up(up) = &*self.line(node, ChannelKind::Steps).state.borrow() {
+                    up.link.send_beacon(has_changed);
+                }
+            }
         }
     }
 
@@ -468,7 +504,11 @@ impl<R: Runtime> PeerChannel<R> {
                 self.held.take().into_iter().for_each(|ask| up.ask(ask));
                 return;
             }
-            State::Up(up) => up.stop_waiting(),
+            State::Up(up) => {
+                // If only one direction has failed, the beacon is how the other node learns of it.
+                self.reach.changes().note_change();
+                up.stop_waiting()
+            }
             State::Down => VecDeque::new(),
         };
         self.checks_unreachable.set(self.checks_unreachable.get().saturating_add(1));
@@ -492,6 +532,10 @@ impl<R: Runtime> ConnectedChannel<R> {
             waiting: VecDeque::new(),
             calls: BTreeMap::new(),
         }
+    }
+
+    fn awaits_replies(&self) -> bool {
+        !self.tickets.is_empty() || !self.calls.is_empty()
     }
 
     fn is_suspect(&self) -> bool {
@@ -529,7 +573,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         let QueuedBatch { set, mut requests, answers } = ask;
         let (ticket, version) = (self.take_number(), self.link.version());
         let later = LaterSteps::split_off(version, &mut requests);
-        self.link.send(Kind::Ask, pack_requests(version, ticket, set, requests));
+        self.link.send_request(Kind::Ask, pack_requests(version, ticket, set, requests));
         self.tickets.insert(ticket, InFlightBatch { answers: Some(answers), open, set, later });
     }
 
@@ -548,7 +592,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         }
         let number = self.take_number();
         self.calls.insert(number, sender);
-        self.link.send(Kind::Call, pack_call(number, call));
+        self.link.send_request(Kind::Call, pack_call(number, call));
         answer
     }
 
@@ -571,7 +615,7 @@ impl<R: Runtime> ConnectedChannel<R> {
                 }
                 Ok(())
             }
-            Frame::Ask(_) | Frame::Call(..) => {
+            Frame::Ask(_) | Frame::Call(..) | Frame::Beacon { .. } => {
                 Err(Malformed("request received where only replies are expected"))
             }
         }
@@ -583,7 +627,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
         if let Some(step) = ticket.later.after(drive, &reply) {
             let ask = pack_requests(self.link.version(), number, ticket.set, vec![(drive, step)]);
-            self.link.send(Kind::Ask, ask);
+            self.link.send_request(Kind::Ask, ask);
             return Ok(());
         }
         let (_, cost) = ticket.open.swap_remove(at);

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
+use crate::changes::Changes;
 use crate::node::NodeIndex;
 use crate::wire::handshake::Identity;
 
@@ -16,6 +17,7 @@ pub struct Reachability {
     nodes: Arc<[NodeReachability]>,
     /// No connection is made in an earlier version of the messages.
     version_oldest: Arc<AtomicU8>,
+    changes: Changes,
 }
 
 #[derive(Default)]
@@ -36,7 +38,12 @@ impl Reachability {
         Self {
             nodes: (0..nodes).map(|_| NodeReachability::default()).collect(),
             version_oldest: Arc::default(),
+            changes: Changes::new(nodes),
         }
+    }
+
+    pub fn changes(&self) -> &Changes {
+        &self.changes
     }
 
     /// Rejects nodes that support neither `version` nor a later one from now on.
@@ -68,6 +75,7 @@ impl Reachability {
         if reached.lanes.fetch_add(1, Ordering::AcqRel) == 0 {
             reached.returns.fetch_add(1, Ordering::AcqRel);
         }
+        self.changes.note_change();
         ChannelGuard { reach: self.clone(), node }
     }
 
@@ -79,5 +87,6 @@ impl Reachability {
 impl Drop for ChannelGuard {
     fn drop(&mut self) {
         self.reach.of(self.node).lanes.fetch_sub(1, Ordering::AcqRel);
+        self.reach.changes.note_change();
     }
 }

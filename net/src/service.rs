@@ -10,6 +10,7 @@ use std::time::Duration;
 use basalt_engine::seam::Runtime;
 use futures_util::future::{Either, LocalBoxFuture, select};
 
+use crate::link::heartbeats::Side;
 use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
 use crate::mailbox::Replies;
 use crate::node::NodeIndex;
@@ -26,6 +27,8 @@ pub trait Service: 'static {
     /// Requests to drives of this node; those to any other drive are answered as unavailable.
     fn ask(&self, asked: RequestBatch) -> Replies;
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer>;
+    /// Passes a peer's [beacon](crate::changes) on. A node that is still starting ignores it.
+    fn beacon(&self, _from: NodeIndex, _has_changed: bool) {}
 }
 
 /// Why a connection was not, or is no longer, served.
@@ -99,7 +102,7 @@ async fn serve_trusted<R: Runtime, S: Stream>(
     agreed: Negotiated,
     service: Rc<impl Service>,
 ) -> LinkError {
-    let link = Link::new(runtime.clone(), agreed.version);
+    let link = Link::new(runtime.clone(), Side::Server, agreed.version);
     let answers = link.clone();
     let take = |frame| match frame {
         Frame::Ask(asked) => {
@@ -117,6 +120,10 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             runtime.spawn(async move {
                 link.send(Kind::CallAnswer, pack_call_answer(number, &answer.await));
             });
+            Ok(())
+        }
+        Frame::Beacon { has_changed } => {
+            service.beacon(agreed.peer, has_changed);
             Ok(())
         }
         Frame::Answers(_) | Frame::CallAnswer(..) => {

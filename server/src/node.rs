@@ -356,7 +356,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let outbox = shared.outbox.clone();
     let peers = shared.config.cluster.as_ref().map(|of| peers(&runtime, &shared, of));
     let forward = forward(peers.clone());
-    let (owners, serve) = (shared.owners.clone(), local_drives::serve(hosts.clone()));
+    let (owners, serve) =
+        (shared.owners.clone(), local_drives::serve(hosts.clone(), shared.reach.changes().clone()));
     let mailbox = CoreMailbox::new(runtime.clone(), owners, outbox, serve, forward);
     inlets.envelopes.attach(&runtime, {
         let mailbox = mailbox.clone();
@@ -391,6 +392,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     start_drive_workers(&runner, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+        health::local_changes::start(&store, peers, core == CoreId(0));
     }
     let stopping =
         CoreShutdown::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
@@ -411,7 +413,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));
         let (looks, cores) = (shared.looks.clone(), shared.config.cores);
-        runtime.spawn(overview.clone().watch(runtime.clone(), store.clone(), looks, cores));
+        runtime.spawn(overview.clone().watch(store.clone(), looks, cores));
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());

@@ -12,6 +12,7 @@ mod delayed;
 mod durability;
 mod generation_changes;
 mod hung_start;
+mod idle;
 mod lost_set;
 mod many_versions;
 mod missing_set;

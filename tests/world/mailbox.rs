@@ -211,6 +211,7 @@ impl SimMailbox {
         if node == self.here {
             let hosts = Some(self.hosts.clone());
             let back = core.clone();
+            self.peers.iter().for_each(|peers| peers.changes().note_request(&request));
             let answer = move |reply| back.schedule(delays.back, move || deliver(reply));
             core.schedule(delays.there, move || {
                 serve(&wires, hosts.as_ref(), (set, drive), request, answer);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use basalt_cluster::connectivity::Connectivity;
 use basalt_cluster::core_assignment;
 use basalt_cluster::format::{LayoutMismatch, Plan};
+use basalt_cluster::health::local_changes;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -187,15 +188,16 @@ impl Node {
             lost_after: machine.lost_after,
             admitted_bytes_max: ADMITTED_BYTES_MAX,
         };
-        let reach = Reachability::new(machine.nodes());
-        let store = |core: &SimRuntime| {
+        let reach = process.reach.clone();
+        let store = |(index, core): (usize, &SimRuntime)| {
             let wires = machine.wires.clone();
             let peers = machine.frames.then(|| {
                 let peers = peering::peers(machine, number, core, &reach, Some(plan.deployment));
                 peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
                 peers
             });
-            let mailbox = SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers);
+            let mailbox =
+                SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers.clone());
             let of = |map: &SetMap| {
                 (machine.quorums)(match map.drive_count() {
                     0 => SET_DRIVES_MAX,
@@ -204,12 +206,15 @@ impl Node {
             };
             let quorums = plan.maps.iter().map(of).collect();
             let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
+            if let Some(peers) = &peers {
+                local_changes::start(&store, peers, index == 0);
+            }
             if let Some(files) = &machine.minio {
                 files.attach(&store, machine, number, core);
             }
             store
         };
-        let stores: Vec<SimStore> = cores.iter().map(store).collect();
+        let stores: Vec<SimStore> = cores.iter().enumerate().map(store).collect();
         // Few of the clients' downloads are alike, so the other cores rarely guess.
         for store in stores.iter().skip(number % 2).step_by(2) {
             store.objects().always_guess_shards(GUESSED_SHARD_BYTES);

@@ -4,7 +4,7 @@
 use std::io;
 use std::rc::Rc;
 
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::mailbox::Replies;
@@ -108,10 +108,15 @@ impl Service for Here {
             let seat: (SetIndex, DriveIndex) = (asked.set, drive);
             self.core.schedule(delay, move || {
                 let answer = move |reply| answers.send(drive, reply);
+                process.reach.changes().note_request(&request);
                 serve(&wires, process.hosts.get(), seat, request, answer);
             });
         }
         replies
+    }
+
+    fn beacon(&self, from: NodeIndex, has_changed: bool) {
+        self.process.reach.changes().note_beacon(from, has_changed, self.core.now());
     }
 
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {

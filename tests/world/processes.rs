@@ -10,6 +10,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
+use basalt_net::reachability::Reachability;
 
 use super::clients::Shared;
 use super::mailbox::Hosts;
@@ -54,6 +55,8 @@ pub struct Process {
     pub forming: RefCell<Option<SimRuntime>>,
     /// What it serves, and the cores that do, from then on.
     pub serving: OnceCell<(DeploymentId, Vec<SimRuntime>)>,
+    /// What the serving cores know of the other nodes.
+    pub reach: Reachability,
 }
 
 impl Fleet {
@@ -91,6 +94,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
         hosts: OnceCell::new(),
         forming: RefCell::default(),
         serving: OnceCell::new(),
+        reach: Reachability::new(machine.nodes()),
     });
     let before = fleet.processes[node].replace(Some(process.clone()));
     assert!(before.is_none(), "node {node} runs already");

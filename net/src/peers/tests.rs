@@ -2,6 +2,8 @@
 //! flip bits. Whatever happens, an ask is answered at most once by each drive, with what the drive said,
 //! and nobody waits for ever.
 
+mod idle;
+
 use std::cell::Cell;
 use std::io::IoSlice;
 
@@ -17,6 +19,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
 
 use super::*;
+use crate::link::heartbeats::SILENCE_MAX;
 use crate::mailbox::Replies;
 use crate::service::{self, Service};
 use crate::wire::handshake::{Secret, Versions};
@@ -162,6 +165,7 @@ impl Dial for SimDial {
 }
 
 const CREDIT: u32 = 100 * 1024;
+const SLOW_CALL: Call = Call::Positions;
 
 /// Drives that answer what they are asked after a while, and count what is open.
 struct Drives {
@@ -190,7 +194,14 @@ impl Service for Drives {
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {
         assert_eq!(from, NodeIndex(0));
         let said = format!("{call:?}");
-        async move { CallAnswer::Refused(said) }.boxed_local()
+        let clock = self.runtime.clone();
+        async move {
+            if call == SLOW_CALL {
+                clock.sleep(10 * SILENCE_MAX).await;
+            }
+            CallAnswer::Refused(said)
+        }
+        .boxed_local()
     }
 }
 

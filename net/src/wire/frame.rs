@@ -26,11 +26,13 @@ pub enum Kind {
     /// A question to the node itself, and its answer.
     Call = 4,
     CallAnswer = 5,
+    /// The sending node runs. The body is one byte: whether [the node has changed](crate::changes).
+    Beacon = 6,
 }
 
 impl Kind {
     fn of(number: u8) -> Option<Self> {
-        [Self::Ask, Self::Answers, Self::Alive, Self::Call, Self::CallAnswer]
+        [Self::Ask, Self::Answers, Self::Alive, Self::Call, Self::CallAnswer, Self::Beacon]
             .into_iter()
             .find(|kind| *kind as u8 == number)
     }

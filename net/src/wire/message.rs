@@ -49,6 +49,8 @@ pub const VERSION_STAGE_WHOLE: u8 = 11;
 pub const VERSION_DIGEST_WITH_SHARD: u8 = 11;
 /// From this version on, drives keep read copies.
 pub const VERSION_READ_COPIES: u8 = 11;
+/// From this version on, nodes send beacons, and idle channels carry no heartbeats.
+pub const VERSION_BEACONS: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

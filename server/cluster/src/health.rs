@@ -1,11 +1,11 @@
-//! Each core's snapshot of the state of all erasure sets, refreshed every second, and the health
-//! checks based on it.
+//! Each core's snapshot of the state of all erasure sets, and the health checks based on it.
 //!
 //! One core polls all drives ([`probe`]) and sends the result to the others. [`state`] interprets
-//! the responses.
+//! the responses. In an idle cluster, each node polls only its own drives ([`local_changes`]).
 
 mod backlog;
 mod capacity;
+pub mod local_changes;
 mod maintenance;
 mod probe;
 pub mod progress;
@@ -28,6 +28,7 @@ use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 
+use crate::connectivity::Connectivity;
 use crate::layout::DeploymentInventory;
 use crate::peers::nodes::Nodes;
 use backlog::Backlog;
@@ -88,45 +89,14 @@ impl Overview {
     }
 
     /// Probes the sets while the core runs, logs changes of state, and sends each snapshot to every core.
-    pub async fn watch(
-        self,
-        runtime: CoreRuntime,
-        store: Store,
-        looks: Outbox<SetsSnapshot>,
-        cores: u16,
-    ) {
-        let mut redundancy = Redundancy::new(self.places.clone());
-        let mut readiness = Readiness::new(self.nodes.connectivity());
-        let mut backlogs: Vec<Backlog> =
-            (0..store.sets().count()).map(|_| Backlog::new()).collect();
-        let mut capacities = vec![LastReported::default(); store.sets().count().into()];
-        let (mut looked, mut works) =
-            (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
-        loop {
-            let sets = (0..)
-                .map(SetIndex)
-                .zip(&mut backlogs)
-                .filter(|(set, _)| !store.sets().removed().contains(*set));
-            let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
-            let mut fresh = join_all(fresh).await;
-            readiness.update(&self.places, &mut fresh).await;
-            let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
-            for set in &mut fresh {
-                let works = &mut works[usize::from(set.set.0)];
-                *works =
-                    progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
-                set.works.clone_from(works);
-                set.capacity = capacities[usize::from(set.set.0)].update(set);
-                progress::log_progress(set, &self.places, elapsed);
-            }
-            let fresh = Arc::new(fresh);
-            redundancy.see(&fresh);
+    pub async fn watch(self, store: Store, looks: Outbox<SetsSnapshot>, cores: u16) {
+        let publish = |sets: SetsSnapshot| {
             for core in 0..cores {
                 // A core that is so far behind hears the next one.
-                let _ = looks.post(CoreId(core), Arc::clone(&fresh));
+                let _ = looks.post(CoreId(core), Arc::clone(&sets));
             }
-            runtime.sleep(REFRESH).await;
-        }
+        };
+        poll_forever(store, self.places, self.nodes.connectivity(), publish).await;
     }
 
     /// Only the maintenance check asks drives; the other answers come from the last look.
@@ -161,6 +131,47 @@ impl Overview {
     /// Shows the sets, as they were when last asked.
     pub fn look<T>(&self, look: impl FnOnce(&[SetState]) -> T) -> T {
         look(&self.sets.borrow())
+    }
+}
+
+/// Polls all drives every second, except while they are healthy and no node announces a change.
+pub async fn poll_forever(
+    store: Store,
+    places: Rc<DeploymentInventory>,
+    connectivity: Connectivity,
+    publish: impl Fn(SetsSnapshot),
+) {
+    let runtime = store.runtime();
+    let mut redundancy = Redundancy::new(places.clone());
+    let mut readiness = Readiness::new(connectivity);
+    let mut backlogs: Vec<Backlog> = (0..store.sets().count()).map(|_| Backlog::new()).collect();
+    let mut capacities = vec![LastReported::default(); store.sets().count().into()];
+    let (mut looked, mut works) =
+        (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
+    loop {
+        let began = runtime.now();
+        let sets = (0..)
+            .map(SetIndex)
+            .zip(&mut backlogs)
+            .filter(|(set, _)| !store.sets().removed().contains(*set));
+        let fresh = sets.map(|(set, backlog)| probe::look(&store, &places, set, backlog));
+        let mut fresh = join_all(fresh).await;
+        readiness.update(&places, &mut fresh).await;
+        let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
+        for set in &mut fresh {
+            let works = &mut works[usize::from(set.set.0)];
+            *works = progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
+            set.works.clone_from(works);
+            set.capacity = capacities[usize::from(set.set.0)].update(set);
+            progress::log_progress(set, &places, elapsed);
+        }
+        let fresh = Arc::new(fresh);
+        redundancy.see(&fresh);
+        publish(Arc::clone(&fresh));
+        runtime.sleep(REFRESH).await;
+        if fresh.iter().all(SetState::is_at_rest) {
+            store.sets().await_change_since(began).await;
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use basalt_engine::request::{Reply, SetMap};
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveId, DriveIndex, SetIndex};
+use basalt_net::changes::Changes;
 use basalt_net::cores::{DriveResponse, Serve};
 use basalt_store::Store;
 use futures_util::FutureExt;
@@ -46,13 +47,16 @@ pub fn mark_formatted(supervisor: &LocalSupervisor) -> LocalBoxFuture<'_, Result
 }
 
 /// Hands the requests of the core's mailbox to its drives.
-pub fn serve(supervisors: CoreSupervisors) -> Serve {
+pub fn serve(supervisors: CoreSupervisors, changes: Changes) -> Serve {
     let queues: BTreeMap<_, _> = supervisors
         .iter()
         .map(|(position, supervisor)| (*position, AcceptQueue::start(supervisor.clone())))
         .collect();
     Rc::new(move |set, drive, request, to| match queues.get(&(set, drive)) {
-        Some(queue) => queue.serve(request, to),
+        Some(queue) => {
+            changes.note_request(&request);
+            queue.serve(request, to)
+        }
         None => {
             let error = Error::Unavailable { reason: "no core of this node owns the drive" };
             DriveResponse::Now(Reply::Failed(error))

@@ -1,7 +1,10 @@
 //! Which drives of an erasure set are on this node, and which node owns background work.
 
+use std::cell::Cell;
+
 use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
 use basalt_net::node::NodeIndex;
@@ -64,17 +67,19 @@ impl SetPositions {
         if self.are_all_here() {
             return Ownership::Local;
         }
-        let (store, own, connectivity) = (store.clone(), self.clone(), runner.connectivity());
+        let (own, connectivity) = (self.clone(), runner.connectivity());
         let start = usize::from(set.0) % self.count();
-        Ownership::by_role(async move || {
-            let view = view(&store, set, &own.nodes, own.here, start).await;
-            if !connectivity.is_owner(&view, &work(&store, own.here, Need::Quorums)).await {
+        checked_after_changes(store, async move |store| {
+            let view = view(store, set, &own.nodes, own.here, start).await;
+            let role = if !connectivity.is_owner(&view, &work(store, own.here, Need::Quorums)).await
+            {
                 Role::Standby
             } else if connectivity.may_be_partitioned(&view).await {
                 Role::Contested
             } else {
                 Role::Owner
-            }
+            };
+            Decision { role, are_all_online: view.offline.is_empty() }
         })
     }
 
@@ -85,13 +90,14 @@ impl SetPositions {
         store: &Store,
         set: SetIndex,
     ) -> Ownership {
-        let (store, own, connectivity) = (store.clone(), self.clone(), runner.connectivity());
-        Ownership::when(async move || {
-            if own.are_all_here() {
-                return true;
-            }
-            let view = view(&store, set, &own.nodes, own.here, 0).await;
-            connectivity.is_owner(&view, &work(&store, own.here, need)).await
+        if self.are_all_here() {
+            return Ownership::when(async || true);
+        }
+        let (own, connectivity) = (self.clone(), runner.connectivity());
+        checked_after_changes(store, async move |store| {
+            let view = view(store, set, &own.nodes, own.here, 0).await;
+            let is_owner = connectivity.is_owner(&view, &work(store, own.here, need)).await;
+            Decision::new(is_owner, view.offline.is_empty())
         })
     }
 
@@ -108,6 +114,38 @@ impl SetPositions {
         let first = drives.iter().min_by_key(weight);
         first.is_some_and(|drive| self.nodes[usize::from(drive.0)] == self.here)
     }
+}
+
+/// The result of an ownership check.
+struct Decision {
+    role: Role,
+    /// Every drive that was asked has replied. A drive may miss a check without any change being announced.
+    are_all_online: bool,
+}
+
+impl Decision {
+    fn new(is_owner: bool, are_all_online: bool) -> Self {
+        Self { role: if is_owner { Role::Owner } else { Role::Standby }, are_all_online }
+    }
+}
+
+/// Repeats `check` only if the cluster has changed since the last one.
+fn checked_after_changes(
+    store: &Store,
+    check: impl AsyncFn(&Store) -> Decision + 'static,
+) -> Ownership {
+    let (store, last) = (store.clone(), Cell::new(None));
+    Ownership::by_role(async move || {
+        if let Some((began, role)) = last.get()
+            && store.sets().is_unchanged_since(began)
+        {
+            return role;
+        }
+        let began = store.runtime().now();
+        let Decision { role, are_all_online } = check(&store).await;
+        last.set(are_all_online.then_some((began, role)));
+        role
+    })
 }
 
 /// Queries the drives of `set`, which are on `nodes`. The order of preference begins at position `start`.
@@ -155,16 +193,17 @@ pub fn deployment_ownership(
     if nodes.iter().flatten().all(|node| *node == here) {
         return Ownership::Local;
     }
-    let (store, connectivity) = (store.clone(), runner.connectivity());
-    Ownership::when(async move || {
-        let work = work(&store, here, Need::Quorums);
+    let connectivity = runner.connectivity();
+    checked_after_changes(store, async move |store| {
+        let (work, mut are_all_online) = (work(store, here, Need::Quorums), true);
         for set in store.sets().indexes() {
-            let view = view(&store, set, &nodes[usize::from(set.0)], here, 0).await;
+            let view = view(store, set, &nodes[usize::from(set.0)], here, 0).await;
+            are_all_online &= view.offline.is_empty();
             if connectivity.has_candidate(&view, &work).await {
-                return connectivity.is_owner(&view, &work).await;
+                return Decision::new(connectivity.is_owner(&view, &work).await, are_all_online);
             }
         }
-        false
+        Decision::new(false, are_all_online)
     })
 }
 

@@ -310,7 +310,9 @@ fn follow<'a>(
         let mut seen: Option<Bytes> = None;
         let mut applied = Stored::default();
         loop {
+            let began = store.runtime().now();
             let value = store.values().get(CURRENT).await;
+            let is_current = value.as_ref().is_ok_and(|value| *value == seen);
             if matches!(value, Ok(None)) {
                 unread_since.set(None);
             }
@@ -349,6 +351,9 @@ fn follow<'a>(
             }
             let interval = if settings.are_unread() { FIRST_POLL_INTERVAL } else { POLL_INTERVAL };
             store.runtime().clone().sleep(interval).await;
+            if is_current {
+                store.sets().await_change_since(began).await;
+            }
         }
     })
 }

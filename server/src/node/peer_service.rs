@@ -16,8 +16,10 @@ use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::CoreRuntime;
+use basalt_engine::seam::Clock;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use basalt_net::changes::Changes;
 use basalt_net::cores::CoreMailbox;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
@@ -42,6 +44,7 @@ pub(super) struct RunningPeerService {
     pub(super) paths: Paths,
     pub(super) seats: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
+    pub(super) changes: Changes,
     pub(super) ending: ShutdownHandle,
     pub(super) witness: ActivityFeed,
     pub(super) freeze: FreezeControl,
@@ -52,6 +55,10 @@ pub(super) struct RunningPeerService {
 impl Service for RunningPeerService {
     fn ask(&self, asked: RequestBatch) -> Replies {
         self.mailbox.send_to_own(asked.set, asked.requests)
+    }
+
+    fn beacon(&self, from: NodeIndex, has_changed: bool) {
+        self.changes.note_beacon(from, has_changed, self.runtime.now());
     }
 
     fn call(&self, _from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {

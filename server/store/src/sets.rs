@@ -25,6 +25,7 @@ mod broadcast;
 mod certify;
 mod copy_record;
 mod feature;
+pub mod idle;
 mod incarnations;
 pub(crate) mod maps;
 mod pending_replication;
@@ -82,6 +83,7 @@ struct SetsState {
     stored_level: Cell<FeatureLevel>,
     supported_level: Cell<FeatureLevel>,
     oldest_peer_version: RefCell<upgrade::OldestPeerVersion>,
+    changes: RefCell<Option<basalt_net::changes::Changes>>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
     has_several_pools: bool,
@@ -123,6 +125,7 @@ impl ErasureSets {
             }),
             supported_level: Cell::default(),
             oldest_peer_version: RefCell::new(Box::new(|| None)),
+            changes: RefCell::default(),
             record_members: Cell::new(Members::LEGACY),
             has_several_pools: deployment.has_several_pools,
             removed: Cell::new(deployment.removed),

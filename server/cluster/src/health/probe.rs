@@ -24,13 +24,18 @@ const TIMEOUT_POLLS: u32 = 4;
 
 /// The drives of a set as they are now, without regard to objects pending heal.
 pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: SetIndex) -> SetState {
-    let all = DriveSet::all(store.sets().mailbox().drive_count(set));
+    let answers = ask(store, set, DriveSet::all(store.sets().mailbox().drive_count(set))).await;
+    let parity = usize::from(places.parity(usize::from(set.0)).standard);
+    SetState::new(set, parity, &store.sets().map(set), answers)
+}
+
+pub(super) async fn ask(store: &Store, set: SetIndex, drives: DriveSet) -> Answers {
     // A node that is silent right now may speak, and its drives answer, before the second is over.
     let ask = |request: Request| {
         store
             .sets()
             .mailbox()
-            .send_required(set, all.iter().map(|drive| (drive, request.clone())).collect())
+            .send_required(set, drives.iter().map(|drive| (drive, request.clone())).collect())
     };
     let mut statuses = ask(Request::Status);
     // The probe reads nothing, and only a drive that serves requests answers it.
@@ -54,7 +59,7 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
         }
     };
     with_timeout(store.runtime(), join(collect_statuses, collect_probes)).await;
-    if all.len() == 1 && answers.failing == all {
+    if store.sets().mailbox().drive_count(set) == 1 && answers.failing == drives {
         let mut digest = ask(Request::Digest { key: map_key(set), payload: false });
         let collect_digest = async {
             if let Some((drive, Reply::Digest(_))) = digest.next().await {
@@ -63,8 +68,7 @@ pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: Set
         };
         with_timeout(store.runtime(), collect_digest).await;
     }
-    let parity = usize::from(places.parity(usize::from(set.0)).standard);
-    SetState::new(set, parity, &store.sets().map(set), answers)
+    answers
 }
 
 /// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.

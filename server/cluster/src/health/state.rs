@@ -161,6 +161,11 @@ impl SetState {
         self.state_without(DriveSet::EMPTY)
     }
 
+    /// Whether only a change on a drive or a connection can alter the state.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.state() == State::Healthy && self.drives.iter().all(|(_, drive)| drive.unsettled == 0)
+    }
+
     /// The state that the set would have with these drives offline.
     pub(crate) fn state_without(&self, stopped: DriveSet) -> State {
         let voting = (self.voters() - stopped).len();

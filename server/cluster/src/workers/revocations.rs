@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use basalt_store::{ClusterRecords, Store};
+use basalt_engine::seam::{Clock, Moment};
+use basalt_store::Store;
 
 use crate::runner::{
     Context, Next, Ownership, Runner, Schedule, Scope, StepResult, Worker, WorkerTask,
@@ -10,11 +11,15 @@ use crate::runner::{
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-struct Revocations(ClusterRecords);
+struct Revocations {
+    store: Store,
+    /// The start of the last check, if that found no revocation.
+    none_at: Option<Moment>,
+}
 
 /// The worker's task, for one core of every node.
 pub fn task((runner, ownership): (&Runner, Ownership), store: &Store) -> WorkerTask {
-    let worker = Revocations(store.values().records());
+    let worker = Revocations { store: store.clone(), none_at: None };
     runner.task(Scope::Deployment, ownership, move |_| worker)
 }
 
@@ -27,11 +32,17 @@ impl Worker for Revocations {
     }
 
     async fn should_run(&mut self, context: &Context) -> bool {
-        self.0.has_restrictions().await == Ok(true) && context.is_owner().await
+        if self.none_at.is_some_and(|began| self.store.sets().is_unchanged_since(began)) {
+            return false;
+        }
+        let began = self.store.runtime().now();
+        let has_any = self.store.values().records().has_restrictions().await;
+        self.none_at = (has_any == Ok(false)).then_some(began);
+        has_any == Ok(true) && context.is_owner().await
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
-        let results = self.0.finish_restrictions().await?;
+        let results = self.store.values().records().finish_restrictions().await?;
         context.reporter().add_processed(results.iter().flatten().count() as u64);
         results.into_iter().collect::<Result<(), _>>()?;
         context.reporter().finish_pass();
