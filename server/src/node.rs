@@ -31,6 +31,7 @@ use basalt_admin::bench::Probes;
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::metrics::gather::{self, CollectorMessage, CoreCollector, CoreQuery, CoreReport};
 use basalt_admin::metrics::{Gauges, MetricPages};
+use basalt_admin::status::traffic::{ClusterTraffic, TrafficLog};
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::core_assignment;
 use basalt_cluster::drives::Drive;
@@ -232,6 +233,7 @@ pub fn run(
         signals,
         load_watch: huge_pages.load_watch(),
         reach: Reachability::new(config.cluster.as_ref().map_or(1, |cluster| cluster.nodes.len())),
+        traffic: TrafficLog::default(),
         ready: Box::new(ready),
         ending: ending.clone(),
         takeover: takeover.clone(),
@@ -270,6 +272,7 @@ struct Shared {
     load_watch: LoadWatch,
     /// The other nodes, as this one's cores find them.
     reach: Reachability,
+    traffic: TrafficLog,
     ready: Box<dyn Fn(&Plan) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
@@ -422,7 +425,11 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
     drives::start_services(&runner, &server, &shared, &adjusted);
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
-    let sampled = (gathering.clone(), overview.clone());
+    let (collector, log) = (gathering.clone(), shared.traffic.clone());
+    if core == CoreId(0) && peers.is_some() {
+        runtime.spawn(console::log_traffic(log.clone(), collector.clone()));
+    }
+    let sampled = ClusterTraffic { overview: overview.clone(), collector, log };
     runtime.spawn(settings::follow(store, overview.clone(), server.clone(), adjusted));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =

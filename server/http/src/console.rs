@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::metrics::MetricsPage;
+use basalt_admin::status::traffic::ClusterTraffic;
 use basalt_cluster::health::Health;
 use basalt_iam::policy::{Action, Policy, PolicyOwner};
 use basalt_s3::auth::Arrival;
@@ -61,6 +62,7 @@ const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 pub struct Console {
     pub site: ConsoleEndpoint,
     pub history: RefCell<History>,
+    traffic: Option<ClusterTraffic>,
     server: Server,
     sign_outs: Rc<SignOuts>,
     sealings: Permits,
@@ -71,7 +73,22 @@ impl Console {
     pub fn new(server: Server, site: ConsoleEndpoint) -> Self {
         let (history, sealings, archives) = Default::default();
         let sign_outs = Rc::new(SignOuts::new(&server));
-        Self { site, history, server, sign_outs, sealings, archives }
+        Self { site, history, traffic: None, server, sign_outs, sealings, archives }
+    }
+
+    /// Sets the source of the counters in the graphs.
+    #[must_use]
+    pub fn with_traffic(self, traffic: ClusterTraffic) -> Self {
+        Self { traffic: Some(traffic), ..self }
+    }
+
+    /// Asks all nodes for their counters since a graph was last viewed.
+    async fn complete_history(&self) {
+        let moments = self.history.borrow().wanted();
+        if let Some(traffic) = self.traffic.as_ref().filter(|_| !moments.is_empty()) {
+            let nodes = traffic.at(&moments).await;
+            self.history.borrow_mut().complete(&moments, &nodes);
+        }
     }
 
     /// As [`Server::serve_connection`], on the console port.
@@ -270,6 +287,7 @@ impl ConsoleRequest {
         let span_ms = self.number("seconds")?.saturating_mul(1000);
         let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
         let metrics = (self.server.monitoring().metrics.page)(MetricsPage::Cluster).await;
+        self.console.complete_history().await;
         let samples = self.console.history.borrow().since(from_ms);
         Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
     }

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 
 use basalt_admin::metrics::gather::CoreCollector;
-use basalt_admin::status::traffic;
-use basalt_cluster::health::{Overview, SetState};
+use basalt_admin::status::traffic::{ClusterTraffic, TrafficLog};
+use basalt_cluster::health::SetState;
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
@@ -17,16 +17,25 @@ use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use super::listener::CoreListener;
 
+/// Every node keeps its counters, because the console of another node may ask for them.
+pub(super) async fn log_traffic(log: TrafficLog, collector: CoreCollector) {
+    loop {
+        log.read(&collector).await;
+        collector.runtime().sleep(INTERVAL).await;
+    }
+}
+
 pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     runtime: &CoreRuntime,
     site: &ConsoleEndpoint,
     door: &CoreListener<F>,
-    (gathering, overview): (CoreCollector, Overview),
+    traffic: ClusterTraffic,
 ) {
     if !site.is_served {
         return;
     }
-    let console = Rc::new(Console::new(door.server.clone(), site.clone()));
+    let sampled = traffic.clone();
+    let console = Rc::new(Console::new(door.server.clone(), site.clone()).with_traffic(traffic));
     if let Err((address, error)) = listen(runtime, &console, door) {
         tracing::warn!(
             "the console cannot listen on {address}: {error}; it keeps retrying. Free the port, \
@@ -36,7 +45,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     let (runtime, door) = (runtime.clone(), door.clone());
     runtime.clone().spawn(async move {
         loop {
-            add_sample(&console, &gathering, &overview).await;
+            add_sample(&console, &sampled).await;
             runtime.sleep(INTERVAL).await;
             if console.site.listening().is_none() && listen(&runtime, &console, &door).is_ok() {
                 tracing::info!("the console is now listening");
@@ -66,13 +75,14 @@ fn listen<F: Future<Output = ()> + Clone + 'static>(
     outcome
 }
 
-async fn add_sample(console: &Console, collector: &CoreCollector, overview: &Overview) {
+async fn add_sample(console: &Console, traffic: &ClusterTraffic) {
+    let ClusterTraffic { overview, collector, log } = traffic;
     let used = |set: &SetState| set.capacity.map(|capacity| capacity.used_bytes);
     let used_bytes: Vec<_> = overview.look(|sets| sets.iter().map(used).collect());
     // No set is known before the first poll of the drives.
     if !used_bytes.is_empty() {
-        let at_ms = collector.runtime().wall().0;
-        let nodes = traffic::of_cluster(overview, collector).await;
-        console.history.borrow_mut().add(at_ms, &nodes, &used_bytes);
+        log.read(collector).await;
+        let clock = collector.runtime();
+        console.history.borrow_mut().add(clock.now(), clock.wall().0, &used_bytes);
     }
 }

@@ -45,6 +45,7 @@ pub(super) struct RunningPeerService {
     pub(super) seats: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
     pub(super) changes: Changes,
+    pub(super) traffic: traffic::TrafficLog,
     pub(super) ending: ShutdownHandle,
     pub(super) witness: ActivityFeed,
     pub(super) freeze: FreezeControl,
@@ -113,7 +114,7 @@ impl Service for RunningPeerService {
 
 impl RunningPeerService {
     fn report(&self, name: String) -> LocalBoxFuture<'static, CallAnswer> {
-        let reporter = self.reporter.clone();
+        let (reporter, log) = (self.reporter.clone(), self.traffic.clone());
         Box::pin(async move {
             let report = match name.as_str() {
                 activity::REPORT => reporter.of_node().await,
@@ -122,7 +123,10 @@ impl RunningPeerService {
                 name if name.starts_with(sessions::REPORT) => {
                     sessions::for_peer(&reporter.collector, name).await.map(|it| json!(it))
                 }
-                _ => Err(format!("its release has no report named {name}")),
+                _ => match name.strip_prefix(traffic::HISTORY_REPORT) {
+                    Some(ages) => log.report(&reporter.collector, ages).await.map(|it| json!(it)),
+                    None => Err(format!("its release has no report named {name}")),
+                },
             };
             report.map_or_else(CallAnswer::Refused, |json| CallAnswer::Report(json.to_string()))
         })

@@ -77,6 +77,7 @@ pub(super) fn for_peers(
             paths: shared.plan.paths.clone(),
             seats: Rc::new(distributed::local_drive_slots(&shared.config)),
             nodes: nodes.clone(),
+            traffic: shared.traffic.clone(),
             changes: shared.reach.changes().clone(),
             ending: shared.ending.clone(),
             witness: witness.clone(),

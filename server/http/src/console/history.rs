@@ -1,16 +1,20 @@
 //! One day of in-memory samples for the console's graphs.
 //!
+//! A node samples only what it knows without its peers. It adds the nodes' counters to these samples
+//! when a graph is viewed.
+//!
 //! The request and byte counters add up the increases of all nodes, and never fall. Any two samples
 //! therefore give the mean rate between them, even if a node has stopped or restarted.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use basalt_admin::status::traffic::Traffic;
+use basalt_admin::status::traffic::{KEPT_FOR, Traffic};
+use basalt_engine::seam::Moment;
 use serde::Serialize;
 
 pub const INTERVAL: Duration = Duration::from_secs(5);
-const SAMPLES_MAX: usize = 24 * 3600 / INTERVAL.as_secs() as usize;
+const SAMPLES_MAX: usize = (KEPT_FOR.as_secs() / INTERVAL.as_secs()) as usize;
 /// Of one graph.
 const POINTS_MAX: usize = 240;
 /// The increase of a node that was silent for longer is left out. It would appear as a false peak.
@@ -31,40 +35,77 @@ pub(crate) struct Sample {
 #[derive(Default)]
 pub struct History {
     samples: VecDeque<Sample>,
+    /// The later samples, which lack the nodes' counters.
+    incomplete: VecDeque<(Moment, Sample)>,
     /// The time and content of each node's last report.
     reports: Vec<Option<(u64, Traffic)>>,
 }
 
 impl History {
-    /// Takes the counters of each node and the used bytes of each erasure set, where known.
-    pub fn add(&mut self, at_ms: u64, nodes: &[Option<Traffic>], used_bytes: &[Option<u64>]) {
-        let mut traffic = self.samples.back().map(|last| last.traffic).unwrap_or_default();
+    /// Takes the used bytes of each erasure set, where known.
+    pub fn add(&mut self, now: Moment, at_ms: u64, used_bytes: &[Option<u64>]) {
+        if self.samples.len() + self.incomplete.len() == SAMPLES_MAX
+            && self.samples.pop_front().is_none()
+        {
+            self.incomplete.pop_front();
+        }
+        let sample = Sample {
+            at_ms,
+            traffic: Traffic::default(),
+            used_bytes: used_bytes.iter().flatten().sum(),
+            missing_nodes: 0,
+            missing_sets: used_bytes.iter().filter(|set| set.is_none()).count(),
+        };
+        self.incomplete.push_back((now, sample));
+    }
+
+    /// The moments for which the nodes' counters are needed, oldest first. Older ones are further
+    /// apart, because only graphs of long spans show them.
+    pub(crate) fn wanted(&self) -> Vec<Moment> {
+        let ages = std::iter::successors(Some(0), |age| Some(age + (age / POINTS_MAX).max(1)));
+        let indexes = ages.map_while(|age| self.incomplete.len().checked_sub(age + 1));
+        let mut moments = Vec::from_iter(indexes.map(|index| self.incomplete[index].0));
+        moments.reverse();
+        moments
+    }
+
+    /// Takes each node's counters at the `moments`, and drops the samples between them. Another
+    /// viewer may have completed some of them meanwhile.
+    pub(crate) fn complete(&mut self, moments: &[Moment], nodes: &[Vec<Option<Traffic>>]) {
         self.reports.resize(nodes.len(), None);
-        for (report, current) in self.reports.iter_mut().zip(nodes) {
-            if let Some(current) = *current
-                && let Some((earlier_ms, earlier)) = report.replace((at_ms, current))
-                && at_ms.saturating_sub(earlier_ms) <= SILENCE_MAX_MS
-            {
-                traffic.add(current.since(earlier).unwrap_or(current));
+        for (index, moment) in moments.iter().enumerate() {
+            let count = self.incomplete.partition_point(|(at, _)| at <= moment);
+            let last = self.incomplete.drain(..count).next_back();
+            if let Some((_, sample)) = last {
+                self.push(sample, nodes.iter().map(|node| *node.get(index)?));
             }
         }
-        if self.samples.len() == SAMPLES_MAX {
-            self.samples.pop_front();
+    }
+
+    fn push(&mut self, mut sample: Sample, nodes: impl Iterator<Item = Option<Traffic>>) {
+        let previous = self.samples.back();
+        sample.traffic = previous.map(|last| last.traffic).unwrap_or_default();
+        for (report, current) in self.reports.iter_mut().zip(nodes) {
+            sample.missing_nodes += usize::from(current.is_none());
+            if let Some(current) = current
+                && let Some((earlier_ms, earlier)) = report.replace((sample.at_ms, current))
+                && (previous.is_some_and(|last| last.at_ms == earlier_ms)
+                    || sample.at_ms.saturating_sub(earlier_ms) <= SILENCE_MAX_MS)
+            {
+                sample.traffic.add(current.since(earlier).unwrap_or(current));
+            }
         }
-        self.samples.push_back(Sample {
-            at_ms,
-            traffic,
-            used_bytes: used_bytes.iter().flatten().sum(),
-            missing_nodes: nodes.iter().filter(|node| node.is_none()).count(),
-            missing_sets: used_bytes.iter().filter(|set| set.is_none()).count(),
-        });
+        self.samples.push_back(sample);
     }
 
     /// Evenly spaced samples for a graph, oldest first.
     pub(crate) fn since(&self, from_ms: u64) -> Vec<Sample> {
-        let recent = || self.samples.iter().rev().take_while(|sample| sample.at_ms >= from_ms);
-        let step = recent().count().div_ceil(POINTS_MAX).max(1);
-        let mut samples: Vec<Sample> = recent().step_by(step).copied().collect();
+        let recent = self.samples.iter().rev().take_while(|sample| sample.at_ms >= from_ms);
+        let mut samples = Vec::from_iter(recent.copied());
+        if let [newest, .., oldest] = samples[..] {
+            let step_ms = newest.at_ms.saturating_sub(oldest.at_ms) / POINTS_MAX as u64 + 1;
+            samples.dedup_by_key(|sample| newest.at_ms.saturating_sub(sample.at_ms) / step_ms);
+        }
         samples.reverse();
         samples
     }
@@ -74,15 +115,65 @@ impl History {
 mod tests {
     use super::*;
 
+    /// Views a graph. `requests` has each node's counter at a number of milliseconds.
+    fn view<const NODES: usize>(
+        history: &mut History,
+        requests: impl Fn(u64) -> [Option<u64>; NODES],
+    ) -> usize {
+        let moments = history.wanted();
+        let traffic = |requests| Traffic { requests, ..Traffic::default() };
+        let of = |node: usize| moments.iter().map(|at| requests(at.0)[node].map(traffic)).collect();
+        history.complete(&moments, &Vec::from_iter((0..NODES).map(of)));
+        moments.len()
+    }
+
+    fn add(history: &mut History, at_ms: u64) {
+        history.add(Moment(at_ms), at_ms, &[]);
+    }
+
     #[test]
     fn a_day_is_kept_and_thinned_out_for_a_graph() {
         let (mut history, last) = (History::default(), 2 * SAMPLES_MAX as u64);
         assert!(history.since(0).is_empty());
-        (0..=last).for_each(|at_ms| history.add(at_ms, &[], &[]));
+        for at_ms in 0..=last {
+            add(&mut history, at_ms);
+            view(&mut history, |_| []);
+        }
         let all = history.since(0);
         assert_eq!((all.len(), all[POINTS_MAX - 1].at_ms), (POINTS_MAX, last));
         assert!(all[0].at_ms > last / 2);
         assert_eq!(history.since(last - 2).len(), 3);
+    }
+
+    #[test]
+    fn the_first_viewer_sees_the_past_day_of_all_nodes() {
+        let (mut history, last_ms) = (History::default(), 2 * KEPT_FOR.as_millis() as u64);
+        (0..=last_ms).step_by(5000).for_each(|at_ms| add(&mut history, at_ms));
+        let requests = |at_ms| [Some(at_ms), Some(2 * at_ms)];
+        assert!(view(&mut history, requests) < 1500, "the reports are bounded");
+        assert_eq!(view(&mut history, requests), 0, "nothing is requested twice");
+        for minutes in [15, 60, 6 * 60, 24 * 60] {
+            let graph = history.since(last_ms - minutes * 60_000);
+            assert!((180..=POINTS_MAX).contains(&graph.len()), "{}", graph.len());
+            for pair in graph.windows(2) {
+                let increase = pair[1].traffic.requests - pair[0].traffic.requests;
+                assert_eq!(increase, 3 * (pair[1].at_ms - pair[0].at_ms));
+            }
+        }
+    }
+
+    #[test]
+    fn overlapping_viewers_count_nothing_twice() {
+        let mut history = History::default();
+        add(&mut history, 0);
+        let slow = history.wanted();
+        add(&mut history, 5000);
+        view(&mut history, |at_ms| [Some(at_ms)]);
+        add(&mut history, 10_000);
+        history.complete(&slow, &[vec![Some(Traffic::default())]]);
+        view(&mut history, |at_ms| [Some(at_ms)]);
+        let totals = history.since(0).into_iter().map(|sample| sample.traffic.requests);
+        assert_eq!(Vec::from_iter(totals), [0, 5000, 10_000]);
     }
 
     #[test]
@@ -96,8 +187,8 @@ mod tests {
             (40, [Some(20), None], 43, "the peer is cut off"),
             (60, [Some(21), Some(5000)], 44, "the peer returns after a long time"),
         ] {
-            let traffic = |requests| Traffic { requests, ..Traffic::default() };
-            history.add(seconds * 1000, &requests.map(|node| node.map(traffic)), &[]);
+            add(&mut history, seconds * 1000);
+            view(&mut history, |_| requests);
             assert_eq!(history.since(seconds * 1000)[0].traffic.requests, total, "{case}");
         }
     }
