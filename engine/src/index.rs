@@ -43,6 +43,7 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 
 use crate::acceptor::KeyState;
+use crate::changes::ChangeLog;
 use crate::format::StoredLocation;
 use crate::record::Record;
 use crate::request::{Digest, SmallShard};
@@ -94,6 +95,8 @@ pub struct Index {
     /// Rows are set here alone; others write and merge its runs, and read its pages.
     pub tree: Tree,
     pub counts: Counts,
+    /// `None` until the first request for changes.
+    pub changes: Option<ChangeLog>,
     pub encryption: StateEncryption,
     keys: RowCache<Key, KeyEntry>,
     deferred: DeferredKeys,
@@ -128,6 +131,7 @@ impl Index {
             position,
             regions,
             counts: Counts::default(),
+            changes: None,
             encryption: StateEncryption::default(),
             keys: RowCache::new(tree.salt()),
             deferred: DeferredKeys::default(),

@@ -11,6 +11,7 @@ pub mod abort_guard;
 pub mod acceptor;
 pub mod boxing;
 pub mod buffer;
+pub mod changes;
 mod checkpoint;
 pub mod checksum;
 pub mod codec;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::buffer::{Buffer, SharedBuffer};
+use crate::changes::{ChangeCursor, Changes};
 use crate::checksum::small_shard;
 use crate::error::Error;
 use crate::read_copy::{ReadCopy, ReadCopyState};
@@ -288,6 +289,11 @@ pub enum Request {
     },
     /// Stores the list in the superblock, where a starting node finds it. `Done` once it is durable.
     RecordRemovedPools(Box<RemovedPools>),
+    /// The key ranges that have changed here since a cursor, if there are at most `limit`.
+    Changes {
+        since: Option<ChangeCursor>,
+        limit: u32,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -411,6 +417,7 @@ pub enum Reply {
         more: bool,
     },
     Closed(Vec<Incarnation>),
+    Changes(Changes),
     /// See [`Request::DigestWithShard`].
     NotCached,
     ReadCopy(ReadCopyState),

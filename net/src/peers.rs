@@ -695,6 +695,8 @@ fn cost(request: &Request) -> u64 {
                 copy.bytes.len() as u64
             }
             Request::List(list) => u64::from(list.limit) * ENTRY_BYTES,
+            // A range is much shorter than a key.
+            Request::Changes { limit, .. } => u64::from(*limit) * ENTRY_BYTES / 8,
             Request::Purge { keys, .. } => keys.len() as u64 * ENTRY_BYTES,
             Request::Scan { limit, .. }
             | Request::Pending { limit, .. }

@@ -150,6 +150,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Box::pin(self.record_removed_pools(*removed)).await.map(|()| Reply::Done)
             }
             Request::Closed { after, limit } => Ok(self.state.borrow().closed(after, limit)),
+            Request::Changes { since, limit } => Ok(self.changes(since, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.state.borrow().usage(after, limit)),
         }?;

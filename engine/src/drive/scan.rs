@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{Drive, State};
+use crate::changes::{ChangeCursor, ChangeLog};
 use crate::error::{Class, Error, Result};
 use crate::format::Entry;
 use crate::index::list::{ListPageBuilder, PAGE_ENTRIES_MAX};
@@ -171,6 +172,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (holds, wait_for) = self.stored_payloads(payloads).await?;
         self.durable(wait_for).await?;
         Ok(Reply::Holds(holds))
+    }
+
+    pub(super) fn changes(&self, since: Option<ChangeCursor>, limit: u32) -> Reply {
+        let changes = &mut self.state.borrow_mut().index.changes;
+        let log = changes.get_or_insert_with(|| ChangeLog::new(self.runtime.random_u64()));
+        Reply::Changes(log.since(since, page_limit(limit)))
     }
 
     /// Closes or reopens a bucket. Operation `by` may reopen it only while it has the claim.

@@ -63,6 +63,9 @@ impl Index {
     pub(super) fn set_key(&mut self, key: &Key, state: KeyState) {
         let KeyEntry { state: ref old, mutation, outdated_rows } = *self.keys.recalled(key);
         self.counts.change_key(key, old, &state);
+        if let Some(changes) = &mut self.changes {
+            changes.note(key);
+        }
         let rows = outdated_rows.unwrap_or_else(|| KeyRows::of(old));
         if outdated_rows.is_some() {
             self.deferred.remove(key);

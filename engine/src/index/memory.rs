@@ -15,6 +15,7 @@ use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
 use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload};
 use crate::acceptor::KeyState;
+use crate::changes::ChangeLog;
 use crate::encoding::MalformedEntry;
 use crate::record::Record;
 use crate::tree::cache::PinnedPages;
@@ -212,7 +213,9 @@ impl Index {
     fn bytes_beside_pages(&self) -> u64 {
         let pieces = self.tree.runs().piece_count() as u64 * BYTES_OF_PIECE;
         let recent = self.keys.bytes() + self.payloads.bytes() + self.checksums.bytes();
-        self.changed_bytes() + recent + pieces + self.counts.memory_bytes() + self.read_copy_memory
+        let tracked =
+            self.counts.memory_bytes() + self.changes.as_ref().map_or(0, ChangeLog::memory_bytes);
+        self.changed_bytes() + recent + pieces + tracked + self.read_copy_memory
     }
 
     /// Memory of what a checkpoint has yet to write, which takes no more on the drive.

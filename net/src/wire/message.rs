@@ -51,6 +51,10 @@ pub const VERSION_DIGEST_WITH_SHARD: u8 = 11;
 pub const VERSION_READ_COPIES: u8 = 11;
 /// From this version on, nodes send beacons, and idle channels carry no heartbeats.
 pub const VERSION_BEACONS: u8 = 11;
+/// From this version on, drives report which key ranges have changed.
+pub const VERSION_CHANGES: u8 = 11;
+/// From this version on, the owner of each erasure set sweeps a share of the tier references.
+pub const VERSION_SWEEP_SHARES: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -94,6 +94,7 @@ pub struct LifecyclePass {
     caught_up: Cell<Option<RulesRevision>>,
     listed: u64,
     has_left_work: Cell<bool>,
+    next_unlock_ms: Option<u64>,
 }
 
 impl LifecyclePass {
@@ -135,6 +136,7 @@ impl LifecyclePass {
             caught_up: Cell::default(),
             listed: 0,
             has_left_work: Cell::default(),
+            next_unlock_ms: None,
         };
         Box::pin(async move {
             // Without the bookmark the pass is only longer.
@@ -162,6 +164,12 @@ impl LifecyclePass {
     /// Whether the pass may have missed a version that is due.
     pub fn has_left_work(&self) -> bool {
         self.has_left_work.get()
+    }
+
+    /// When the first retention of a listed version ends. The version may then be due without any
+    /// change of its record.
+    pub fn next_unlock_ms(&self) -> Option<u64> {
+        self.next_unlock_ms
     }
 
     fn set(&self) -> Option<SetIndex> {
@@ -232,6 +240,8 @@ impl LifecyclePass {
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.lifecycle.store.runtime().wall().0;
+        let unlocks = listing.entries.iter().filter_map(retention_end_ms);
+        self.next_unlock_ms = unlocks.filter(|ms| *ms > now_ms).chain(self.next_unlock_ms).min();
         self.succession.follow_minio(self.lifecycle.follows_minio(&self.bucket, self.incarnation));
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
         let mut dues: Vec<DueExpiry> =
@@ -290,6 +300,7 @@ impl LifecyclePass {
             .uploads()
             .list_on(self.set(), self.incarnation, list, Some(&skip_log))
             .await?;
+        self.has_left_work.update(|has| has || skip_log.count() > 0);
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         let now_ms = self.lifecycle.store.runtime().wall().0;
         for entry in listing.entries {
@@ -358,6 +369,11 @@ fn has_changed(error: &Error) -> bool {
     matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)
 }
 
+fn retention_end_ms(entry: &ListedVersion) -> Option<u64> {
+    let ListedVersion::Version { object, .. } = entry else { return None };
+    Some(object.protection.retention?.until_ms)
+}
+
 fn seen(entry: ListedVersion, now_ms: u64) -> Option<ScannedVersion> {
     let ListedVersion::Version { object, name, is_latest, is_marker } = entry else { return None };
     Some(ScannedVersion {
@@ -389,10 +405,13 @@ impl Lifecycle {
         core_state(&self.store).has_s3_lifecycle.set(is_on);
     }
 
+    pub fn has_s3_evaluation(&self) -> bool {
+        core_state(&self.store).has_s3_lifecycle.get()
+    }
+
     /// It depends on the bucket, not on its rules: clients that change one rule put all of them again.
     fn follows_minio(&self, bucket: &str, incarnation: Incarnation) -> bool {
-        !core_state(&self.store).has_s3_lifecycle.get()
-            && self.store.minio().incarnation(bucket) == incarnation
+        !self.has_s3_evaluation() && self.store.minio().incarnation(bucket) == incarnation
     }
 
     pub fn expiry_counts(&self) -> ExpiryCounts {

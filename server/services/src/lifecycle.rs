@@ -7,6 +7,7 @@
 //! Safety depends neither on the pauses nor on only one node doing the work.
 
 mod passes;
+mod schedule;
 mod sweeps;
 
 use std::rc::Rc;

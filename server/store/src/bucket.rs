@@ -16,6 +16,7 @@ pub(crate) mod quota;
 pub(crate) mod rules;
 pub(crate) mod setting;
 mod usage;
+pub(crate) mod watch;
 
 use std::rc::Rc;
 

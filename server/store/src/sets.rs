@@ -23,6 +23,7 @@ use query::DriveLatencies;
 
 mod broadcast;
 mod certify;
+pub mod changes;
 mod copy_record;
 mod feature;
 pub mod idle;

@@ -140,6 +140,12 @@ impl SystemValues {
         Values { scan, folder_bytes: prefix.len(), loaded: VecDeque::new() }
     }
 
+    /// As [`Self::scan`], for the names in the folder that sort after `name`.
+    pub fn scan_after(&self, prefix: &str, name: &str) -> Values {
+        let (all, start) = (self.scan(prefix), value_key(&format!("{prefix}{name}")));
+        Values { scan: all.scan.starting_after(start), ..all }
+    }
+
     pub fn get_for_update<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Result<Value>> {
         Box::pin(async move {
             if name.len() > KEY_BYTES_MAX - KEY_PREFIX_BYTES {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::{Buffer, SharedBuffer};
+use basalt_engine::changes::{ChangeCursor, Changes};
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request as engine;
 use basalt_engine::units::{
@@ -76,6 +77,11 @@ pub(super) enum Reply {
     ReadCopyWanted,
     ReadCopyPresent,
     ReadCopy(ReadCopy),
+    Changes {
+        log: u64,
+        position: u64,
+        ranges: Option<Vec<Bytes>>,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -186,6 +192,10 @@ impl Reply {
             From::ReadCopy(ReadCopyState::Present) => Self::ReadCopyPresent,
             From::ReadCopy(ReadCopyState::Attached(copy)) => Self::ReadCopy(copy.into()),
             From::Closed(buckets) => Self::Closed(buckets.iter().map(|bucket| bucket.0).collect()),
+            From::Changes(Changes { cursor: ChangeCursor { log, position }, ranges }) => {
+                let ranges = ranges.map(|ranges| ranges.iter().map(pack_key).collect());
+                Self::Changes { log, position, ranges }
+            }
             From::Run(run) => {
                 let blocks = run.checksums.len();
                 let start = run.data_start_blocks as usize * BLOCK_BYTES;
@@ -253,6 +263,10 @@ impl ArchivedReply {
             Self::Closed(buckets) => {
                 To::Closed(buckets.iter().map(|bucket| Incarnation(bucket.to_native())).collect())
             }
+            Self::Changes { log, position, ranges } => To::Changes(Changes {
+                cursor: ChangeCursor { log: log.to_native(), position: position.to_native() },
+                ranges: ranges.as_ref().map(|all| all.iter().map(key).collect()).transpose()?,
+            }),
             Self::Run { blocks, checksums } => {
                 let buffer = payload.next().ok_or(Malformed("payload too short"))?;
                 if checksums.len() as u64 != u64::from(blocks.to_native()) {

@@ -1,6 +1,7 @@
 //! The wire form of drive requests.
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
+use basalt_engine::changes::ChangeCursor;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request as engine;
 use basalt_engine::units::{Epoch, Incarnation, OperationId, PayloadId};
@@ -12,7 +13,7 @@ use super::parts::{
     Ballot, Certificate, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, bytes, key, pack_key,
     record,
 };
-use super::{VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES, VERSION_STAGE_WHOLE};
+use super::{VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES, VERSION_STAGE_WHOLE};
 use crate::wire::Malformed;
 
 #[derive(Archive, Serialize)]
@@ -196,6 +197,10 @@ pub(super) enum Request {
         copy: ReadCopy,
         replaces: bool,
     },
+    Changes {
+        since: Option<(u64, u64)>,
+        limit: u32,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -245,6 +250,13 @@ impl Request {
             // The sender takes the reply for an absent copy.
             From::ReadCopy { .. } | From::OfferReadCopy { .. } if version < VERSION_READ_COPIES => {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
+            // The sender then assumes that anything may have changed.
+            From::Changes { .. } if version < VERSION_CHANGES => {
+                Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
+            From::Changes { since, limit } => {
+                Self::Changes { since: since.map(|cursor| (cursor.log, cursor.position)), limit }
             }
             From::ReadCopy { key, bytes_max } => Self::ReadCopy { key: pack_key(&key), bytes_max },
             From::OfferReadCopy { key, copy, replaces } => {
@@ -546,6 +558,13 @@ impl ArchivedRequest {
             Self::RecordRemovedPools(removed) => To::RecordRemovedPools(Box::new(
                 RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?,
             )),
+            Self::Changes { since, limit } => To::Changes {
+                since: since.as_ref().map(|cursor| ChangeCursor {
+                    log: cursor.0.to_native(),
+                    position: cursor.1.to_native(),
+                }),
+                limit: limit.to_native(),
+            },
             Self::Closed { after, limit } => To::Closed {
                 after: after.as_ref().map(|bucket| Incarnation(bucket.to_native())),
                 limit: limit.to_native(),

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::SharedBuffer;
+use basalt_engine::changes::{ChangeCursor, Changes};
 use basalt_engine::read_copy::{ReadCopy, ReadCopyState};
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::removed_pools::RemovedPools;
@@ -127,8 +128,11 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         digest_with_shard(),
         Request::ReadCopy { key: key("a"), bytes_max: 9000 },
         Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
+        Request::Changes { since: Some(CURSOR), limit: 12 },
     ]
 }
+
+const CURSOR: ChangeCursor = ChangeCursor { log: 5, position: 6 };
 
 fn read_copy() -> ReadCopy {
     ReadCopy::new(PayloadId(3), Bytes::from_static(b"a whole payload"))
@@ -221,6 +225,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::ReadCopy(ReadCopyState::Wanted),
         Reply::ReadCopy(ReadCopyState::Present),
         Reply::ReadCopy(ReadCopyState::Attached(read_copy())),
+        Reply::Changes(Changes { cursor: CURSOR, ranges: Some(vec![key("a/")]) }),
         Reply::Failed(Error::Full { free_bytes: 1, capacity_bytes: 2 }),
         Reply::Failed(Error::PayloadMissing { payload: PayloadId(3) }),
         Reply::Failed(Error::FlushFailed { errno: 5 }),
@@ -507,7 +512,8 @@ fn earlier_releases_are_asked_what_they_understand() {
     assert!(matches!(heard(5, usage), Request::Usage { after: None, limit: 1 }));
     assert!(matches!(heard(10, digest_with_shard()), Request::Digest { payload: true, .. }));
     let offer = Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true };
-    for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer] {
+    let changes = Request::Changes { since: None, limit: 1 };
+    for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer, changes] {
         assert!(matches!(heard(10, request), Request::Holds { payloads } if payloads.is_empty()));
     }
     let reopen = Request::ReopenBucket { incarnation, by: Some(by) };

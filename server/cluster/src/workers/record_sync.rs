@@ -12,7 +12,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_net::cross_set::Members;
 use basalt_net::reachability::Reachability;
-use basalt_store::{Store, SyncCounts};
+use basalt_store::{Store, SyncCounts, SyncState};
 
 use super::upgrade::{SupportedLevel, refuse_earlier_releases};
 use crate::runner::{
@@ -34,6 +34,7 @@ struct RecordSync {
     store: Store,
     reach: Reachability,
     supported_level: SupportedLevel,
+    state: SyncState,
     is_replicated: bool,
     first_attempt: Option<Moment>,
     has_warned: bool,
@@ -50,6 +51,7 @@ pub fn task(
         store: store.clone(),
         reach,
         supported_level,
+        state: SyncState::default(),
         is_replicated: false,
         first_attempt: None,
         has_warned: false,
@@ -114,8 +116,11 @@ impl Worker for RecordSync {
                 );
             }
         };
-        let pass =
-            if self.is_replicated { records.sync(&progress) } else { records.grow(&progress) };
+        let pass = if self.is_replicated {
+            records.sync(&mut self.state, &progress)
+        } else {
+            records.grow(&progress)
+        };
         let counts = pass.await;
         self.follow_members();
         let is_starting =

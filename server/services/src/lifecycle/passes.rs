@@ -1,47 +1,42 @@
-//! Decides when lifecycle passes start, and runs them. Expiry and each tier have a queue with its
+//! Starts the lifecycle passes that are due, and runs them. Expiry and each tier have a queue with its
 //! own task. The passes in a queue take turns page by page, so a large bucket delays no other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
-use basalt_store::{Bucket, DAY_MS, Deleted, Deletion, Error, Feature, Result, RulesRevision};
+use basalt_store::{
+    Bucket, BucketWatch, ChangeFeed, Changed, Deleted, Deletion, Error, Feature, Result,
+};
 
+use super::schedule::{CompletePass, Now, ScanSchedule};
 use super::{Shared, event_sink};
 
 /// The passes over one set, or over all sets during an upgrade.
 pub(super) struct Passes {
     shared: Rc<Shared>,
     set: Option<SetIndex>,
-    /// A running pass has a weak reference to its entry, and stops if that is removed.
-    scans: BTreeMap<(String, RulesRevision, Option<Scan>), Rc<LastPass>>,
-    queues: BTreeMap<Option<Action>, Rc<Queue>>,
+    bucket_watch: BucketWatch,
+    changes: Option<ChangeFeed>,
+    had_s3_evaluation: bool,
+    buckets: BTreeMap<String, RuledBucket>,
+    queues: Queues,
 }
 
-/// The latest pass of a scan that has left no work.
-type LastPass = Cell<Option<CompletePass>>;
+type Queues = BTreeMap<Option<Action>, Rc<Queue>>;
 
-#[derive(Clone, Copy)]
-struct CompletePass {
-    /// The day on which it began.
-    day: u64,
-    ended: Moment,
-    pages: u64,
-}
-
-impl CompletePass {
-    /// Whether a daily scan can wait. Before midnight, only rare changes such as new tags or an old
-    /// replica make a version due. Looking for those may cost one page per interval on average.
-    fn is_recent(self, day: u64, now: Moment, interval: Duration) -> bool {
-        day == self.day
-            && now.since(self.ended) < interval * self.pages.try_into().unwrap_or(u32::MAX)
-    }
+/// A bucket that has lifecycle rules.
+struct RuledBucket {
+    bucket: Bucket,
+    /// The day for which `scans` is complete. A rule with a date adds its scan on that day.
+    day: Option<u64>,
+    /// A running pass has a weak reference to its schedule, and stops if that is removed.
+    scans: BTreeMap<Option<Scan>, Rc<ScanSchedule>>,
 }
 
 #[derive(Default)]
@@ -54,27 +49,42 @@ struct RunningPass {
     pass: LifecyclePass,
     bucket: String,
     day: u64,
-    last: Weak<LastPass>,
+    schedule: Weak<ScanSchedule>,
 }
 
 impl Passes {
     pub(super) fn new(shared: &Rc<Shared>, set: Option<SetIndex>) -> Self {
-        Self { shared: Rc::clone(shared), set, scans: BTreeMap::new(), queues: BTreeMap::new() }
+        Self {
+            shared: Rc::clone(shared),
+            set,
+            bucket_watch: set.map(BucketWatch::starting_at).unwrap_or_default(),
+            changes: set.map(ChangeFeed::new),
+            had_s3_evaluation: false,
+            buckets: BTreeMap::new(),
+            queues: BTreeMap::new(),
+        }
     }
 
     /// Starts the passes that are due, and stops those whose rules were replaced.
     pub(super) async fn start_due(&mut self) -> Result<()> {
-        let buckets = self.shared.store.buckets().list().await?;
-        if self.set.is_some() != self.shared.store.sets().supports(Feature::TASKS_PER_SET) {
+        let store = self.shared.store.clone();
+        let is_upgraded = || store.sets().supports(Feature::TASKS_PER_SET);
+        // A listing also finds out whether the upgrade has ended.
+        if (self.set.is_some() || !is_upgraded())
+            && let Some(buckets) = store.buckets().list_if_changed(&mut self.bucket_watch).await?
+        {
+            self.follow(buckets);
+        }
+        if self.set.is_some() != is_upgraded() {
             self.stop();
+        }
+        if self.buckets.is_empty() {
             return Ok(());
         }
-        let revisions: BTreeMap<_, _> =
-            buckets.iter().filter_map(|bucket| Some((&bucket.name, bucket.rules?))).collect();
-        self.scans.retain(|(bucket, revision, _), _| revisions.get(bucket) == Some(revision));
-        for bucket in buckets.iter().filter(|bucket| bucket.rules.is_some()) {
-            if let Err(error) = self.start_due_in(bucket).await {
-                report(&self.shared, &bucket.name, &error);
+        self.note_changes().await;
+        for (name, ruled) in &mut self.buckets {
+            if let Err(error) = ruled.start_due(&self.shared, self.set, &mut self.queues).await {
+                report(&self.shared, name, &error);
             }
         }
         Ok(())
@@ -82,40 +92,96 @@ impl Passes {
 
     /// Ends each pass after its current page.
     pub(super) fn stop(&mut self) {
-        self.scans.clear();
+        self.buckets.clear();
+        self.bucket_watch = self.set.map(BucketWatch::starting_at).unwrap_or_default();
     }
 
-    async fn start_due_in(&mut self, bucket: &Bucket) -> Result<()> {
-        let Shared { store, notifier, pace, reporter } = &*self.shared;
-        let Some((revision, rules)) = store.buckets().rules(&bucket.name).await? else {
+    /// Keeps the schedules of the buckets whose rules are the same.
+    fn follow(&mut self, buckets: Vec<Bucket>) {
+        let mut before = std::mem::take(&mut self.buckets);
+        for bucket in buckets.into_iter().filter(|bucket| bucket.rules.is_some()) {
+            let ruled = match before.remove(&bucket.name) {
+                Some(known) if known.bucket == bucket => known,
+                Some(known) if known.bucket.rules == bucket.rules => {
+                    known.note_change();
+                    RuledBucket { bucket, ..known }
+                }
+                _ => RuledBucket { bucket, day: None, scans: BTreeMap::new() },
+            };
+            self.buckets.insert(ruled.bucket.name.clone(), ruled);
+        }
+    }
+
+    async fn note_changes(&mut self) {
+        let store = &self.shared.store;
+        let changed = match &mut self.changes {
+            Some(changes) => changes.poll(store.sets()).await,
+            None => Changed::Anything,
+        };
+        let evaluation = store.lifecycle().has_s3_evaluation();
+        let has_new_setting =
+            std::mem::replace(&mut self.had_s3_evaluation, evaluation) != evaluation;
+        for ruled in self.buckets.values() {
+            if has_new_setting || changed.has_objects_of(ruled.bucket.incarnation) {
+                ruled.note_change();
+            }
+        }
+    }
+}
+
+impl RuledBucket {
+    fn note_change(&self) {
+        self.scans.values().for_each(|schedule| schedule.note_change());
+    }
+
+    /// Sends no request unless a scan is due.
+    async fn start_due(
+        &mut self,
+        shared: &Rc<Shared>,
+        set: Option<SetIndex>,
+        queues: &mut Queues,
+    ) -> Result<()> {
+        let Shared { store, notifier, pace, reporter } = &**shared;
+        let now = Now { moment: store.runtime().now(), wall_ms: store.runtime().wall().0 };
+        let is_due = |(scan, schedule): &(&Option<Scan>, &Rc<ScanSchedule>)| {
+            let cadence = scan.as_ref().map_or(Cadence::Continuous, |scan| scan.cadence);
+            let is_running = Rc::weak_count(schedule) > 0;
+            !is_running && schedule.is_due(cadence, now, pace.get().interval)
+        };
+        if self.day == Some(now.day()) && !self.scans.iter().any(|entry| is_due(&entry)) {
+            return Ok(());
+        }
+        let rules = store.buckets().rules(&self.bucket.name).await?;
+        // The next list of buckets has the newer rules.
+        let Some((revision, rules)) =
+            rules.filter(|(revision, _)| self.bucket.rules == Some(*revision))
+        else {
             return Ok(());
         };
-        let (now, now_ms) = (store.runtime().now(), store.runtime().wall().0);
-        let day = now_ms / DAY_MS;
-        let scans = match self.set {
-            Some(_) => rules.scans(now_ms).into_iter().map(Some).collect(),
+        let scans = match set {
+            Some(_) => rules.scans(now.wall_ms).into_iter().map(Some).collect(),
             None => vec![None],
         };
-        for scan in scans {
-            let last = self.scans.entry((bucket.name.clone(), revision, scan.clone())).or_default();
-            let is_running = Rc::weak_count(last) > 0;
-            let can_wait = scan.as_ref().is_some_and(|scan| scan.cadence == Cadence::Daily)
-                && last.get().is_some_and(|last| last.is_recent(day, now, pace.get().interval));
-            if is_running || can_wait {
-                continue;
-            }
-            let queue =
-                self.queues.entry(scan.as_ref().map(|scan| scan.action.clone())).or_default();
-            let (rules, part) = ((revision, Rc::clone(&rules)), self.set.zip(scan));
-            let pass = LifecyclePass::begin_part(&store.lifecycle(), bucket, rules, part).await;
+        let mut before = std::mem::take(&mut self.scans);
+        self.scans.extend(scans.into_iter().map(|scan| {
+            let schedule = before.remove(&scan).unwrap_or_default();
+            (scan, schedule)
+        }));
+        self.day = Some(now.day());
+        for (scan, schedule) in self.scans.iter().filter(is_due) {
+            schedule.begin_pass();
+            let queue = queues.entry(scan.as_ref().map(|scan| scan.action.clone())).or_default();
+            let (rules, part) = ((revision, Rc::clone(&rules)), set.zip(scan.clone()));
+            let pass =
+                LifecyclePass::begin_part(&store.lifecycle(), &self.bucket, rules, part).await;
             queue.passes.borrow_mut().push_back(RunningPass {
                 pass: pass.with_events(event_sink(Rc::clone(notifier), reporter.clone())),
-                bucket: bucket.name.clone(),
-                day,
-                last: Rc::downgrade(last),
+                bucket: self.bucket.name.clone(),
+                day: now.day(),
+                schedule: Rc::downgrade(schedule),
             });
             if !queue.has_task.replace(true) {
-                store.runtime().spawn(run(Rc::clone(queue), Rc::clone(&self.shared)));
+                store.runtime().spawn(run(Rc::clone(queue), Rc::clone(shared)));
             }
         }
         Ok(())
@@ -126,7 +192,7 @@ impl Passes {
 async fn run(queue: Rc<Queue>, shared: Rc<Shared>) {
     let _ended = AbortGuard::new(|| queue.has_task.set(false));
     let passes = std::iter::from_fn(|| queue.passes.borrow_mut().pop_front());
-    for mut running in passes.filter(|running| running.last.strong_count() > 0) {
+    for mut running in passes.filter(|running| running.schedule.strong_count() > 0) {
         let announce = async |deletion: &Deletion, deleted: Deleted| {
             shared.reporter.add_processed(1);
             shared.notifier.announce_expiry(&running.bucket, deletion, deleted).await;
@@ -145,8 +211,9 @@ async fn run(queue: Rc<Queue>, shared: Rc<Shared>) {
 
 impl RunningPass {
     fn finish(self, ended: Moment) {
-        if let Some(last) = self.last.upgrade().filter(|_| !self.pass.has_left_work()) {
-            last.set(Some(CompletePass { day: self.day, ended, pages: self.pass.pages() }));
+        if let Some(schedule) = self.schedule.upgrade().filter(|_| !self.pass.has_left_work()) {
+            let (pages, next_unlock_ms) = (self.pass.pages(), self.pass.next_unlock_ms());
+            schedule.complete_pass(CompletePass { day: self.day, ended, pages, next_unlock_ms });
         }
     }
 }

@@ -17,7 +17,7 @@ use basalt_cluster::runner::{
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site, SiteTokenKey};
 use basalt_s3::error::S3Error;
-use basalt_store::{Bucket, Feature};
+use basalt_store::{Bucket, BucketWatch, Feature};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
@@ -54,6 +54,9 @@ struct SiteSync {
     is_stale: bool,
     /// The fingerprints of the bucket states in the site metadata.
     noted_buckets: BTreeMap<String, u64>,
+    bucket_watch: BucketWatch,
+    /// All buckets, as of the watch's last list.
+    listed: Rc<BTreeMap<String, Bucket>>,
     /// As they were when they were looked at last.
     buckets: BTreeMap<String, Bucket>,
     turn: usize,
@@ -307,8 +310,11 @@ impl SiteSync {
     }
 
     async fn notice_buckets(&mut self, site_group: &SiteGroup<'_>) -> Result<(), S3Error> {
-        let all = site_group.server.store.buckets().list().await?;
-        let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
+        let buckets = site_group.server.store.buckets();
+        if let Some(all) = buckets.list_if_changed(&mut self.bucket_watch).await? {
+            self.listed = Rc::new(all.into_iter().map(|one| (one.name.clone(), one)).collect());
+        }
+        let all = Rc::clone(&self.listed);
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
         let names = all.keys().chain(self.noted_buckets.keys());
         let mut due: BTreeSet<String> =

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod events;
+mod idle;
 mod replication;
 mod simulation;
 mod sites;

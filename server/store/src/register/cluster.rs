@@ -38,7 +38,7 @@ pub(crate) use restrictions::KnownRestrictions;
 pub use restrictions::Restrictions;
 pub use revision::Revision;
 pub(crate) use scan::RecordScan;
-pub use sync::SyncCounts;
+pub use sync::{SyncCounts, SyncState};
 pub(crate) use write::Stored;
 
 /// The longest system value that is stored in its record.

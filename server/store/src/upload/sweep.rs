@@ -51,6 +51,9 @@ impl Uploads {
             // In this order: an upload begins after its bucket.
             let found =
                 self.sets().incarnations(set, &[Keyspace::Uploads, Keyspace::Parts]).await?;
+            if found.is_empty() {
+                return Ok(UploadSweepCounts::default());
+            }
             let buckets: BTreeMap<Incarnation, String> = self
                 .registers()
                 .read_buckets(Consistency::Linearizable)

@@ -9,6 +9,7 @@ use basalt_config::pacing::ExpiryPace;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::SetIndex;
+use basalt_fixture::requests::{content_md5, locked};
 use basalt_fixture::world::{World, world};
 use basalt_jobs::Jobs;
 use basalt_s3::testing::{NOW_MS, bytes};
@@ -16,6 +17,7 @@ use basalt_services::lifecycle;
 use basalt_store::placement::assignment::Move;
 use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS};
 use basalt_store::{DAY_MS, Store};
+use basalt_wire::date;
 
 use super::restore::restore;
 use super::{AS_IT_IS, RULE, add, pass, with_other};
@@ -154,9 +156,93 @@ fn versions_that_cannot_be_due_are_rarely_listed() {
         run(&world, 2);
         assert_eq!(world.ask("HEAD", "/bucket/tmp/a", &[], b"").status, 404);
     }
-    assert!((2000..=20 * 500).contains(&listed()), "one page per interval: {}", listed());
+    let listed_daily = listed() - world.store.lifecycle().expiry_counts().expired;
+    assert!((2000..=20 * 500).contains(&listed_daily), "one page per interval: {listed_daily}");
     run_on_day(&world, 2);
     assert_eq!(keys(&world).len(), 0);
+}
+
+/// Runs until the workers have found nothing to do, and checks that they then list no version.
+fn run_until_idle(world: &World) {
+    run(world, 5);
+    let before = world.store.lifecycle().expiry_counts();
+    run(world, 5);
+    assert_eq!(world.store.lifecycle().expiry_counts(), before);
+}
+
+#[test]
+fn an_idle_bucket_is_scanned_again_after_new_tags_or_rules_and_at_midnight() {
+    let world = world_over(TestStore::with_sets(1, 5).upgraded());
+    fill(&world, 3);
+    let set_rule = |days: &str| {
+        let rule = format!(
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Tag><Key>a</Key>\
+            <Value>b</Value></Tag></Filter>{days}</Rule></LifecycleConfiguration>"
+        );
+        put(&world, "/bucket?lifecycle", rule.as_bytes());
+    };
+    let tag = |key| {
+        let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+        put(&world, &format!("/bucket/{key}?tagging"), tags.as_bytes());
+    };
+    set_rule("<Expiration><Days>1</Days></Expiration>");
+    tag(0);
+    start_all(&world);
+    run_until_idle(&world);
+    run_on_day(&world, 2);
+    assert_eq!(keys(&world), ["1", "2"]);
+
+    tag(1);
+    run_until_idle(&world);
+    // The key's set misses the new rules.
+    let set = world.store.registers().place("bucket", b"1").set.0 as u8;
+    (set * DRIVES..(set + 1) * DRIVES).for_each(|drive| world.lose(drive));
+    set_rule(EXPIRE_NOW);
+    world.recover();
+    run_until_idle(&world);
+    assert_eq!(keys(&world), ["2"]);
+
+    tag(2);
+    run(&world, 2);
+    assert_eq!(keys(&world).len(), 0);
+}
+
+#[test]
+fn a_change_is_noticed_whichever_drive_misses_it() {
+    let world = world_over(TestStore::with_sets(1, 1).upgraded());
+    set_rules(&world, &[("", EXPIRE_NOW)]);
+    start_all(&world);
+    for missing in 0..DRIVES {
+        run_until_idle(&world);
+        world.lose(missing);
+        put(&world, &format!("/bucket/{missing}"), b"x");
+        world.recover();
+        world.lose((missing + 1) % DRIVES);
+        run(&world, 2);
+        world.recover();
+        assert_eq!(world.store.lifecycle().expiry_counts().expired, u64::from(missing) + 1);
+    }
+}
+
+#[test]
+fn a_version_expires_when_its_retention_ends() {
+    let world = locked();
+    let until = date::iso(NOW_MS + 60_000);
+    let lock = [
+        ("x-amz-object-lock-mode", "COMPLIANCE"),
+        ("x-amz-object-lock-retain-until-date", &until),
+        ("content-md5", &content_md5(b"x")),
+    ];
+    assert_eq!(world.ask("PUT", "/bucket/key", &lock, b"x").status, 200);
+    (0..2).for_each(|_| put(&world, "/bucket/key", b"x"));
+    let keep_one = "<NoncurrentVersionExpiration><NewerNoncurrentVersions>1</NewerNoncurrentVersions>\
+        </NoncurrentVersionExpiration>";
+    set_rules(&world, &[("", keep_one)]);
+    start_all(&world);
+    run_until_idle(&world);
+    assert_eq!(world.store.lifecycle().expiry_counts().expired, 0);
+    run(&world, 52);
+    assert_eq!(world.store.lifecycle().expiry_counts().expired, 1);
 }
 
 #[test]

@@ -37,6 +37,8 @@ pub(super) struct MergedPage {
     pub records: Vec<(Key, Vec<SetCopy>)>,
     /// The key after which the next page begins.
     pub next: Option<Key>,
+    /// The number of sets that were listed.
+    pub sets: usize,
 }
 
 pub(super) struct SetPage {
@@ -48,6 +50,10 @@ pub(super) struct SetPage {
 impl RecordScan {
     pub(crate) fn new(prefix: Key, consistency: Consistency) -> Self {
         Self { prefix, consistency, skip_log: None, next: Some(None), found: VecDeque::new() }
+    }
+
+    pub(crate) fn starting_after(self, key: Key) -> Self {
+        Self { next: Some(Some(key)), ..self }
     }
 
     /// For a background job, which skips the records that cannot be read.
@@ -161,5 +167,5 @@ pub(super) fn merge(pages: &[SetPage]) -> Result<MergedPage> {
             |page: &SetPage| SetCopy::of(page.set, KeyRead::listed(page.heads.get(key).cloned()));
         records.push((key.clone(), pages.iter().map(copy).collect::<Result<_>>()?));
     }
-    Ok(MergedPage { records, next })
+    Ok(MergedPage { records, next, sets: pages.len() })
 }

@@ -1,6 +1,8 @@
 //! Background work on cluster records: copies them to added sets, repairs the copies of sets that
 //! missed a change, and removes deleted records.
 
+use std::collections::BTreeSet;
+
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
@@ -11,13 +13,14 @@ use futures_util::{StreamExt, stream};
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
+use crate::sets::changes::{ChangeFeeds, Changed};
 use crate::sets::{ErasureSets, Feature};
 
 use super::read::Consistency;
 use super::write::is_contention;
 use crate::api::DAY_MS;
 use crate::error::{Error, Result};
-use crate::format::set_keys::TIER_REFERENCES;
+use crate::format::set_keys::{TIER_REFERENCES, belongs_to_set};
 
 const RECORDS_IN_FLIGHT: usize = 16;
 /// How long a deletion outranks the record's copy on a set that is restored from a snapshot.
@@ -45,6 +48,36 @@ impl SyncCounts {
                 self.failed += 1;
                 self.last_failure = Some((String::from_utf8_lossy(key.name()).into_owned(), error));
             }
+        }
+    }
+}
+
+/// What earlier passes have found, so that a pass compares only the records that may differ.
+#[derive(Default)]
+pub struct SyncState {
+    /// The membership and the day of the findings. Deleted records become removable without any
+    /// change, so all records are compared once a day.
+    valid_for: (Members, u64),
+    feeds: ChangeFeeds,
+    buckets: Vec<Incarnation>,
+    /// The buckets whose records were equal on all sets and have not changed since. The default
+    /// incarnation stands for the records of the deployment, including the list of buckets.
+    in_sync: BTreeSet<Incarnation>,
+}
+
+impl SyncState {
+    async fn forget_changed(&mut self, sets: &ErasureSets, members: Members) {
+        let valid_for = (members, sets.runtime().wall().0 / DAY_MS);
+        let changed = self.feeds.poll(sets, &Vec::from_iter(sets.member_sets(members))).await;
+        match (changed, std::mem::replace(&mut self.valid_for, valid_for) == valid_for) {
+            (Changed::Ranges(ranges), true) => {
+                let has_records =
+                    |range: &&Key| range.space() == Keyspace::System && !belongs_to_set(range);
+                for range in ranges.iter().filter(has_records) {
+                    self.in_sync.remove(&range.bucket());
+                }
+            }
+            _ => self.in_sync.clear(),
         }
     }
 }
@@ -114,23 +147,25 @@ impl ClusterRecords {
         members: Members,
         progress: &dyn Fn(&SyncCounts),
     ) -> Result<SyncCounts> {
-        let first = self.sync_all(members, progress).await?;
+        let first = self.sync_all(&mut SyncState::default(), members, progress).await?;
         if first.failed > 0 {
             return Ok(first);
         }
         self.announce_copied_once(members).await?;
-        let second = self.sync_all(members, progress).await?;
+        let second = self.sync_all(&mut SyncState::default(), members, progress).await?;
         Ok(SyncCounts { repaired: first.repaired + second.repaired, ..second })
     }
 
-    /// Compares the copies of all records, and repairs those that differ.
+    /// Compares the copies of the records that may differ, and repairs those that do.
     pub fn sync<'a>(
         &'a self,
+        state: &'a mut SyncState,
         progress: &'a dyn Fn(&SyncCounts),
     ) -> LocalBoxFuture<'a, Result<SyncCounts>> {
         Box::pin(async move {
             let members = self.members().await?;
-            let counts = self.sync_all(members, progress).await?;
+            state.forget_changed(self.sets(), members).await;
+            let counts = self.sync_all(state, members, progress).await?;
             // A restored set may lack the membership. One that is offline gets it in a later pass.
             if let Err(error) = self.announce(members).await {
                 tracing::debug!(%error, "could not check the record membership on every set");
@@ -141,37 +176,56 @@ impl ClusterRecords {
 
     async fn sync_all(
         &self,
+        state: &mut SyncState,
         members: Members,
         progress: &dyn Fn(&SyncCounts),
     ) -> Result<SyncCounts> {
-        let mut counts = SyncCounts::default();
-        self.sync_keys_of(Incarnation::default(), members, &mut counts, progress).await;
-        // A growth must not miss a bucket; a repair finds it in the next pass.
-        let consistency = if members.is_changing() {
-            Consistency::Linearizable
-        } else {
-            Consistency::Acknowledged
-        };
-        for bucket in self.registers.read_buckets(consistency).await? {
-            self.sync_keys_of(bucket.incarnation, members, &mut counts, progress).await;
+        let (mut counts, deployment) = (SyncCounts::default(), Incarnation::default());
+        if !state.in_sync.contains(&deployment) {
+            let is_in_sync = self.sync_keys_of(deployment, members, &mut counts, progress).await;
+            // A growth must not miss a bucket; a repair finds it in the next pass.
+            let consistency = if members.is_changing() {
+                Consistency::Linearizable
+            } else {
+                Consistency::Acknowledged
+            };
+            let buckets = self.registers.read_buckets(consistency).await?;
+            state.buckets = buckets.into_iter().map(|bucket| bucket.incarnation).collect();
+            state.in_sync.extend(is_in_sync.then_some(deployment));
+        }
+        for &bucket in &state.buckets {
+            if !state.in_sync.contains(&bucket)
+                && self.sync_keys_of(bucket, members, &mut counts, progress).await
+            {
+                state.in_sync.insert(bucket);
+            }
         }
         Ok(counts)
     }
 
+    /// Returns whether all sets were listed and no record needed work, now or soon.
     async fn sync_keys_of(
         &self,
         bucket: Incarnation,
         members: Members,
         counts: &mut SyncCounts,
         progress: &dyn Fn(&SyncCounts),
-    ) {
+    ) -> bool {
         let (prefix, mut next) = (Key::new(Keyspace::System, bucket, b""), Some(None));
+        let mut is_finished = true;
         while let Some(after) = next {
             let sets = (members, self.all_members(members), Consistency::Acknowledged);
             let page = match self.merged_page(sets, &prefix, after.clone(), None).await {
                 Ok(page) => page,
-                Err(error) => return counts.add(&after.unwrap_or(prefix), Err(error)),
+                Err(error) => {
+                    counts.add(&after.unwrap_or(prefix), Err(error));
+                    return false;
+                }
             };
+            is_finished &= page.sets == self.sets().member_sets(members).count()
+                && page.records.iter().all(|(key, copies)| {
+                    is_in_sync(self.sets(), members, copies) && !self.awaits_removal(key, copies)
+                });
             let mut results =
                 stream::iter(&page.records)
                     .map(|(key, copies)| async move {
@@ -184,6 +238,13 @@ impl ClusterRecords {
             progress(counts);
             next = page.next.clone().map(Some);
         }
+        is_finished
+    }
+
+    /// Whether the record is deleted, and its removal cannot wait for the daily comparison.
+    fn awaits_removal(&self, key: &Key, copies: &[SetCopy]) -> bool {
+        self.is_removable(key, copies)
+            || is_tier_reference(key) && copies.iter().all(|copy| copy.record().is_none())
     }
 
     /// Returns whether the record needed repair.
@@ -207,7 +268,7 @@ impl ClusterRecords {
 
     fn is_removable(&self, key: &Key, copies: &[SetCopy]) -> bool {
         let now_ms = self.runtime().wall().0;
-        let kept_ms = match key.name().starts_with(TIER_REFERENCES.as_bytes()) {
+        let kept_ms = match is_tier_reference(key) {
             true => TIER_DELETION_KEPT_MS,
             false => DELETION_KEPT_MS,
         };
@@ -249,6 +310,10 @@ impl ClusterRecords {
         };
         try_join_all(self.sets().indexes().map(remove)).await.map(drop)
     }
+}
+
+fn is_tier_reference(key: &Key) -> bool {
+    key.name().starts_with(TIER_REFERENCES.as_bytes())
 }
 
 /// Whether writing the record again would change none of these copies.

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 
 use super::copy::states;
 use super::sync::DELETION_KEPT_MS;
-use super::{Consistency, SyncCounts};
+use super::{Consistency, SyncCounts, SyncState};
 use crate::testing::{DRIVES, TestStore};
 use crate::{Error, Result, Store, Versioning};
 
@@ -31,7 +31,7 @@ async fn set(store: &Store, name: &str, value: Option<Bytes>) -> Result<()> {
 }
 
 async fn sync(store: &Store) -> SyncCounts {
-    store.values().records().sync(&|_| ()).await.unwrap()
+    store.values().records().sync(&mut SyncState::default(), &|_| ()).await.unwrap()
 }
 
 fn key(name: &str) -> Key {
@@ -200,4 +200,32 @@ fn a_change_holds_on_a_set_that_missed_it() {
             assert_eq!(state().await, (None, Versioning::Unset));
         });
     }
+}
+
+#[test]
+fn a_pass_compares_only_what_may_differ() {
+    run(&TestStore::with_sets(1, 3).upgraded(), async |store, _| {
+        let (buckets, records) = (store.buckets(), store.values().records());
+        for bucket in ["one", "other"] {
+            buckets.create(bucket).await.unwrap();
+            buckets.set_setting(bucket, "word", Some("old".into())).await.unwrap();
+        }
+        let mut state = SyncState::default();
+        let mut pass = async || {
+            store.runtime().sleep(Duration::from_secs(60)).await;
+            let counts = records.sync(&mut state, &|_| ()).await.unwrap();
+            (counts.checked, counts.repaired)
+        };
+        assert_eq!([pass().await, pass().await], [(4, 0), (0, 0)]);
+        take_offline(&store, &[2]);
+        buckets.set_setting("one", "word", Some("new".into())).await.unwrap();
+        take_offline(&store, &[]);
+        assert_eq!([pass().await, pass().await, pass().await], [(1, 1), (1, 0), (0, 0)]);
+
+        take_offline(&store, &[1]);
+        buckets.set_setting("other", "word", Some("new".into())).await.unwrap();
+        assert_eq!(pass().await, (4, 0));
+        take_offline(&store, &[]);
+        assert_eq!(pass().await, (4, 1));
+    });
 }
