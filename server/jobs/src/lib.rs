@@ -41,7 +41,9 @@ pub use tiering::Tiering;
 pub use tiering::events::{TierEvent, TierEventKind, TierEventSink};
 pub use tiering::restore::RestoreOutcome;
 pub use tiering::restore::worker::Restorer;
-pub use tiering::sweep::{Sweep as TierSweep, TierUsage};
+pub use tiering::share::SweepShare;
+pub use tiering::sweep::Sweep as TierSweep;
+pub use tiering::usage::TierUsage;
 
 /// Returns the jobs of a store, with the store's request context. No call allocates.
 pub trait Jobs {

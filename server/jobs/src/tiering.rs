@@ -13,11 +13,13 @@ pub(crate) mod events;
 mod minio;
 mod reference;
 pub(crate) mod restore;
+pub(crate) mod share;
 pub(crate) mod sweep;
 #[cfg(test)]
 mod tests;
 mod transition;
 mod upload;
+pub(crate) mod usage;
 
 /// Transitions versions to tiers and accounts for them there.
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! Starts the workers that apply lifecycle rules, restore objects and sweep tiers.
 //!
-//! The owner of each erasure set applies the rules to that set's keys and runs its restores. The
-//! deployment's owner sweeps the tiers. While nodes of release 0.1.0 remain, it also applies all
-//! rules, as those nodes expect.
+//! The owner of each erasure set applies the rules to that set's keys, runs its restores and sweeps
+//! a share of each tier. While nodes of earlier releases remain, the deployment's owner does the
+//! work that those nodes leave to it.
 //!
 //! Safety depends neither on the pauses nor on only one node doing the work.
 
@@ -49,7 +49,7 @@ pub fn start(
         let shared = Rc::new(Shared { store, notifier, pace, reporter: reporter.clone() });
         Lifecycle {
             passes: Passes::new(&shared, scope.set()),
-            sweeps: (scope == Scope::Deployment).then(|| Sweeps::new(&shared)),
+            sweeps: Sweeps::new(&shared, scope.set()),
             shared,
         }
     }));
@@ -59,7 +59,7 @@ pub fn start(
 struct Lifecycle {
     shared: Rc<Shared>,
     passes: Passes,
-    sweeps: Option<Sweeps>,
+    sweeps: Sweeps,
 }
 
 /// What the tasks of one lifecycle worker have in common.
@@ -97,17 +97,13 @@ impl Worker for Lifecycle {
 
     async fn step(&mut self, _context: &Context) -> StepResult {
         let started = self.passes.start_due().await;
-        if let Some(sweeps) = &mut self.sweeps {
-            sweeps.start_due().await?;
-        }
+        self.sweeps.start_due().await?;
         Ok(started.map(|()| Next::Interval)?)
     }
 
     async fn skip(&mut self) -> Next {
         self.passes.stop();
-        if let Some(sweeps) = &mut self.sweeps {
-            sweeps.stop();
-        }
+        self.sweeps.stop();
         Next::Interval
     }
 }

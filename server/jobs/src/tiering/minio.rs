@@ -41,7 +41,8 @@ struct ReferringVersion {
 }
 
 fn name_of(tier: &str, object: &str) -> String {
-    format!("{}minio-{:032x}", reference::folder_of(tier), derived_id(&[object.as_bytes()]))
+    let id = derived_id(&[object.as_bytes()]);
+    format!("{}{}{id:032x}", reference::folder_of(tier), reference::MINIO_PREFIX)
 }
 
 impl Tiering {

@@ -8,6 +8,8 @@ use basalt_store::version::VersionName;
 use bytes::{Buf, BufMut, Bytes};
 
 pub(crate) const FOLDER: &str = basalt_store::format::set_keys::TIER_REFERENCES;
+/// Begins the name of a reference to an object that MinIO put on the tier.
+pub(crate) const MINIO_PREFIX: &str = "minio-";
 
 pub(crate) struct TierReference {
     pub stub: Stub,

@@ -1,10 +1,10 @@
-//! Scans one tier's references page by page, deleting unneeded tier chunks and counting the rest.
+//! Scans a share of one tier's references page by page, deleting unneeded tier chunks and counting the rest.
 //!
 //! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
 //! nor their source record. A transition can only follow that record, so no version will ever need
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use basalt_engine::units::{Key, Keyspace};
 use basalt_store::Values;
@@ -18,31 +18,22 @@ use basalt_store::register::skipped::SkippedItems;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use serde::{Deserialize, Serialize};
 
 use super::Tiering;
 use super::minio::MinioTierReference;
 use super::reference::{self, TierReference};
+use super::share::{NameRange, SweepShare};
+use super::usage::TierUsage;
 
 pub(super) const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
-const RACES_MAX: usize = 16;
 const REMOVALS_IN_FLIGHT: usize = 4;
-/// The value with what the last whole sweep has counted.
-const USAGE: &str = "tier-usage/all";
-
-/// The usage of a tier.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct TierUsage {
-    pub bytes: u64,
-    pub versions: u64,
-    /// Those that are the newest of their keys.
-    pub objects: u64,
-}
 
 pub struct Sweep {
     tiering: Tiering,
-    references: Values,
+    /// The ranges that are left, each with the name at which it ends.
+    references: VecDeque<(Values, Option<String>)>,
+    share: SweepShare,
     tier: String,
     usage: TierUsage,
     outages: Outages,
@@ -80,24 +71,47 @@ impl Reference {
 }
 
 impl Sweep {
-    /// Starts a sweep of `tier`. Returns `None` if there is nothing to sweep or recount.
+    /// Starts a sweep of all of `tier`. Returns `None` if there is nothing to sweep or recount.
     pub async fn begin(tiering: &Tiering, tier: &str) -> Result<Option<Self>> {
-        let sweep = || {
-            let sweep = Self::of(tiering, tier);
-            Self {
-                references: sweep.references.skipping_failures(&SkippedItems::new(JOB)),
-                ..sweep
-            }
-        };
-        let has_references = sweep().references.next(&tiering.store.values()).await?.is_some();
+        let sweep = || Self::of_share(tiering, tier, SweepShare::WHOLE);
+        let has_references = sweep().next_reference().await?.is_some();
         let is_due = has_references || tiering.tier_usage().await?.contains_key(tier);
         Ok(is_due.then(sweep))
     }
 
-    fn of(tiering: &Tiering, tier: &str) -> Self {
+    /// A sweep that skips the references that it cannot list.
+    pub fn of_share(tiering: &Tiering, tier: &str, share: SweepShare) -> Self {
+        Self::new(tiering, tier, share, Some(&SkippedItems::new(JOB)))
+    }
+
+    fn new(
+        tiering: &Tiering,
+        tier: &str,
+        share: SweepShare,
+        skip_log: Option<&SkippedItems>,
+    ) -> Self {
+        let scan = |NameRange { start, end }| {
+            let values = tiering.store.values().scan_after(&reference::folder_of(tier), &start);
+            match skip_log {
+                Some(skip_log) => (values.skipping_failures(skip_log), end),
+                None => (values, end),
+            }
+        };
+        let references = share.ranges().into_iter().map(scan).collect();
         let (usage, outages) = Default::default();
-        let references = tiering.store.values().scan(&reference::folder_of(tier));
-        Self { tiering: tiering.clone(), tier: tier.to_owned(), references, usage, outages }
+        Self { tiering: tiering.clone(), tier: tier.to_owned(), references, share, usage, outages }
+    }
+
+    async fn next_reference(&mut self) -> Result<Option<Bytes>> {
+        while let Some((values, end)) = self.references.front_mut() {
+            match values.next(&self.tiering.store.values()).await? {
+                Some((name, bytes)) if end.as_ref().is_none_or(|end| name < *end) => {
+                    return Ok(Some(bytes));
+                }
+                _ => drop(self.references.pop_front()),
+            }
+        }
+        Ok(None)
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -106,7 +120,7 @@ impl Sweep {
         Box::pin(async move {
             let mut page = Vec::new();
             while page.len() < PAGE
-                && let Some((_, bytes)) = self.references.next(&self.tiering.store.values()).await?
+                && let Some(bytes) = self.next_reference().await?
             {
                 page.extend(Reference::decode(bytes));
             }
@@ -115,10 +129,8 @@ impl Sweep {
                 let (bucket, key) = reference.object();
                 match outcome {
                     Ok(ReferenceState::Held { bytes, is_head }) => {
-                        let usage = &mut self.usage;
-                        usage.bytes += bytes;
-                        usage.versions += 1;
-                        usage.objects += u64::from(is_head);
+                        let version = TierUsage { bytes, versions: 1, objects: is_head.into() };
+                        self.usage = self.usage.plus(version);
                     }
                     Ok(ReferenceState::Open) => {}
                     Ok(ReferenceState::None) => self.outages.note_success(&self.tier),
@@ -147,27 +159,8 @@ impl Sweep {
             if page.len() == PAGE {
                 return Ok(false);
             }
-            self.store_usage().await.map(|()| true)
+            self.tiering.store_usage(&self.tier, self.share, self.usage).await.map(|()| true)
         })
-    }
-
-    /// Updates this tier's entry in the value that the sweeps of all tiers share.
-    async fn store_usage(&self) -> Result<()> {
-        let values = self.tiering.store.values();
-        for _ in 0..RACES_MAX {
-            let before = values.get_for_update(USAGE).await?;
-            let mut all = decode_usage(before.bytes.as_ref());
-            if all.insert(self.tier.clone(), self.usage).unwrap_or_default() == self.usage {
-                return Ok(());
-            }
-            all.retain(|_, usage| usage.versions > 0);
-            let encoded = serde_json::to_vec(&all).expect("texts and numbers");
-            match values.update(before, (!all.is_empty()).then(|| encoded.into())).await {
-                Err(Error::Conflict) => {}
-                stored => return stored,
-            }
-        }
-        Err(Error::Conflict)
     }
 
     async fn sweep(&self, reference: &Reference) -> Result<ReferenceState> {
@@ -215,24 +208,15 @@ impl Sweep {
     }
 }
 
-fn decode_usage(stored: Option<&Bytes>) -> BTreeMap<String, TierUsage> {
-    stored.and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default()
-}
-
 impl Tiering {
-    /// The usage of each non-empty tier by name, as of the last sweep.
-    pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
-        Ok(decode_usage(self.store.values().get(USAGE).await?.as_ref()))
-    }
-
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
     /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
         if self.store.minio().has_files().await? {
             return Ok(true);
         }
-        let mut sweep = Sweep::of(self, tier);
-        while let Some((_, bytes)) = sweep.references.next(&self.store.values()).await? {
+        let mut sweep = Sweep::new(self, tier, SweepShare::WHOLE, None);
+        while let Some(bytes) = sweep.next_reference().await? {
             let Some(tier_reference) = Reference::decode(bytes) else { return Ok(true) };
             if !matches!(sweep.sweep(&tier_reference).await?, ReferenceState::None) {
                 return Ok(true);

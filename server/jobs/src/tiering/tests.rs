@@ -30,7 +30,8 @@ use futures_util::future::join4;
 use md5::{Digest, Md5};
 
 use super::restore::worker::Restorer;
-use super::sweep::{Sweep, TierUsage};
+use super::sweep::Sweep;
+use super::usage::TierUsage;
 use crate::Jobs;
 use crate::rebalance::decommission_tests::{LENGTH, decommission, switch_off};
 

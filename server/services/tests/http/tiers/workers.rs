@@ -20,7 +20,7 @@ use basalt_store::{DAY_MS, Store};
 use basalt_wire::date;
 
 use super::restore::restore;
-use super::{AS_IT_IS, RULE, add, pass, with_other};
+use super::{AS_IT_IS, Other, RULE, add, pass, with_other};
 
 const EXPIRE_NOW: &str = "<Expiration><Date>2001-01-01T00:00:00Z</Date></Expiration>";
 
@@ -286,6 +286,67 @@ fn a_hung_tier_delays_nothing_else() {
     run(&world, 3);
     assert!(!other.objects.borrow().keys().any(|name| name.contains("/WARM/")));
     assert!(world.runtime.now().since(began) < Duration::from_secs(13));
+}
+
+const TIERED: usize = 45;
+
+/// Three sets, and [`TIERED`] objects on a tier.
+fn tiered_world() -> (World, Rc<Other>) {
+    let world = world_over(TestStore::with_sets(1, 3).upgraded());
+    let other = Rc::new(Other::default());
+    let remote = Rc::clone(&other);
+    world.connect_to(move |request| remote.answer(request));
+    add(&world, AS_IT_IS).is_done();
+    fill(&world, TIERED);
+    put(&world, "/bucket?lifecycle", RULE.as_bytes());
+    pass(&world);
+    assert_eq!(other.objects.borrow().len(), TIERED);
+    (world, other)
+}
+
+fn delete_from(world: &World, first: usize) {
+    for number in first..TIERED {
+        assert_eq!(world.ask("DELETE", &format!("/bucket/{number}"), &[], b"").status, 204);
+    }
+}
+
+fn counted_versions(world: &World) -> Option<u64> {
+    let tiering = world.store.tiering();
+    let usage =
+        world.simulation.block_on(&world.runtime, async move { tiering.tier_usage().await });
+    usage.unwrap().get("COLD").map(|usage| usage.versions)
+}
+
+#[test]
+fn each_set_sweeps_a_share_of_a_tier() {
+    let (world, other) = tiered_world();
+    delete_from(&world, 9);
+    start(&world, Scope::Deployment);
+    let mut left = TIERED;
+    for set in world.store.sets().indexes() {
+        assert_eq!(counted_versions(&world), None, "a share is not counted yet");
+        start(&world, Scope::Set(set));
+        run(&world, 5);
+        let removed = std::mem::replace(&mut left, other.objects.borrow().len()) - left;
+        assert!((5..20).contains(&removed), "{removed}");
+    }
+    assert_eq!((left, counted_versions(&world)), (9, Some(9)));
+    for number in 0..9 {
+        assert_eq!(world.ask("GET", &format!("/bucket/{number}"), &[], b"").body, b"x");
+    }
+    delete_from(&world, 0);
+    run(&world, 5);
+    assert_eq!((other.objects.borrow().len(), counted_versions(&world)), (0, None));
+}
+
+#[test]
+fn the_deployments_owner_sweeps_everything_while_an_older_node_is_connected() {
+    let (world, other) = tiered_world();
+    world.store.sets().watch_peer_versions(|| Some(10));
+    delete_from(&world, 9);
+    start(&world, Scope::Deployment);
+    run(&world, 5);
+    assert_eq!((other.objects.borrow().len(), counted_versions(&world)), (9, Some(9)));
 }
 
 #[test]
