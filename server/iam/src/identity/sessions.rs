@@ -2,12 +2,11 @@
 //! on these lists.
 //!
 //! Issuing credentials writes nothing. The core remembers them, a listing asks all cores of all
-//! nodes, and a node that stops stores what its cores remember. Each holder has one stored value
+//! nodes, and a node that stops stores what they remember. Each holder has one stored value
 //! with its newest sessions, so no sweeping is needed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use super::records::User;
 use super::session_table::{
     Session, SessionFilter, SessionList, SessionTable, Sessions, TABLE_BYTES_MAX,
 };
-use super::{Identities, Result};
+use super::{Identities, IdentityUpdateError, Result};
 
 /// After this timeout, credentials are issued even if a write for them has not finished.
 pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,27 +101,33 @@ impl Identities {
         })
     }
 
-    /// Stores the sessions of a node that stops, so that they remain in listings.
-    pub fn store_sessions(&self, sessions: SessionList) -> LocalBoxFuture<'_, ()> {
-        let storing = async move {
-            let mut by_holder: BTreeMap<String, Vec<Session>> = BTreeMap::new();
-            let Ok(valid) = self.without_ended(sessions).await else { return false };
-            for (holder, session) in valid {
-                by_holder.entry(holder).or_default().push(session);
-            }
-            let write =
-                async |(holder, added): (String, _)| self.add_to_stored(&holder, added).await;
-            let written = stream::iter(by_holder).map(write).buffer_unordered(WRITES_IN_FLIGHT);
-            written.fold(true, async |all, is_stored| all && is_stored).await
-        };
+    /// Stores the sessions of a node that stops, so that they remain in listings. It then stores
+    /// those of the other nodes: if they stop too, they need this node's drives until that is done.
+    pub fn store_sessions(&self, own: SessionList) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
-            let timeout = pin!(self.store.runtime().sleep(STORE_TIMEOUT));
-            if !matches!(select(pin!(storing), timeout).await, Either::Left((true, _))) {
+            let mut timeout = pin!(self.store.runtime().sleep(STORE_TIMEOUT));
+            let storing = pin!(self.store_valid(own));
+            if !matches!(select(storing, timeout.as_mut()).await, Either::Left((true, _))) {
                 tracing::info!(
-                    "listings will omit some temporary credentials that this node issued, because they could not be stored; they remain valid, and can be revoked"
+                    "listings may omit some temporary credentials that this node issued, because they could not be stored; they remain valid, and can be revoked"
                 );
+            } else if let Some(gather) = &self.gather_sessions {
+                let of_others = async { self.store_valid(gather(Default::default()).await).await };
+                select(pin!(of_others), timeout).await;
             }
         })
+    }
+
+    /// Returns whether all writes succeeded.
+    async fn store_valid(&self, sessions: SessionList) -> bool {
+        let Ok(valid) = self.without_ended(sessions).await else { return false };
+        let mut by_holder: BTreeMap<String, Vec<Session>> = BTreeMap::new();
+        for (holder, session) in valid {
+            by_holder.entry(holder).or_default().push(session);
+        }
+        let write = async |(holder, added): (String, _)| self.add_to_stored(&holder, added).await;
+        let written = stream::iter(by_holder).map(write).buffer_unordered(WRITES_IN_FLIGHT);
+        written.fold(true, async |all, is_stored| all && is_stored).await
     }
 
     /// Returns whether it succeeded. `added` is newest first.
@@ -133,12 +138,13 @@ impl Identities {
             stored.sessions.retain(|session| now_ms < session.expires_ms);
             // Earlier releases keep them in the order of their writes.
             stored.sessions.sort_by_key(|session| std::cmp::Reverse(session.made_ms));
+            let mut has_changed = false;
             for session in added.iter().rev() {
-                stored.insert(session.clone());
+                has_changed |= stored.insert(session.clone()).as_ref() != Some(session);
             }
-            Ok::<_, Infallible>(Some(stored))
+            has_changed.then_some(Some(stored)).ok_or(())
         };
-        self.change(holder, add).await.is_ok()
+        matches!(self.change(holder, add).await, Ok(()) | Err(IdentityUpdateError::Refused(())))
     }
 
     /// The selected sessions on the drives that have not expired.

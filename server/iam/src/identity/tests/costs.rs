@@ -141,7 +141,8 @@ fn sessions_are_listed_by_other_cores_and_after_a_stop() {
 
         set::<User>(&other, "removed", None).await;
         keys.remove(1);
-        issuer.store_sessions(issuer.issued_sessions(&SessionFilter::default())).await;
+        // A node without sessions of its own stores those of the others.
+        other.store_sessions(Vec::new()).await;
         assert!(other.read::<Sessions>("removed").await.unwrap().is_none());
         assert_eq!([listed(&other).await, listed(&restarted).await], [keys.clone(), keys.clone()]);
 
