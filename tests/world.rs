@@ -33,6 +33,7 @@ pub mod peering;
 pub mod pending_revocation;
 pub mod pools;
 pub mod processes;
+pub mod rebuilds;
 pub mod revocation;
 pub mod scripted;
 pub mod scrub;

@@ -41,6 +41,7 @@ use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::moved_drives;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::rebuild_router::{self, RebuildQueues, RebuildRouter};
 use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -212,11 +213,13 @@ pub fn run(
     let placement = crate::machine::place_cores(cores, devices, &spared);
     let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
     let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
-    let guests = client_inlets.into_iter().zip(peer_inlets);
+    let (rebuilds, rebuild_inlets) = RebuildQueues::new(cores, &spared);
+    let guests = client_inlets.into_iter().zip(peer_inlets).zip(rebuild_inlets);
     let inlets = inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(guests);
-    let inlets = inlets.map(|((((envelopes, stop), words), looks), (clients, peers))| {
-        Some(CoreReceivers { envelopes, stop, words, looks, clients, peers })
-    });
+    let inlets =
+        inlets.map(|((((envelopes, stop), words), looks), ((clients, peers), rebuilds))| {
+            Some(CoreReceivers { envelopes, stop, words, looks, clients, peers, rebuilds })
+        });
     let processors = usize::from(crate::machine::default_cores()).saturating_sub(spared.len());
     let shared = Arc::new(Shared {
         owners,
@@ -227,6 +230,7 @@ pub fn run(
         looks,
         clients,
         peers,
+        rebuilds,
         inlets: Mutex::new(inlets.collect()),
         drive_level: Mutex::default(),
         opened: Barrier::new(usize::from(cores)),
@@ -263,6 +267,7 @@ struct Shared {
     /// Connections to the address of clients, and to that of peers, where they have one.
     clients: ConnectionBalancer,
     peers: ConnectionBalancer,
+    rebuilds: RebuildQueues,
     inlets: Mutex<Vec<Option<CoreReceivers>>>,
     /// The highest feature level of this node's drives. It is complete once they are open.
     drive_level: Mutex<FeatureLevel>,
@@ -289,6 +294,7 @@ struct CoreReceivers {
     looks: CoreReceiver<SetsSnapshot>,
     clients: CoreReceiver<ConnectionHandoff>,
     peers: CoreReceiver<ConnectionHandoff>,
+    rebuilds: CoreReceiver<rebuild_router::Message>,
 }
 
 /// Listening sockets are shared among the cores, so a second server on the address would not be
@@ -388,6 +394,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     store.minio().allow_random_etags(shared.config.settings.skips_md5);
     store.stager().hashing().share_lanes(shared.md5_lanes.clone(), store.runtime().clone());
     store.sets().learn_stored_level(level);
+    let queues = shared.rebuilds.clone();
+    let rebuilds = RebuildRouter::attach(&runtime, &store, peers.clone(), queues, inlets.rebuilds);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
@@ -409,7 +417,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         shared.config.settings.wrapping.master_key().is_some(),
     );
     let admin = (&witness, &freeze, pages.activity_reporter());
-    let for_peers = for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, &minio);
+    let for_peers =
+        for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, rebuilds));
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     runtime.spawn(moved_drives::follow(overview.clone(), mailbox.clone()));

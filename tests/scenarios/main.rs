@@ -20,6 +20,7 @@ mod partitions;
 mod paused_nodes;
 mod purge;
 mod races;
+mod replaced_node;
 mod restarts;
 mod reused_payloads;
 mod revocations;

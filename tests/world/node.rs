@@ -31,6 +31,7 @@ use basalt_store::{ClassParity, Deployment, Store};
 use super::drive_location::{Place, SimDriveLocation};
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
 use super::processes::Process;
+use super::rebuilds::SimRebuilds;
 use super::{peering, start};
 
 pub type SimStore = Store;
@@ -198,6 +199,8 @@ impl Node {
             });
             let mailbox =
                 SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers.clone());
+            let rebuilds =
+                SimRebuilds { machine: machine.clone(), here: number, peers: peers.clone() };
             let of = |map: &SetMap| {
                 (machine.quorums)(match map.drive_count() {
                     0 => SET_DRIVES_MAX,
@@ -209,12 +212,14 @@ impl Node {
             if let Some(peers) = &peers {
                 local_changes::start(&store, peers, index == 0);
             }
+            store.payload_io().set_rebuild_transport(rebuilds);
             if let Some(files) = &machine.minio {
                 files.attach(&store, machine, number, core);
             }
             store
         };
         let stores: Vec<SimStore> = cores.iter().enumerate().map(store).collect();
+        process.stores.get_or_init(|| stores.clone());
         // Few of the clients' downloads are alike, so the other cores rarely guess.
         for store in stores.iter().skip(number % 2).step_by(2) {
             store.objects().always_guess_shards(GUESSED_SHARD_BYTES);

@@ -23,6 +23,8 @@ pub struct Observer {
     /// which whoever asked has heard it.
     holders: RefCell<BTreeMap<PayloadId, Holders>>,
     judge: RefCell<InvariantChecker>,
+    /// The rebuild jobs that yielded a shard, by node and core.
+    pub decodes: RefCell<BTreeMap<(usize, usize), usize>>,
 }
 
 #[derive(Clone, Copy, Default)]

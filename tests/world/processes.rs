@@ -15,7 +15,7 @@ use basalt_net::reachability::Reachability;
 use super::clients::Shared;
 use super::mailbox::Hosts;
 use super::network::Network;
-use super::node::{Machine, Node};
+use super::node::{Machine, Node, SimStore};
 
 /// A process that was refused its start is started again after this.
 const RESTART: Duration = Duration::from_secs(1);
@@ -57,6 +57,8 @@ pub struct Process {
     pub serving: OnceCell<(DeploymentId, Vec<SimRuntime>)>,
     /// What the serving cores know of the other nodes.
     pub reach: Reachability,
+    /// The store of each of these cores.
+    pub stores: OnceCell<Vec<SimStore>>,
 }
 
 impl Fleet {
@@ -95,6 +97,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
         forming: RefCell::default(),
         serving: OnceCell::new(),
         reach: Reachability::new(machine.nodes()),
+        stores: OnceCell::new(),
     });
     let before = fleet.processes[node].replace(Some(process.clone()));
     assert!(before.is_none(), "node {node} runs already");

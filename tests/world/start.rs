@@ -163,7 +163,7 @@ impl Starting {
         let answering = async {
             match &self.peers {
                 Some(peers) => peers.call(NodeIndex(node as u16), order).await,
-                None => self.call(node, order.clone()).await,
+                None => call_over_model(&self.machine, (self.here, node), order.clone()).await,
             }
         };
         let limit = std::pin::pin!(self.process.group.sleep(ANSWER_MAX));
@@ -172,29 +172,33 @@ impl Starting {
             Either::Right(_) => None,
         }
     }
+}
 
-    /// Over the model of a link.
-    async fn call(&self, node: usize, order: Call) -> Option<CallAnswer> {
-        let (sender, receiver) = oneshot::channel();
-        let (machine, this) = (self.machine.clone(), NodeIndex(self.here as u16));
-        let delays = Delays { there: Duration::ZERO, back: Duration::ZERO };
-        let called = self.machine.wires.fleet.network.call(
-            (self.here, node),
-            delays,
-            move |answer| {
-                let process = machine.wires.fleet.process(node).expect("a link leads to it");
-                process.group.clone().spawn(async move {
-                    answer(carry_out(&machine, node, &process, this, order).await);
-                });
-            },
-            move |told| {
-                // Nobody may wait any more.
-                let _ = sender.send(told);
-            },
-        );
-        called.ok()?;
-        receiver.await.ok()
-    }
+/// Calls `node` from `here` over the model of a link.
+pub async fn call_over_model(
+    machine: &Machine,
+    (here, node): (usize, usize),
+    order: Call,
+) -> Option<CallAnswer> {
+    let (sender, receiver) = oneshot::channel();
+    let (network, machine) = (&machine.wires.fleet.network, machine.clone());
+    let delays = Delays { there: Duration::ZERO, back: Duration::ZERO };
+    let called = network.call(
+        (here, node),
+        delays,
+        move |answer| {
+            let process = machine.wires.fleet.process(node).expect("a link leads to it");
+            process.group.clone().spawn(async move {
+                answer(carry_out(&machine, node, &process, NodeIndex(here as u16), order).await);
+            });
+        },
+        move |told| {
+            // Nobody may wait any more.
+            let _ = sender.send(told);
+        },
+    );
+    called.ok()?;
+    receiver.await.ok()
 }
 
 /// What a node does when an order comes to its process.
@@ -215,6 +219,7 @@ pub async fn carry_out(
         Call::Mark { ticket, deployment, first } => {
             mark(machine, node, process, ticket, (deployment, first)).await
         }
+        Call::Rebuild(job) => Ok(super::rebuilds::run(machine, node, process, job).await),
         Call::Describe
         | Call::Positions
         | Call::Report { .. }

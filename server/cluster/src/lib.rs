@@ -15,6 +15,7 @@ pub mod local_drives;
 mod lost_set;
 pub mod peers;
 pub mod positions;
+pub mod rebuild_router;
 pub mod runner;
 pub mod shutdown;
 #[cfg(feature = "testing")]

@@ -12,6 +12,7 @@ use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::rebuild_router::RebuildRouter;
 use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
@@ -51,6 +52,7 @@ pub(super) struct RunningPeerService {
     pub(super) freeze: FreezeControl,
     pub(super) reporter: ActivityReporter,
     pub(super) minio: Option<LocalService>,
+    pub(super) rebuilds: RebuildRouter,
 }
 
 impl Service for RunningPeerService {
@@ -88,6 +90,7 @@ impl Service for RunningPeerService {
                     std::future::ready(refused).boxed_local()
                 }
             },
+            Call::Rebuild(job) => self.rebuilds.answer(job),
             Call::Describe => {
                 let description = CallAnswer::Description(self.nodes.describe());
                 std::future::ready(description).boxed_local()

@@ -17,6 +17,7 @@ use basalt_cluster::health::{self, Overview};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::rebuild_router::RebuildRouter;
 use basalt_cluster::shutdown::ExitAction;
 use basalt_cluster::takeover::router::Router;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
@@ -60,7 +61,7 @@ pub(super) fn for_peers(
     store: &Store,
     nodes: &Nodes,
     (witness, freeze, reporter): (&ActivityFeed, &FreezeControl, ActivityReporter),
-    minio: &Option<Rc<Router>>,
+    (minio, rebuilds): (&Option<Rc<Router>>, RebuildRouter),
 ) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
@@ -84,6 +85,7 @@ pub(super) fn for_peers(
             freeze: freeze.clone(),
             reporter,
             minio: minio.as_ref().map(|router| router.local.clone()),
+            rebuilds,
         }),
     })
 }

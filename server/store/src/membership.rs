@@ -105,6 +105,35 @@ impl SetMembership {
         }
     }
 
+    /// Waits briefly while another drive may be about to join, as those of a replaced node do one after another. A
+    /// comparison that began earlier could not [admit](Self::admit) its learner, and would decode objects that the
+    /// later drive needs too. Returns the current map, or `None` if the members have changed meanwhile.
+    pub async fn await_joining_drives(&self, set: SetIndex) -> Option<SetMap> {
+        /// Drives whose maps collide try again each second.
+        const WAIT: Duration = Duration::from_secs(5);
+        const POLL_INTERVAL: Duration = Duration::from_millis(500);
+        let (members, began) = (self.sets().map(set).drives, self.runtime().now());
+        let all = DriveSet::all(members.len());
+        loop {
+            let mut absent = all;
+            for (position, reply) in self.sets().poll(set, all, WAIT, || Request::Status).await {
+                let Reply::Status(status) = reply else { continue };
+                if status.drive == members[usize::from(position.0)].drive {
+                    absent.remove(position);
+                }
+                self.sets().learn_map(set, status.map);
+            }
+            let map = self.sets().map(set);
+            if map.drives != members {
+                return None;
+            }
+            if absent.is_empty() || self.runtime().now().since(began) >= WAIT {
+                return Some(map);
+            }
+            self.runtime().sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Removes offline drives from the map, if a write quorum of voting drives remains. A drive that returns joins like
     /// one that was replaced.
     pub fn vacate(&self, set: SetIndex, positions: DriveSet) -> LocalBoxFuture<'_, Result<()>> {

@@ -13,6 +13,7 @@ use crate::handle::Handle;
 use crate::sets::ErasureSets;
 use crate::shared_memory::{Account, SharedMemory};
 use admission::Admission;
+use delegation::Delegation;
 use manifest_cache::ManifestCache;
 use pace::Pace;
 use read::WindowCounts;
@@ -24,6 +25,7 @@ use tier::stats::TierStats;
 pub mod admission;
 pub(crate) mod body;
 mod decode;
+pub mod delegation;
 pub(crate) mod heal;
 pub(crate) mod layout;
 mod manifest_cache;
@@ -35,6 +37,10 @@ pub mod read;
 pub(crate) mod rebuild;
 pub mod tier;
 pub mod window;
+
+/// Healing gets this many buffers for a set even if the shared memory is full. Queues of offline webhooks can fill it
+/// indefinitely.
+const HEALING_BUFFERS_MIN: usize = 4;
 
 /// Reads payloads from drives and tiers, and rebuilds their shards.
 pub type PayloadIo = Handle<PayloadState>;
@@ -57,6 +63,7 @@ pub struct PayloadState {
     pub(crate) shared_memory: RefCell<SharedMemory>,
     /// By set, so that a hung drive delays no other set.
     healing_memory: RefCell<BTreeMap<SetIndex, Account>>,
+    delegation: Delegation,
 }
 
 impl PayloadState {
@@ -74,6 +81,7 @@ impl PayloadState {
             tier_stats: RefCell::default(),
             shared_memory: RefCell::new(SharedMemory::unlimited()),
             healing_memory: RefCell::default(),
+            delegation: Delegation::default(),
             read_budget,
         })
     }
@@ -113,9 +121,7 @@ impl PayloadIo {
     }
 
     fn healing_memory(&self, set: SetIndex) -> Account {
-        /// Queues of offline webhooks can fill the shared memory indefinitely.
-        const BUFFERS_MIN: usize = 4;
-        let open = || self.memory_account(u64::MAX).with_guaranteed_leases(BUFFERS_MIN);
+        let open = || self.memory_account(u64::MAX).with_guaranteed_leases(HEALING_BUFFERS_MIN);
         let mut accounts = self.state.healing_memory.borrow_mut();
         accounts.entry(set).or_insert_with(open).clone()
     }

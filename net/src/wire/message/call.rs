@@ -1,14 +1,16 @@
 //! Calls addressed to a node rather than a drive, such as identifying its drives and formatting
 //! erasure sets.
 
+use basalt_engine::record::Layout;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request as engine;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::superblock::SetCount;
-use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, SetIndex};
-use bytes::Bytes;
+use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Key, OperationId, SetIndex};
+use bytes::{Bytes, BytesMut};
 use rkyv::{Archive, Serialize};
 
-use super::parts::{Open, SetMap, bytes};
+use super::parts::{Open, SetMap, bytes, key, open_drives, pack_drives, pack_key};
 use super::{Body, access, archive};
 use crate::node::NodeIndex;
 use crate::wire::Malformed;
@@ -45,6 +47,18 @@ pub enum Call {
     Minio(MinioMessage),
     /// Requests a status report for the admin API. A node refuses a name that it does not know.
     Report { name: String },
+    /// Asks the node to rebuild shards. Answered with [`CallAnswer::Rebuilt`] when they are durable.
+    Rebuild(RebuildJob),
+}
+
+/// One payload whose shards are to be rebuilt on those of `drives` that lack them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RebuildJob {
+    /// The key and the operation under which the shards are staged.
+    pub key: Key,
+    pub operation: OperationId,
+    pub layout: Layout,
+    pub drives: DriveSet,
 }
 
 /// A message that `basalt_cluster::takeover` defines.
@@ -62,6 +76,7 @@ impl Call {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
             Self::Positions | Self::Minio(_) | Self::Report { .. } => 10,
+            Self::Rebuild(_) => 11,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
@@ -118,6 +133,8 @@ pub enum CallAnswer {
     Positions(Vec<ServedPosition>),
     /// JSON.
     Report(String),
+    /// The drives that received a shard.
+    Rebuilt(DriveSet),
 }
 
 /// A path on the command line, and the drive position that it serves.
@@ -179,6 +196,8 @@ enum WireCall {
     Positions,
     Minio { head: Bytes, data: Bytes },
     Report { name: String },
+    // Since version 11.
+    Rebuild { drives: u16, key: Bytes, layout: Bytes, operation: u128 },
 }
 
 #[derive(Archive, Serialize)]
@@ -211,6 +230,8 @@ enum WireAnswer {
         data: Bytes,
     },
     Report(String),
+    // Since version 11.
+    Rebuilt(u16),
 }
 
 #[derive(Archive, Serialize)]
@@ -261,6 +282,16 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
         }
         Call::Positions => WireCall::Positions,
         Call::Report { name } => WireCall::Report { name: name.clone() },
+        Call::Rebuild(job) => {
+            let mut layout = BytesMut::new();
+            job.layout.encode_into(&mut layout);
+            WireCall::Rebuild {
+                drives: pack_drives(job.drives),
+                key: pack_key(&job.key),
+                layout: layout.freeze(),
+                operation: job.operation.0,
+            }
+        }
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
         Call::Tell { topic: Topic::Events(EventStreamFilter { kinds, bucket }), after } => {
@@ -299,6 +330,14 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
         }
         ArchivedWireCall::Positions => Call::Positions,
         ArchivedWireCall::Report { name } => Call::Report { name: name.to_string() },
+        ArchivedWireCall::Rebuild { drives, key: stored, layout, operation } => {
+            Call::Rebuild(RebuildJob {
+                key: key(stored)?,
+                operation: OperationId(operation.to_native()),
+                layout: Layout::decode(layout).map_err(|malformed| Malformed(malformed.0))?,
+                drives: open_drives(drives.to_native()),
+            })
+        }
         ArchivedWireCall::End { restarts } => Call::End { restarts: *restarts },
         ArchivedWireCall::TellTraces { s3, internal, only_failed, nanos_min, after } => {
             let (s3, internal, only_failed) = (*s3, *internal, *only_failed);
@@ -322,6 +361,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
 pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
     let answer = match answer {
         CallAnswer::Report(json) => WireAnswer::Report(json.clone()),
+        CallAnswer::Rebuilt(drives) => WireAnswer::Rebuilt(pack_drives(*drives)),
         CallAnswer::Positions(all) => {
             let pair = |one: &ServedPosition| {
                 [one.listed, one.served].map(|(set, drive)| (set.0, drive.0))
@@ -368,6 +408,7 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             CallAnswer::Seats(seats.collect::<Result<_, Malformed>>()?)
         }
         ArchivedWireAnswer::Report(json) => CallAnswer::Report(json.to_string()),
+        ArchivedWireAnswer::Rebuilt(drives) => CallAnswer::Rebuilt(open_drives(drives.to_native())),
         ArchivedWireAnswer::Positions(pairs) => {
             let all = pairs.iter().map(|pair| {
                 let [listed, served] =

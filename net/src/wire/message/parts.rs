@@ -3,6 +3,7 @@
 use basalt_engine::read_copy;
 use basalt_engine::record::Record;
 use basalt_engine::request as engine;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units;
 use basalt_engine::units::{DriveId, Epoch, OperationId};
 use bytes::Bytes;
@@ -48,6 +49,15 @@ pub(super) fn record(part: &ArchivedVec<u8>) -> Result<Record, Malformed> {
 
 pub(super) fn pack_key(key: &units::Key) -> Bytes {
     key.stored()
+}
+
+/// Bit N stands for position N.
+pub(super) fn pack_drives(drives: DriveSet) -> u16 {
+    drives.iter().map(|drive| 1 << drive.0).sum()
+}
+
+pub(super) fn open_drives(bits: u16) -> DriveSet {
+    DriveSet::all(units::SET_DRIVES_MAX).iter().filter(|drive| bits >> drive.0 & 1 == 1).collect()
 }
 
 #[derive(Archive, Serialize, Clone, Copy)]

@@ -340,7 +340,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 12] {
+pub(in crate::wire) fn calls() -> [Call; 13] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -366,7 +366,24 @@ pub(in crate::wire) fn calls() -> [Call; 12] {
         Call::Minio(minio_message()),
         Call::Positions,
         Call::Report { name: "activity".to_owned() },
+        Call::Rebuild(rebuild_job()),
     ]
+}
+
+fn rebuild_job() -> super::call::RebuildJob {
+    let layout = basalt_engine::record::Layout {
+        payload: PayloadId(1 << 100),
+        bytes: 5 << 30,
+        codec: 1,
+        data_shards: 12,
+        parity_shards: 4,
+        unit_bytes: 1 << 16,
+        set: 700,
+        part: 9,
+        order: std::array::from_fn(|shard| 15 - shard as u8),
+    };
+    let drives = [0, 15].map(DriveIndex).into_iter().collect();
+    super::call::RebuildJob { key: key("a"), operation: OperationId(1 << 90), layout, drives }
 }
 
 fn minio_message() -> super::MinioMessage {
@@ -374,7 +391,7 @@ fn minio_message() -> super::MinioMessage {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 9] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 10] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -418,6 +435,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 9] {
         }]),
         CallAnswer::Seats(after_removal),
         CallAnswer::Report("{}".to_owned()),
+        CallAnswer::Rebuilt(rebuild_job().drives),
     ]
 }
 

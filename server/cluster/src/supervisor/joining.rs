@@ -259,7 +259,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 
     async fn compare_and_admit(&self, store: &Store) -> Result<(), basalt_store::Error> {
-        let map = store.sets().map(self.set);
+        // If the members change, the next check of this drive starts again.
+        let Some(map) = store.membership().await_joining_drives(self.set).await else {
+            return Ok(());
+        };
         // The learner may lack anything decided before its map was durable on W drives.
         store.sets().install(self.set, &map).await?;
         let (name, set) = (self.location.name(), self.set.0);

@@ -407,6 +407,7 @@ impl LocalBootstrap {
             | Call::End { .. }
             | Call::Tell { .. }
             | Call::Freeze { .. }
+            | Call::Rebuild(_)
             | Call::Report { .. } => Err("this node is still starting".to_owned()),
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)

@@ -9,6 +9,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
+use basalt_net::wire::message::call::RebuildJob;
 use futures_channel::oneshot;
 use futures_util::future::{LocalBoxFuture, select};
 
@@ -38,7 +39,7 @@ struct MissingShards {
 }
 
 impl PayloadIo {
-    /// Rebuilds the shards that drives lack.
+    /// Rebuilds the shards that drives lack, on this core.
     pub(crate) fn complete_shards<'a>(
         &'a self,
         set: SetIndex,
@@ -48,22 +49,68 @@ impl PayloadIo {
         drives: &'a BTreeSet<DriveIndex>,
     ) -> LocalBoxFuture<'a, ShardHealOutcome> {
         Box::pin(async move {
-            let MissingShards { mut complete, shards } =
-                self.missing_on(set, drives, payloads).await;
-            let (mut is_readable, mut is_full) = (true, false);
-            for (payload, lacking) in shards {
-                let layout = &payloads[payload];
-                for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
-                    if let Err(error) = rebuilt {
-                        tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
-                        complete.remove(&drive);
-                        is_readable &= !matches!(error, Error::Unreadable { .. });
-                        is_full |= matches!(error, Error::Full { .. });
-                    }
+            let missing = self.missing_on(set, drives, payloads).await;
+            self.rebuild_here(set, key, record, payloads, missing).await
+        })
+    }
+
+    /// As [`Self::complete_shards`], but a payload that a learner lacks is [delegated](super::delegation). Its decode
+    /// also serves those of `others` that lack it, and the outcome then covers them too.
+    pub(crate) fn heal_shards<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        record: &'a Record,
+        payloads: &'a [Layout],
+        drives: &'a BTreeSet<DriveIndex>,
+        others: DriveSet,
+    ) -> LocalBoxFuture<'a, ShardHealOutcome> {
+        Box::pin(async move {
+            let mut missing = self.missing_on(set, drives, payloads).await;
+            let mut served = DriveSet::EMPTY;
+            for (payload, lacking) in &missing.shards {
+                let lacking: DriveSet = lacking.iter().map(|(drive, _)| *drive).collect();
+                if !lacking.is_subset(self.sets().voting_drives(set)) {
+                    let job = RebuildJob {
+                        key: key.clone(),
+                        operation: record.healing_operation(),
+                        layout: payloads[*payload].clone(),
+                        drives: lacking | others,
+                    };
+                    served |= lacking | self.delegate(job).await;
                 }
             }
-            ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
+            if !served.is_empty() {
+                let drives = drives.iter().copied().chain(served.iter()).collect();
+                missing = self.missing_on(set, &drives, payloads).await;
+            }
+            self.rebuild_here(set, key, record, payloads, missing).await
         })
+    }
+
+    async fn rebuild_here(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        payloads: &[Layout],
+        MissingShards { mut complete, shards }: MissingShards,
+    ) -> ShardHealOutcome {
+        let (memory, operation) = (self.healing_memory(set), record.healing_operation());
+        let (mut is_readable, mut is_full) = (true, false);
+        for (payload, lacking) in shards {
+            let layout = &payloads[payload];
+            let outcomes = rebuild_shards(self, &memory, key, operation, layout, &lacking).await;
+            for (drive, rebuilt) in outcomes {
+                if let Err(error) = rebuilt {
+                    tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
+                    complete.remove(&drive);
+                    is_readable &= !matches!(error, Error::Unreadable { .. });
+                    is_full |= matches!(error, Error::Full { .. });
+                }
+            }
+        }
+        ShardHealOutcome { drives: complete.into_iter().collect(), is_readable, is_full }
     }
 
     /// Asks drives which shards of the payloads they have.

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{self, RUN_BLOCKS};
-use basalt_engine::record::{Layout, Record};
+use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request, SmallShard};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
-use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, SetIndex};
 use bytes::Bytes;
 
 use super::PayloadIo;
 use super::layout::checksum_shard;
 use super::window::{ShardFault, Window, rebuild};
 use crate::error::{Error, Result};
-use crate::shared_memory::Lease;
+use crate::shared_memory::{Account, Lease};
 
 /// How long the drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -27,8 +27,9 @@ const OTHERS_AFTER: Duration = Duration::from_secs(1);
 /// Makes shards of `layout` durable on the drives that lack them. Returns what became of each.
 pub(crate) async fn rebuild_shards(
     payload_io: &PayloadIo,
+    memory: &Account,
     key: &Key,
-    record: &Record,
+    operation: OperationId,
     layout: &Layout,
     lacking: &[(DriveIndex, usize)],
 ) -> Vec<(DriveIndex, Result<()>)> {
@@ -36,8 +37,8 @@ pub(crate) async fn rebuild_shards(
     let (wanted, lame) = (wanted.collect(), ShardSet::EMPTY);
     let mut rebuild = Rebuild { payload_io, key, layout, wanted, lame };
     match layout.is_small() {
-        true => rebuild.whole(record).await,
-        false => rebuild.run_by_run(record).await,
+        true => rebuild.whole(memory, operation).await,
+        false => rebuild.run_by_run(memory, operation).await,
     }
     rebuild.outcomes()
 }
@@ -91,15 +92,14 @@ impl Rebuild<'_> {
     }
 
     /// Waits for the memory of the shards that are read, and of two copies of each rebuilt one.
-    async fn reserve(&self, window: Window) -> Lease {
+    async fn reserve(&self, memory: &Account, window: Window) -> Lease {
         let shards = usize::from(self.layout.data_shards) + 2 * self.wanted.len();
-        let account = self.payload_io.healing_memory(SetIndex(self.layout.set));
-        account.reserve((window.shard_bytes() * shards) as u64).await
+        memory.reserve((window.shard_bytes() * shards) as u64).await
     }
 
-    async fn whole(&mut self, record: &Record) {
+    async fn whole(&mut self, memory: &Account, operation: OperationId) {
         let layout = self.layout;
-        let _memory = self.reserve(Window::whole_shard(layout)).await;
+        let _memory = self.reserve(memory, Window::whole_shard(layout)).await;
         let shards = self.read(Window::whole_shard(layout)).await;
         self.have_done(|shard| {
             let bytes = shards[shard].clone().expect("it was read for this");
@@ -108,17 +108,17 @@ impl Rebuild<'_> {
             Request::StageSmall {
                 payload: layout.payload,
                 key: self.key.clone(),
-                operation: record.healing_operation(),
+                operation,
                 shard: SmallShard { checksum, bytes },
             }
         })
         .await;
     }
 
-    async fn run_by_run(&mut self, record: &Record) {
+    async fn run_by_run(&mut self, memory: &Account, operation: OperationId) {
         let (layout, payload) = (self.layout, self.layout.payload);
         let length_blocks = layout.shard_blocks().0;
-        let (key, operation) = (self.key, record.healing_operation());
+        let key = self.key;
         self.have_done(|_| Request::StageOpen {
             payload,
             key: key.clone(),
@@ -130,7 +130,7 @@ impl Rebuild<'_> {
             if self.open().next().is_none() {
                 return;
             }
-            let _memory = self.reserve(Window::run(layout, run)).await;
+            let _memory = self.reserve(memory, Window::run(layout, run)).await;
             self.one_run(run).await;
         }
         self.have_done(|_| Request::StageSeal { payload }).await;

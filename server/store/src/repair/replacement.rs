@@ -4,6 +4,9 @@
 //! Most keys are settled on all of those drives. Such a key is copied from one of them, at the cost
 //! of three single-drive messages and the shard rebuild. Any other key goes through settling, which
 //! takes several rounds to all drives.
+//!
+//! Each learner has its own comparison, and votes by its result alone. The comparisons share their decodes
+//! ([`crate::payload::delegation`]): the first to reach a key gives it to the other learners too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +18,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
@@ -167,7 +170,8 @@ impl Repair {
         })
     }
 
-    /// Has the learner's shards rebuilt, and then gives it the record. Returns whether it has everything now.
+    /// Has the learner's shards rebuilt, and then gives it the record. Other learners that received their shards get
+    /// the record too, because the shards would be orphans without it. Returns whether `learner` has everything now.
     async fn copy_payload(
         &self,
         set: SetIndex,
@@ -178,11 +182,12 @@ impl Repair {
         let record = &head.record;
         let Ok(payloads) = self.payload_io().payloads_of(key, record).await else { return false };
         let drives = BTreeSet::from([learner]);
+        let learners = self.sets().occupied(set) - self.sets().voting_drives(set);
         let completed =
-            self.payload_io().complete_shards(set, key, record, &payloads, &drives).await;
+            self.payload_io().heal_shards(set, key, record, &payloads, &drives, learners).await;
         let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-        completed.drives.contains(learner)
-            && self.copy_to_learner(set, learner, key, head, listed).await
+        let copy = async |drive| (drive, self.copy_to_learner(set, drive, key, head, listed).await);
+        join_all(completed.drives.iter().map(&copy)).await.contains(&(learner, true))
     }
 
     /// Has the learner learn a record that all others have settled, and call it settled as well. Returns whether

@@ -126,8 +126,10 @@ impl Repair {
             };
             let (mut is_readable, mut is_full) = (false, false);
             if let Some(payloads) = payloads {
-                let completed =
-                    self.payload_io().complete_shards(set, key, &record, &payloads, &taught).await;
+                let completed = self
+                    .payload_io()
+                    .heal_shards(set, key, &record, &payloads, &taught, DriveSet::EMPTY)
+                    .await;
                 let certificate = Certificate { slot, operation: record.operation() };
                 let needed = self.sets().drives_to_settle(set, &record);
                 if needed.is_subset(completed.drives) {
