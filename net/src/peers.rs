@@ -13,8 +13,9 @@
 //! ([`Reachability`]).
 //!
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
-//! bounded queue.
+//! bounded queue ([`credit`]).
 
+mod credit;
 mod stepwise;
 
 use std::cell::{Cell, RefCell};
@@ -46,6 +47,7 @@ use crate::wire::handshake::{
     ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
 };
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
+use credit::{Account, Credit};
 use stepwise::LaterSteps;
 
 /// A node that was silent for so long is not waited for.
@@ -128,12 +130,9 @@ struct ConnectedChannel<R: Runtime> {
     link: Link<R>,
     /// The node would refuse every request to a drive. It ends this connection when it has started.
     is_starting: bool,
-    credit_bytes: u64,
-    /// Of what was sent and not answered.
-    outstanding_bytes: u64,
+    credit: Credit,
     tickets: BTreeMap<u32, InFlightBatch>,
     next_ticket: u32,
-    waiting: VecDeque<QueuedBatch>,
     calls: BTreeMap<u32, oneshot::Sender<CallAnswer>>,
 }
 
@@ -143,6 +142,7 @@ struct InFlightBatch {
     answers: Option<ReplySender>,
     /// The drives that have not answered yet, each with what its request costs.
     open: Vec<(DriveIndex, u64)>,
+    account: Account,
     set: SetIndex,
     later: LaterSteps,
 }
@@ -369,8 +369,11 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         let end = link.run(&stream, take).await;
         // Dropping the old state fails every request that awaits a reply.
         let former = std::mem::replace(&mut *line.state.borrow_mut(), State::Down);
-        if let State::Up(up) = former {
-            up.waiting.into_iter().for_each(|ask| line.defer(ask, "its node is not connected"));
+        if let State::Up(mut up) = former {
+            up.credit
+                .take_waiting()
+                .into_iter()
+                .for_each(|ask| line.defer(ask, "its node is not connected"));
         }
         self.log_connect_error(node, channel, end.to_string());
     }
@@ -525,11 +528,9 @@ impl<R: Runtime> ConnectedChannel<R> {
         Self {
             link,
             is_starting: agreed.is_starting,
-            credit_bytes: u64::from(agreed.credit_bytes),
-            outstanding_bytes: 0,
+            credit: Credit::new(agreed.credit_bytes.into()),
             tickets: BTreeMap::new(),
             next_ticket: 0,
-            waiting: VecDeque::new(),
             calls: BTreeMap::new(),
         }
     }
@@ -548,33 +549,24 @@ impl<R: Runtime> ConnectedChannel<R> {
             (ticket.answers, ticket.later) = (None, LaterSteps::default());
         }
         self.calls.clear();
-        std::mem::take(&mut self.waiting)
+        self.credit.take_waiting()
     }
 
     fn ask(&mut self, ask: QueuedBatch) {
-        let in_line = !self.waiting.is_empty();
-        if !in_line && self.has_credit_for(&ask) {
+        if let Some(ask) = self.credit.admit(ask) {
             self.send(ask);
-        } else if self.waiting.len() < WAITING_MAX {
-            self.waiting.push_back(ask);
-        } else {
-            ask.refuse("the request queue to its node is full");
         }
-    }
-
-    /// An ask beyond all credit goes alone.
-    fn has_credit_for(&self, ask: &QueuedBatch) -> bool {
-        self.outstanding_bytes == 0 || self.outstanding_bytes + ask.cost() <= self.credit_bytes
     }
 
     fn send(&mut self, ask: QueuedBatch) {
         let open: Vec<_> = ask.requests.iter().map(|(drive, of)| (*drive, cost(of))).collect();
-        self.outstanding_bytes += ask.cost();
+        let account = Account::of(&ask);
         let QueuedBatch { set, mut requests, answers } = ask;
         let (ticket, version) = (self.take_number(), self.link.version());
         let later = LaterSteps::split_off(version, &mut requests);
         self.link.send_request(Kind::Ask, pack_requests(version, ticket, set, requests));
-        self.tickets.insert(ticket, InFlightBatch { answers: Some(answers), open, set, later });
+        self.tickets
+            .insert(ticket, InFlightBatch { answers: Some(answers), open, account, set, later });
     }
 
     fn take_number(&mut self) -> u32 {
@@ -602,8 +594,7 @@ impl<R: Runtime> ConnectedChannel<R> {
                 for (ticket, drive, reply) in answers {
                     self.answered(ticket, drive, reply)?;
                 }
-                while self.waiting.front().is_some_and(|ask| self.has_credit_for(ask)) {
-                    let ask = self.waiting.pop_front().expect("there is one");
+                while let Some(ask) = self.credit.next_admitted() {
                     self.send(ask);
                 }
                 Ok(())
@@ -631,7 +622,7 @@ impl<R: Runtime> ConnectedChannel<R> {
             return Ok(());
         }
         let (_, cost) = ticket.open.swap_remove(at);
-        self.outstanding_bytes -= cost;
+        self.credit.release(ticket.account, cost);
         if let Some(answers) = &ticket.answers {
             answers.send(drive, reply);
         }

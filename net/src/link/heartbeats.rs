@@ -177,9 +177,8 @@ impl Heartbeats {
 
     fn discount_stall(&mut self, now: Moment) -> Duration {
         let stalled = self.stalled_for(now);
-        let later = |moment: Moment| moment.plus(stalled).min(now);
-        self.received_at = later(self.received_at);
-        self.waiting_since = self.waiting_since.map(later);
+        self.received_at = self.received_at.plus(stalled).min(now);
+        self.waiting_since = self.waiting_since.map(|since| since.plus(stalled).min(now));
         self.checked_at = now;
         stalled
     }

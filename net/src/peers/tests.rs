@@ -216,7 +216,7 @@ fn answer(request: Request) -> Reply {
             Reply::Done
         }
         Request::StageSeal { payload } => Reply::Holds(vec![true; payload.0 as usize]),
-        Request::StageWhole { .. } => Reply::Done,
+        Request::StageWhole { .. } | Request::Unsettled { .. } | Request::Status => Reply::Done,
         Request::StageWrite { payload, run, buffer } => {
             assert!(buffer.iter().all(|byte| *byte == payload.0 as u8), "bytes of its own");
             Reply::Holds(vec![true; run as usize])
@@ -480,6 +480,28 @@ fn who_needs_a_node_waits_until_it_is_back() {
             let waited = clock.now().since(asked);
             assert!(waited < RECONNECT_WAIT_MAX, "{waited:?}");
         });
+    });
+}
+
+#[test]
+fn no_protocol_step_waits_for_the_pages_of_background_work() {
+    let simulation = Simulation::new(1);
+    let world = world(&simulation, identity(1));
+    simulation.block_on(&world.client.clone(), async move {
+        world.client.sleep(Duration::from_secs(1)).await;
+        let ask = |request| {
+            let (sender, replies) = Replies::expect(1);
+            world.peers.ask(NodeIndex(1), SetIndex(0), vec![(DriveIndex(0), request)], sender);
+            replies
+        };
+        // Each page exceeds the credit, so they are sent one after the other.
+        let page = |_| ask(Request::Unsettled { after: None, limit: 2000 });
+        let mut pages = Vec::from_iter((0..50).map(page));
+        assert!(matches!(ask(Request::Status).next().await, Some((_, Reply::Done))));
+        assert!(pages[49].next().now_or_never().is_none(), "the step has waited for all pages");
+        for page in &mut pages {
+            assert!(matches!(page.next().await, Some((_, Reply::Done))));
+        }
     });
 }
 
