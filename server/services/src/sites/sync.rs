@@ -81,7 +81,12 @@ impl SiteReplicator {
     /// Starts the site sync worker.
     pub fn start(self: Rc<Self>, runner: &Runner, ownership: Ownership) {
         let runtime = self.store.runtime().clone();
-        let worker = SiteSyncWorker { sites: self, membership: None, sync: SiteSync::default() };
+        let worker = SiteSyncWorker {
+            sites: self,
+            membership: None,
+            alone_at: None,
+            sync: SiteSync::default(),
+        };
         runtime.spawn(runner.task(Scope::Deployment, ownership, |_| worker));
     }
 }
@@ -91,6 +96,8 @@ struct SiteSyncWorker {
     sites: Rc<SiteReplicator>,
     /// As read for the next step.
     membership: Option<Membership>,
+    /// The start of the last read, if that found no site group.
+    alone_at: Option<Moment>,
     sync: SiteSync,
 }
 
@@ -107,8 +114,14 @@ impl Worker for SiteSyncWorker {
     }
 
     async fn should_run(&mut self, context: &Context) -> bool {
+        if self.alone_at.is_some_and(|began| self.sites.store.sets().is_unchanged_since(began)) {
+            return false;
+        }
+        let began = self.sites.store.runtime().now();
+        let membership = self.sites.replication.membership().await;
+        self.alone_at = matches!(membership, Ok(None)).then_some(began);
         // The health monitor already logs that the first set is unreadable.
-        let Ok(Some(own)) = self.sites.replication.membership().await else { return false };
+        let Ok(Some(own)) = membership else { return false };
         if !context.is_owner().await {
             self.sync = SiteSync::default();
             return false;
