@@ -1,32 +1,28 @@
-//! Object listing, which merges pages from R voting drives of every set under the same rule as a
-//! read.
-//!
-//! One drive returns a page in key order and the others return its fingerprint. If they match, the
-//! page is used. Otherwise all return pages, which are merged, and each key on which they differ is
-//! read individually. A common prefix carries a witness, the first key under it that the drive
-//! considers live; if witnesses differ, the prefix is scanned. A page that ends early (at its
-//! limit, or after many tombstones) bounds the merge, and the listing continues from there. A short
-//! page never means the end.
+//! Lists a bucket's current objects. Each erasure set is scanned as a [`Range`], and [`merge`]
+//! combines the sets.
 //!
 //! If partitions are moving or have moved since the listing began, sets also return keys with
-//! forwarding records. Older sets are read before the newer sets that keys move to, so every key
-//! appears in one of them. A forwarded key that its new set did not list is looked up there.
+//! forwarding records. A forwarded key that its new set did not list is looked up there.
 
+pub(crate) mod merge;
 mod minio;
 mod versions;
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
+use self::merge::{Merge, Source};
 use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
 use crate::error::Result;
 use crate::format::metadata::{decode_metadata, decode_with_hold};
 use crate::handle::Handle;
 use crate::minio::{Minio, MinioState};
-use crate::register::range::{ConfirmedEntry, Range};
+use crate::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
 
@@ -73,80 +69,83 @@ impl Lister {
                 ListFrom::Prefix(name) => ListAfter::Prefix(key(name)),
             });
             let scan = async || {
-                let mut sets: Vec<Range> = self
-                    .sets()
-                    .indexes()
-                    .map(|set| {
-                        Range::from(set, key(&list.prefix), after.clone())
-                            .grouped_by(list.delimiter.clone())
-                            .in_pages_of(list.limit.saturating_add(1))
-                    })
-                    .collect();
-                self.merge_sets(&list.bucket, &mut sets, list.limit as usize).await
+                let registers = self.registers();
+                let ranges = self.sets().indexes().map(|set| {
+                    Range::from(set, key(&list.prefix), after.clone())
+                        .grouped_by(list.delimiter.clone())
+                        .starting_small()
+                });
+                let merge = Merge::new(&registers, self.registers(), &list.bucket, ranges);
+                self.page(merge, list.limit as usize).await
             };
             self.registers().with_stable_assignment(scan).await
         })
     }
 
     /// The next `limit` entries over all sets, in key order.
-    async fn merge_sets(&self, bucket: &str, sets: &mut [Range], limit: usize) -> Result<Listing> {
-        let mut listing = Listing::default();
-        loop {
-            for set in sets.iter_mut() {
-                set.fill(&self.registers()).await?;
+    async fn page(&self, mut merge: Merge<'_, Range>, limit: usize) -> Result<Listing> {
+        let (mut entries, registers) = (Vec::new(), self.registers());
+        // Each pass replaces the forwarded keys that turned out to be deleted.
+        while entries.len() < limit {
+            let mut found = Vec::new();
+            while let left @ 1.. = limit - entries.len() - found.len()
+                && let Some(entry) = merge.next(left + 1).await?
+            {
+                found.push(entry);
             }
-            let rank = |key: &Key, set| self.registers().listing_rank(bucket, key, set);
-            let Some(least) = least(sets, rank) else { return Ok(listing) };
-            if listing.entries.len() == limit {
-                listing.next = listing.entries.last().map(|last| match last {
-                    Listed::Object(object) => ListFrom::Key(object.key.clone()),
-                    Listed::CommonPrefix(prefix) => ListFrom::Prefix(prefix.clone()),
-                });
-                return Ok(listing);
+            if found.is_empty() {
+                break;
             }
-            let found = sets[least].found.pop_front().expect("it has the least entry");
-            // A key that two sets report has moved, and the one that is right comes last.
-            let is_listed_again = |range: &Range| {
-                range
-                    .found
-                    .front()
-                    .is_some_and(|other| other.is_of_key() && other.key() == found.key())
-            };
-            if found.is_of_key() && sets.iter().any(is_listed_again) {
-                continue;
-            }
-            let found = match found {
+            let lookups = found.iter().filter_map(|(source, entry)| match entry {
                 ConfirmedEntry::Forwarded(key) => {
-                    match sets[least].look_at(&self.registers(), &key).await? {
-                        Some((slot, record)) => ConfirmedEntry::Live(key, slot, record),
-                        None => continue,
-                    }
+                    Some(merge.source(*source).look_at(&registers, key))
                 }
-                found => found,
-            };
-            // Several sets may have keys under one prefix.
-            let same = |last: Option<&Listed>| match (last, &found) {
-                (Some(Listed::CommonPrefix(last)), ConfirmedEntry::Group(prefix)) => {
-                    *last == prefix.name_bytes()
+                ConfirmedEntry::Live(..) | ConfirmedEntry::Group(_) => None,
+            });
+            let heads = stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT);
+            let mut heads: VecDeque<_> = heads.try_collect().await?;
+            entries.extend(found.into_iter().filter_map(|(_, entry)| match entry {
+                ConfirmedEntry::Forwarded(key) => {
+                    let (slot, record) = heads.pop_front().expect("the key was looked up")?;
+                    Some(ConfirmedEntry::Live(key, slot, record).listed())
                 }
-                _ => false,
-            };
-            if !same(listing.entries.last()) {
-                listing.entries.push(found.listed());
-            }
+                entry => Some(entry.listed()),
+            }));
         }
+        let is_truncated = merge.next(1).await?.is_some();
+        let next = entries.last().filter(|_| is_truncated).map(|last| match last {
+            Listed::Object(object) => ListFrom::Key(object.key.clone()),
+            Listed::CommonPrefix(prefix) => ListFrom::Prefix(prefix.clone()),
+        });
+        Ok(Listing { entries, next })
     }
 }
 
-/// The set whose next entry is the least.
-fn least<R: Ord>(sets: &[Range], rank: impl Fn(&Key, SetIndex) -> R) -> Option<usize> {
-    (0..sets.len())
-        .filter_map(|set| sets[set].found.front().map(|found| (found.key(), set)))
-        .min_by(|(key, set), (other_key, other)| {
-            key.cmp(other_key)
-                .then_with(|| rank(key, sets[*set].set()).cmp(&rank(key, sets[*other].set())))
-        })
-        .map(|(_, set)| set)
+impl Source for Range {
+    type Entry = ConfirmedEntry;
+    type Layer = Registers;
+
+    fn set(&self) -> SetIndex {
+        self.set()
+    }
+
+    fn position(entry: &ConfirmedEntry) -> (&Key, bool) {
+        (entry.key(), matches!(entry, ConfirmedEntry::Group(_)))
+    }
+
+    async fn read(
+        &mut self,
+        registers: &Registers,
+        count: usize,
+        entries: &mut VecDeque<ConfirmedEntry>,
+    ) -> Result<bool> {
+        let wanted = entries.len() + count;
+        self.expect(count);
+        while entries.len() < wanted && self.has_more() {
+            entries.extend(self.next_page(registers).await?);
+        }
+        Ok(self.has_more())
+    }
 }
 
 impl ListedObject {

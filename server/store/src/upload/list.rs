@@ -1,8 +1,10 @@
 //! Lists a bucket's multipart uploads and an upload's parts.
 //!
-//! UploadScan are grouped into common prefixes here rather than on the drives, because the ids in
+//! Uploads are grouped into common prefixes here rather than on the drives, because the ids in
 //! their keys must not affect grouping. An upload that is being completed is listed until its
 //! object exists. Completed uploads are skipped until they are swept.
+
+use std::collections::VecDeque;
 
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
@@ -17,12 +19,14 @@ use crate::api::{
 use crate::error::Result;
 use crate::format::metadata::decode_checksums;
 use crate::format::upload::{Upload, names_in, uploads_of};
+use crate::list::merge::{Merge, Source};
 use crate::object::routed::retry_moved;
+use crate::register::Registers;
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
 
 impl Uploads {
-    /// UploadScan in the order of their keys, those to one key in the order in which they began.
+    /// Uploads in the order of their keys, those to one key in the order in which they began.
     pub fn list(&self, list: ListUploads) -> LocalBoxFuture<'_, Result<UploadListing>> {
         Box::pin(async move {
             let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
@@ -44,28 +48,21 @@ impl Uploads {
         skip_log: Option<&SkippedItems>,
     ) -> Result<UploadListing> {
         let after = list.after.as_ref().map(|from| position(incarnation, from));
-        let mut sets: Vec<UploadScan> = self
-            .sets()
-            .indexes()
-            .filter(|set| only.is_none_or(|only| only == *set))
-            .map(|set| UploadScan::new(set, incarnation, &list.prefix, after.clone(), skip_log))
-            .collect();
-        let (mut listing, mut told) = (UploadListing::default(), None);
-        loop {
-            for set in &mut sets {
-                set.fill(self).await?;
-            }
-            let next = sets.iter_mut().filter(|set| set.next.is_some()).min_by(|one, other| {
-                let order = |set: &UploadScan| set.next.as_ref().map(|(key, _)| key.clone());
-                order(one).cmp(&order(other))
-            });
-            let Some((key, upload)) = next.and_then(|set| set.next.take()) else { break };
+        let (prefix, registers) =
+            (Key::new(Keyspace::Uploads, incarnation, &list.prefix), self.registers());
+        let sets = self.sets().indexes().filter(|set| only.is_none_or(|only| only == *set));
+        let scans = sets.map(|set| {
+            let range = Range::from(set, prefix.clone(), after.clone());
+            UploadScan(range.skipping_failures(skip_log).starting_small())
+        });
+        let mut merge = Merge::new(&registers, self.registers(), &list.bucket, scans);
+        let (mut listing, limit) = (UploadListing::default(), list.limit as usize);
+        while let Some((_, (key, upload))) = merge.next(limit - listing.entries.len() + 1).await? {
             let entry = entry(&list, &key, upload);
-            // One that has moved may be reported by both of its sets.
-            if is_of_last_group(&listing, &entry) || told.replace(key.clone()) == Some(key) {
+            if is_of_last_group(&listing, &entry) {
                 continue;
             }
-            if listing.entries.len() == list.limit as usize {
+            if listing.entries.len() == limit {
                 listing.next = listing.entries.last().map(behind);
                 break;
             }
@@ -119,31 +116,33 @@ fn listed_part(names: &UploadLocation, key: &Key, record: &Record) -> ListedPart
 }
 
 /// One set's uploads under a prefix.
-struct UploadScan {
-    range: Range,
-    next: Option<(Key, OpenUpload)>,
-}
+struct UploadScan(Range);
 
-impl UploadScan {
-    fn new(
-        set: SetIndex,
-        incarnation: Incarnation,
-        prefix: &[u8],
-        after: Option<ListAfter>,
-        skip_log: Option<&SkippedItems>,
-    ) -> Self {
-        let prefix = Key::new(Keyspace::Uploads, incarnation, prefix);
-        Self { range: Range::from(set, prefix, after).skipping_failures(skip_log), next: None }
+impl Source for UploadScan {
+    type Entry = (Key, OpenUpload);
+    type Layer = Registers;
+
+    fn set(&self) -> SetIndex {
+        self.0.set()
     }
 
-    async fn fill(&mut self, uploads: &Uploads) -> Result<()> {
-        while self.next.is_none() {
-            let Some((key, record)) = self.range.next(&uploads.registers()).await? else {
-                return Ok(());
-            };
-            self.next = listed_upload(&key, &record).map(|upload| (key, upload));
+    fn position((key, _): &Self::Entry) -> (&Key, bool) {
+        (key, false)
+    }
+
+    async fn read(
+        &mut self,
+        registers: &Registers,
+        count: usize,
+        entries: &mut VecDeque<Self::Entry>,
+    ) -> Result<bool> {
+        let wanted = entries.len() + count;
+        self.0.expect(count);
+        while entries.len() < wanted {
+            let Some((key, record)) = self.0.next(registers).await? else { return Ok(false) };
+            entries.extend(listed_upload(&key, &record).map(|upload| (key, upload)));
         }
-        Ok(())
+        Ok(true)
     }
 }
 

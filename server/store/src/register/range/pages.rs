@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, Reply, Request};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Keyspace};
+use basalt_engine::units::{DriveIndex, Epoch, Keyspace, SetIndex};
 
 use super::{Range, ShowForwarded};
 use crate::error::{Error, Result};
@@ -16,6 +16,32 @@ use crate::sets::maps::MAPS_MAX;
 /// How long drives may take to say that they agree, and to answer a page.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(1);
 const PAGE_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a listing waits for pages that would only save it reads.
+const OPTIONAL_PAGE_DEADLINE: Duration = Duration::from_millis(250);
+
+/// The pages that at least R voting drives have returned for one request.
+pub(super) struct Pages {
+    pub(super) pages: Vec<ListPage>,
+    request: ListRequest,
+    epoch: Epoch,
+    /// The voting drives that have returned no page.
+    others: DriveSet,
+}
+
+impl Pages {
+    /// Adds the pages of the other voting drives that reply promptly.
+    pub(super) async fn add_other_drives(&mut self, registers: &Registers, set: SetIndex) {
+        let (sets, request) = (registers.sets(), || Request::List(self.request.clone()));
+        let drives = std::mem::replace(&mut self.others, DriveSet::EMPTY);
+        for (_, reply) in sets.poll(set, drives, OPTIONAL_PAGE_DEADLINE, request).await {
+            if let Reply::Listed(page) = reply
+                && page.fingerprint.epoch == self.epoch
+            {
+                self.pages.push(page);
+            }
+        }
+    }
+}
 
 impl Range {
     /// What drives are asked that have the present map of the set.
@@ -80,11 +106,11 @@ impl Range {
     }
 
     /// A page from at least R voting drives.
-    pub(crate) async fn pages(
+    pub(super) async fn pages(
         &mut self,
         registers: &Registers,
         after: Option<ListAfter>,
-    ) -> Result<Vec<ListPage>> {
+    ) -> Result<Pages> {
         for _ in 0..MAPS_MAX {
             if let Some(pages) = self.pages_on_map(registers, after.clone()).await? {
                 return Ok(pages);
@@ -98,7 +124,7 @@ impl Range {
         &mut self,
         registers: &Registers,
         after: Option<ListAfter>,
-    ) -> Result<Option<Vec<ListPage>>> {
+    ) -> Result<Option<Pages>> {
         let asked = self.request(registers, after).await?;
         let needed = registers.sets().quorums(self.set).read;
         let ours = registers.sets().map(self.set).epoch;
@@ -152,6 +178,6 @@ impl Range {
                 pages.push(page);
             }
         }
-        Ok(Some(pages))
+        Ok(Some(Pages { pages, request: asked, epoch: ours, others: lacking }))
     }
 }
