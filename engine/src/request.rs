@@ -298,7 +298,8 @@ pub enum Request {
 
 #[derive(Debug, Clone)]
 pub struct ListRequest {
-    /// Keys are taken from this prefix of stored keys (keyspace and incarnation included).
+    /// Keys are taken from this prefix of stored keys (keyspace and incarnation included). With
+    /// [`Incarnation::ANY`], the key of exactly this name is taken from every bucket.
     pub prefix: Key,
     /// Exclusive lower bound: a key, or a common prefix with everything under it.
     pub after: Option<ListAfter>,

@@ -107,6 +107,11 @@ id128!(
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Incarnation(pub u64);
 
+impl Incarnation {
+    /// In the prefix of a listing, stands for every bucket. Buckets have lower incarnations.
+    pub const ANY: Self = Self(u64::MAX - 1);
+}
+
 /// Position of a drive within its set, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DriveIndex(pub u8);

@@ -15,7 +15,9 @@ use crate::record::Record;
 use crate::request::{ListAfter, ListEntry, ListPage, ListRequest, ListedSlot, PageFingerprint};
 use crate::tree::scan::{Scan, Step, successor_name};
 use crate::tree::{Row, Subject, Table};
-use crate::units::{Epoch, KEY_BYTES_MAX, Key, Keyspace, OperationId, Slot};
+use crate::units::{
+    Epoch, Incarnation, KEY_BYTES_MAX, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, Slot,
+};
 
 /// Keys that are looked at, for a page of `limit` entries.
 pub fn examined_keys_max(limit: u32) -> usize {
@@ -34,6 +36,8 @@ pub const PAGE_ENTRIES_MAX: u32 = 2_000;
 pub struct ListPageBuilder<'a> {
     request: &'a ListRequest,
     limit: u32,
+    /// Whether the request names one key of every bucket.
+    spans_buckets: bool,
     /// `None` where only the fingerprint is wanted.
     entries: Option<Vec<ListEntry>>,
     hash: SipHasher13,
@@ -55,6 +59,7 @@ impl<'a> ListPageBuilder<'a> {
         Self {
             request,
             limit: request.limit.clamp(1, PAGE_ENTRIES_MAX),
+            spans_buckets: request.prefix.bucket() == Incarnation::ANY,
             entries: None,
             hash: SipHasher13::new(),
             hashed: Vec::new(),
@@ -73,6 +78,11 @@ impl<'a> ListPageBuilder<'a> {
             ListAfter::Key(key) => successor_name(key.as_bytes()),
             ListAfter::Prefix(group) => behind_all(group.as_bytes()),
         });
+        if self.spans_buckets {
+            let first = Subject::from(self.key_in(Incarnation(1)).as_bytes());
+            let from = first.max(from.unwrap_or_default());
+            return Scan::of(&[Table::Keys], &from).within(&prefix[..1]).skipping_deleted();
+        }
         Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default()))
             .within(prefix)
             .skipping_deleted()
@@ -89,6 +99,9 @@ impl<'a> ListPageBuilder<'a> {
         };
         let request = self.request;
         self.looked_at += 1;
+        if self.spans_buckets && row.name().get(KEY_PREFIX_BYTES..) != Some(request.prefix.name()) {
+            return Ok(self.skip_other_name(key_of(row)?));
+        }
         let mut group =
             group_bytes(row.name(), request.prefix.as_bytes().len(), request.delimiter.as_deref());
         if self.entries.is_none()
@@ -115,6 +128,24 @@ impl<'a> ListPageBuilder<'a> {
             return Ok(Step::Stop);
         }
         Ok(group.map_or(Step::Next, |bytes| Step::Seek(behind_all(&row.name()[..bytes]))))
+    }
+
+    /// The requested name in `bucket`.
+    fn key_in(&self, bucket: Incarnation) -> Key {
+        Key::new(self.request.prefix.space(), bucket, self.request.prefix.name())
+    }
+
+    /// Seeks from `key` to the next key that can have the requested name.
+    fn skip_other_name(&mut self, key: Key) -> Step {
+        if key.bucket() >= Incarnation::ANY {
+            return Step::Stop;
+        }
+        if self.looked_at >= examined_keys_max(self.limit) {
+            self.next = Some(ListAfter::Key(key));
+            return Step::Stop;
+        }
+        let is_past = key.name() > self.request.prefix.name();
+        Step::Seek(self.key_in(Incarnation(key.bucket().0 + u64::from(is_past))).as_bytes().into())
     }
 
     /// Takes an entry into the fingerprint: of each slot its number, whether it is certified, and its operation.

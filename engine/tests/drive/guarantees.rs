@@ -259,6 +259,41 @@ fn a_listing_passes_over_groups_and_tombstones() {
     });
 }
 
+#[test]
+fn a_listing_takes_one_name_from_every_bucket() {
+    let disk = formatted_disk(15);
+    with_drive(&disk, 1, |drive, _| async move {
+        let of = |space, bucket, name: &str| Key::new(space, Incarnation(bucket), name.as_bytes());
+        let system = |bucket, name| of(Keyspace::System, bucket, name);
+        let wanted = [system(1, "policy"), system(2, "policy"), system(9, "policy")];
+        let others = [
+            system(0, "policy"),
+            system(2, "cors"),
+            system(2, "policy-2"),
+            system(3, "tagging"),
+            system(u64::MAX, "webhook/1"),
+            of(Keyspace::Objects, 1, "policy"),
+        ];
+        for (id, key) in (1..).zip(wanted.iter().chain(&others)) {
+            drive.handle(request(key, Slot::first(0), None, Kind::Data, id)).await;
+        }
+        for limit in [1, 2, 10] {
+            let prefix = system(Incarnation::ANY.0, "policy");
+            let (mut request, mut found) = (ListRequest { prefix, ..list_all(limit) }, Vec::new());
+            loop {
+                let reply = drive.handle(Request::List(request.clone())).await;
+                let Reply::Listed(page) = reply else { panic!("{reply:?}") };
+                found.extend(page.entries.into_iter().map(|entry| entry.key));
+                request.after = page.fingerprint.next;
+                if request.after.is_none() {
+                    break;
+                }
+            }
+            assert_eq!(found, wanted);
+        }
+    });
+}
+
 /// All pages of a listing: names, and common prefixes marked with a bar.
 async fn list(drive: &Rc<SimDrive>, mut request: ListRequest) -> Vec<String> {
     let mut found = Vec::new();

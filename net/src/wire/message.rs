@@ -55,6 +55,8 @@ pub const VERSION_BEACONS: u8 = 11;
 pub const VERSION_CHANGES: u8 = 11;
 /// From this version on, the owner of each erasure set sweeps a share of the tier references.
 pub const VERSION_SWEEP_SHARES: u8 = 11;
+/// From this version on, drives list one name in every bucket.
+pub const VERSION_ANY_BUCKET: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

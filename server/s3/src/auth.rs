@@ -6,6 +6,7 @@
 mod administrator;
 mod authorizer;
 mod bearer;
+mod bucket_access;
 mod bucket_controls;
 mod conditions;
 pub(crate) mod decision;

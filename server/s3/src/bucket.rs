@@ -30,7 +30,7 @@ use http::StatusCode;
 use http::header::{HeaderName, LOCATION};
 use http_body::Body;
 
-use crate::auth::{Authorized, Authorizer, PendingAuthorization, Requester, RequiredPermission};
+use crate::auth::{Authorized, Authorizer, PendingAuthorization, RequiredPermission};
 use crate::error::{Code, S3Error};
 use crate::events::Notifier;
 use crate::limits::timeouts::ConnectionWatchdog;
@@ -99,7 +99,10 @@ impl BucketApi {
         let limit = usize::try_from(limit).expect("small");
         let all = RequiredPermission::of_service(Action::ListAllMyBuckets);
         if let Err(refusal) = self.auth.check(&requester, &all).await {
-            buckets = self.visible(&mut requester, buckets, limit).await?;
+            let access =
+                self.auth.access_to_each(&mut requester, &Vec::from_iter(&buckets)).await?;
+            let mut access = access.into_iter();
+            buckets.retain(|_| access.next().is_some_and(|access| access.reads));
             // Users of a file have always been shown an empty list.
             let is_declared = !requester.follows_minio()
                 && requester.user().is_some_and(|user| self.auth.authenticator.is_reserved(user));
@@ -109,26 +112,6 @@ impl BucketApi {
             }
         }
         Ok(response::xml(bucket_list(self.time_format(), &buckets, limit, prefix)))
-    }
-
-    /// The first `limit` of `buckets` that the caller may list or locate, and one more if there is
-    /// one.
-    async fn visible(
-        &self,
-        requester: &mut Requester,
-        buckets: Vec<Bucket>,
-        limit: usize,
-    ) -> Result<Vec<Bucket>, S3Error> {
-        let mut visible = Vec::new();
-        for bucket in buckets {
-            if self.auth.may_see(requester, &bucket.name).await? {
-                visible.push(bucket);
-            }
-            if visible.len() > limit {
-                break;
-            }
-        }
-        Ok(visible)
     }
 
     pub async fn create_bucket<B: Body<Data = Bytes> + Unpin>(
@@ -178,8 +161,8 @@ impl BucketApi {
         let is_site = self.replication.is_site().await?;
         if let Err(error) = self.store.buckets().create_versioned(name, lock, is_site).await {
             // To a caller without access, the bucket belongs to another owner.
-            let is_others =
-                error == Error::BucketExists && !self.auth.may_see(&mut requester, name).await?;
+            let is_others = error == Error::BucketExists
+                && !self.auth.access(&mut requester, name).await?.reads;
             return Err(if is_others {
                 S3Error::of(Code::BucketAlreadyExists)
             } else {

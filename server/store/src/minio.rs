@@ -25,7 +25,6 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::handle::Handle;
 use crate::register::head::KeyRead;
 use crate::register::{RegisterState, Registers};
@@ -169,7 +168,7 @@ impl Minio {
     /// so does not inherit MinIO's files.
     pub fn incarnation(&self, bucket: &str) -> Incarnation {
         let id = derived_id(&[&self.state.sets.deployment().0.to_le_bytes(), bucket.as_bytes()]);
-        Incarnation((id as u64).clamp(1, EVENTS_INCARNATION.0 - 1))
+        Incarnation((id as u64).clamp(1, Incarnation::ANY.0 - 1))
     }
 
     /// Whether the bucket may have keys that are only in MinIO's files.

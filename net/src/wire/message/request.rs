@@ -13,7 +13,10 @@ use super::parts::{
     Ballot, Certificate, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, bytes, key, pack_key,
     record,
 };
-use super::{VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES, VERSION_STAGE_WHOLE};
+use super::{
+    VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES,
+    VERSION_STAGE_WHOLE,
+};
 use crate::wire::Malformed;
 
 #[derive(Archive, Serialize)]
@@ -333,6 +336,12 @@ impl Request {
             }
             From::DoubtShard { payload, key } => {
                 Self::DoubtShard { payload: payload.0, key: pack_key(&key) }
+            }
+            // An older drive would list nothing. The sender takes this reply for a failure.
+            From::List(list) | From::Fingerprint(list)
+                if version < VERSION_ANY_BUCKET && list.prefix.bucket() == Incarnation::ANY =>
+            {
+                Self::Status
             }
             From::List(list) => Self::List(list.into()),
             From::Fingerprint(list) => Self::Fingerprint(list.into()),

@@ -534,6 +534,16 @@ fn earlier_releases_are_asked_what_they_understand() {
     for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer, changes] {
         assert!(matches!(heard(10, request), Request::Holds { payloads } if payloads.is_empty()));
     }
+    let list = Request::List(ListRequest {
+        prefix: Key::new(Keyspace::System, Incarnation::ANY, b"policy"),
+        after: None,
+        delimiter: None,
+        markers: false,
+        forwarded: false,
+        limit: 1,
+    });
+    assert!(matches!(heard(10, list.clone()), Request::Status));
+    assert!(matches!(heard(11, list), Request::List(_)));
     let reopen = Request::ReopenBucket { incarnation, by: Some(by) };
     assert!(matches!(heard(2, reopen.clone()), Request::ReopenBucket { by: None, .. }));
     assert!(matches!(heard(3, reopen), Request::ReopenBucket { by: Some(OperationId(10)), .. }));

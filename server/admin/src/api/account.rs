@@ -62,8 +62,9 @@ impl AdminApi {
         used: Vec<(Bucket, Usage)>,
     ) -> Result<Value, S3Error> {
         let mut told = Vec::new();
-        for (bucket, usage) in used {
-            let access = self.auth.access(requester, &bucket.name).await?;
+        let buckets = Vec::from_iter(used.iter().map(|(bucket, _)| bucket));
+        let access = self.auth.access_to_each(requester, &buckets).await?;
+        for ((bucket, usage), access) in used.into_iter().zip(access) {
             if !access.reads && !access.writes {
                 continue;
             }

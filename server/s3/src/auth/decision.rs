@@ -37,18 +37,10 @@ pub struct Requester {
     pub(super) caller: Caller,
     pub(super) facts: ConditionValues,
     /// Of each bucket that the request names; `None` where it has none.
-    policies: BTreeMap<String, Option<Rc<Policy>>>,
+    pub(super) policies: BTreeMap<String, Option<Rc<Policy>>>,
     pub(super) dialect: Dialect,
     /// `None` for a POST upload, and outside the S3 API.
     pub(super) operation: Option<Operation>,
-}
-
-/// The caller's access to a bucket, as consoles show it.
-#[derive(Clone, Copy, Default)]
-pub struct Access {
-    /// List or locate it.
-    pub reads: bool,
-    pub writes: bool,
 }
 
 /// An authenticated request with its policies loaded. It is not authorized yet.
@@ -307,6 +299,11 @@ impl Requester {
         }
     }
 
+    /// Whether a permission is granted on an object that was read with these tags.
+    pub(crate) fn may_with_tags(&self, need: &RequiredPermission, tags: &Tags) -> bool {
+        self.judge(need, self.uses_existing_tags(need).then_some(tags)).is_ok()
+    }
+
     pub(super) fn refusal_of(&self, action: Action) -> S3Error {
         self.refusal(format!("Access denied: {action} is not allowed here."))
     }
@@ -327,19 +324,7 @@ impl Requester {
         self.operation != Some(Operation::GetObjectAttributes) || self.judge(&listing, None).is_ok()
     }
 
-    /// Whether it may list the topmost folders, as policies for home folders allow it.
-    fn may_list_top(&self, bucket: &str) -> bool {
-        self.may_list_with(bucket, &self.facts_of_top_listing())
-    }
-
-    fn facts_of_top_listing(&self) -> ConditionValues {
-        let mut facts = self.facts.clone();
-        facts.set_text(Name::Prefix, "");
-        facts.set_text(Name::Delimiter, "/");
-        facts
-    }
-
-    fn may_list_with(&self, bucket: &str, facts: &ConditionValues) -> bool {
+    pub(super) fn may_list_with(&self, bucket: &str, facts: &ConditionValues) -> bool {
         let question = AccessRequest {
             caller: &self.caller,
             action: Action::ListBucket,
@@ -464,44 +449,6 @@ impl Authorizer {
         absent.filter(is_absence).map(S3Error::from)
     }
 
-    /// Whether a bucket is visible to a caller who may not list all buckets.
-    pub(crate) async fn may_see(
-        &self,
-        requester: &mut Requester,
-        bucket: &str,
-    ) -> Result<bool, S3Error> {
-        Ok(self.access(requester, bucket).await?.reads)
-    }
-
-    /// Summarizes the caller's read and write access to a bucket.
-    pub async fn access(&self, requester: &mut Requester, bucket: &str) -> Result<Access, S3Error> {
-        if requester.is_root() {
-            return Ok(Access { reads: true, writes: true });
-        }
-        match self.add_policy(requester, bucket).await {
-            Ok(()) => {}
-            Err(failure) if failure.code == Code::NoSuchBucket => return Ok(Access::default()),
-            Err(failure) => return Err(failure),
-        }
-        let may = |need: &RequiredPermission| requester.judge(need, None).is_ok();
-        let location = RequiredPermission::of_bucket(Action::GetBucketLocation, bucket);
-        let reads = requester.may_list_top(bucket)
-            || match requester.follows_minio() {
-                // MinIO decides this action with the prefix and delimiter of that listing too.
-                true => requester
-                    .with_facts(requester.facts_of_top_listing())
-                    .judge(&location, None)
-                    .is_ok(),
-                false => {
-                    may(&RequiredPermission::of_bucket(Action::ListBucket, bucket))
-                        || may(&location)
-                }
-            };
-        let writes = may(&RequiredPermission::of_object(Action::PutObject, bucket, b""));
-        requester.policies.clear();
-        Ok(Access { reads, writes })
-    }
-
     /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
     pub(super) async fn add_policy_if_any(
         &self,
@@ -514,7 +461,11 @@ impl Authorizer {
         }
     }
 
-    async fn add_policy(&self, requester: &mut Requester, bucket: &str) -> Result<(), S3Error> {
+    pub(super) async fn add_policy(
+        &self,
+        requester: &mut Requester,
+        bucket: &str,
+    ) -> Result<(), S3Error> {
         if requester.policies.contains_key(bucket) {
             return Ok(());
         }

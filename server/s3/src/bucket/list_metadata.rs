@@ -11,7 +11,6 @@ use basalt_wire::xml::Writer;
 
 use super::BucketApi;
 use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};
-use crate::error::S3Error;
 use crate::protocol::attributes::{MINIO_USER_PREFIX, storage_class_name};
 use crate::protocol::encryption::{AES, ALGORITHM, CONTEXT, CUSTOMER, KEY_ARN, KEY_ID, KMS};
 use crate::protocol::lock;
@@ -34,9 +33,9 @@ impl BucketApi {
         request: &Request,
         requester: &Requester,
         objects: impl Iterator<Item = (&'a ListedObject, Option<String>)>,
-    ) -> Result<Vec<ListedMetadata>, S3Error> {
+    ) -> Vec<ListedMetadata> {
         if request.parameter("metadata") != Some("true") {
-            return Ok(Vec::new());
+            return Vec::new();
         }
         let mut extras = Vec::new();
         for (object, version) in objects {
@@ -55,15 +54,15 @@ impl BucketApi {
                     version.as_deref(),
                 )
             };
-            if self.auth.check(requester, &need(GET)).await.is_err() {
+            if !requester.may_with_tags(&need(GET), &tags) {
                 metadata.clear();
             }
-            if self.auth.check(requester, &need(GET_TAGS)).await.is_err() {
+            if !requester.may_with_tags(&need(GET_TAGS), &tags) {
                 tags.clear();
             }
             extras.push(ListedMetadata { metadata, tags });
         }
-        Ok(extras)
+        extras
     }
 }
 

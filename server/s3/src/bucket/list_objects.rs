@@ -87,7 +87,7 @@ impl BucketApi {
             Listed::Object(object) => Some((object, None)),
             Listed::CommonPrefix(_) => None,
         });
-        let extras = self.extras(page.request, requester, objects).await?;
+        let extras = self.extras(page.request, requester, objects).await;
         Ok(response::xml(page.document(&listing, &extras, self.time_format())))
     }
 }

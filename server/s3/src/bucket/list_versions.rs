@@ -53,7 +53,7 @@ impl BucketApi {
             ListedVersion::Version { object, name, .. } => Some((object, Some(name.to_string()))),
             ListedVersion::CommonPrefix(_) => None,
         });
-        let extras = self.extras(request, &authorized.requester(), objects).await?;
+        let extras = self.extras(request, &authorized.requester(), objects).await;
         Ok(response::xml(page.document(&listing, &extras)))
     }
 }

@@ -5,10 +5,12 @@
 //! or the deletion of its bucket, is acknowledged only after those caches have expired.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::cross_set::Expected;
+use basalt_net::wire::message::VERSION_ANY_BUCKET;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, try_join_all};
@@ -17,8 +19,8 @@ use super::Buckets;
 use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::restriction::{Edit, Restriction};
-use crate::register::cluster::{Consistency, Content, Restrictions};
-use crate::register::range::Range;
+use crate::register::cluster::{Consistency, Content, RecordScan, Restrictions};
+use crate::register::range::{LOOKUPS_IN_FLIGHT, Range};
 use crate::register::write::Write;
 use crate::sets::Feature;
 use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
@@ -85,6 +87,52 @@ impl Buckets {
         })
     }
 
+    /// Passes the policy of every bucket that has one to `visit`, possibly also those of deleted
+    /// buckets. Fails while a node runs a release that cannot list them.
+    pub fn visit_policies<'a>(
+        &'a self,
+        visit: &'a mut dyn FnMut(Incarnation, Bytes),
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if !self.sets().connected_peers_support(VERSION_ANY_BUCKET) {
+                return Err(Error::NotUpgraded { what: "listing all bucket policies" });
+            }
+            let records = &self.values().records();
+            let restrictions = records.restrictions().await?;
+            let prefix = setting_key(Incarnation::ANY, POLICY);
+            let mut scan = RecordScan::new(prefix, Consistency::Acknowledged);
+            loop {
+                let mut loads = Vec::new();
+                while loads.len() < LOOKUPS_IN_FLIGHT
+                    && let Some((key, read)) = scan.next(records).await?
+                {
+                    loads.push(async move {
+                        let loaded = records.load_value(&key, read).await;
+                        loaded.map(|(_, value)| (key.bucket(), value))
+                    });
+                }
+                if loads.is_empty() {
+                    return Ok(());
+                }
+                for (bucket, value) in try_join_all(loads).await? {
+                    if let Some(policy) = restrictions.apply(bucket, POLICY, value) {
+                        visit(bucket, policy);
+                    }
+                }
+                self.runtime().sleep(Duration::ZERO).await;
+            }
+        })
+    }
+
+    /// A short policy is stored in its record, so that a listing returns it. Release 0.1.0 reads only payloads.
+    fn content_of(&self, name: &str, value: Bytes) -> Content {
+        let records = self.values().records();
+        match name == POLICY && self.sets().supports(Feature::CACHED_SETTINGS) {
+            true => records.content_by_size(value),
+            false => Content { is_payload: true, ..records.content(value) },
+        }
+    }
+
     /// Stores a bucket setting; `None` removes it.
     pub fn set_setting<'a>(
         &'a self,
@@ -98,7 +146,7 @@ impl Buckets {
             if name == POLICY {
                 records.finish_restrictions_of(key.bucket(), name).await?;
             }
-            let content = value.map(|value| Content { is_payload: true, ..records.content(value) });
+            let content = value.map(|value| self.content_of(name, value));
             records.write(&key, Expected::Anything, content).await?;
             self.await_cache_expiry(key.bucket(), &[name]).await;
             Ok(())
@@ -111,8 +159,7 @@ impl Buckets {
         bucket: Incarnation,
         policy: Bytes,
     ) -> Result<()> {
-        let records = self.values().records();
-        let content = Content { is_payload: true, ..records.content(policy) };
+        let (records, content) = (self.values().records(), self.content_of(POLICY, policy));
         records
             .write(&setting_key(bucket, POLICY), Expected::Anything, Some(content))
             .await
