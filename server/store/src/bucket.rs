@@ -26,7 +26,7 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, OperationId};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 
 use crate::api::ListVersions;
 use crate::api::bucket_config::{Lock, RulesRevision};
@@ -34,7 +34,6 @@ use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{State, Value};
-use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
 use crate::list::{Lister, ListerState};
@@ -276,7 +275,7 @@ impl Buckets {
             }
             // Never 0 (the system's own), and ordered by nothing: two lives never share one.
             let incarnation =
-                Incarnation(self.runtime().random_u64().clamp(1, EVENTS_INCARNATION.0 - 1));
+                Incarnation(self.runtime().random_u64().clamp(1, Incarnation::ANY.0 - 1));
             let created_ms = self.runtime().wall().0;
             let (state, exempt, quota_bytes, rules) =
                 (State::Open, VersioningExclusions::default(), None, None);
@@ -404,11 +403,10 @@ impl Buckets {
     }
 
     async fn close_on_quorums(&self, incarnation: Incarnation) -> Result<()> {
-        for set in self.sets().indexes() {
-            let close = Request::CloseBucket { incarnation };
-            self.sets().on_quorum(set, self.sets().all_drives(set), &close).await?;
-        }
-        Ok(())
+        let (sets, close) = (self.sets(), Request::CloseBucket { incarnation });
+        let closings = sets.indexes().map(|set| sets.on_quorum(set, sets.all_drives(set), &close));
+        // After a failure the caller reopens the bucket, so no closing may still be in flight.
+        join_all(closings).await.into_iter().try_for_each(|closed| closed.map(drop))
     }
 
     /// Whether there is no version of anything in the incarnation, on any set.
@@ -429,12 +427,14 @@ impl Buckets {
                 return Ok(listing.entries.is_empty() && unreadable.count() == 0);
             }
             let scan = async || {
-                for set in self.sets().indexes() {
-                    if self.lister().has_versions(set, incarnation).await? {
-                        return Ok(false);
-                    }
+                let (lister, mut sets) = (self.lister(), self.sets().indexes());
+                // The first set suffices for most buckets that are in use.
+                let first = sets.next().expect("a deployment has an erasure set");
+                if lister.has_versions(first, incarnation).await? {
+                    return Ok(false);
                 }
-                Ok(true)
+                let others = sets.map(|set| lister.has_versions(set, incarnation));
+                Ok(!try_join_all(others).await?.contains(&true))
             };
             self.registers().with_stable_assignment(scan).await
         })

@@ -10,6 +10,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::{StreamExt, stream};
 
 use super::Buckets;
 use crate::api::Bucket;
@@ -20,6 +21,8 @@ use crate::sets::query::STEP_DEADLINE;
 /// Buckets per page of a drive's usage report.
 const PAGE_BUCKETS: u32 = 1000;
 const DRIVES_ASKED: usize = 3;
+/// Bounds the memory for reports of many buckets.
+const SETS_AT_ONCE: usize = 16;
 
 type Page = (Vec<(Incarnation, Usage)>, bool);
 
@@ -29,8 +32,10 @@ impl Buckets {
         Box::pin(async move {
             let buckets = self.registers().read_buckets(Consistency::Acknowledged).await?;
             let mut usages = BTreeMap::<Incarnation, Usage>::new();
-            for set in self.sets().indexes() {
-                for (bucket, usage) in self.usage_of_set(set).await? {
+            let reports = stream::iter(self.sets().indexes()).map(|set| self.usage_of_set(set));
+            let mut reports = reports.buffered(SETS_AT_ONCE);
+            while let Some(report) = reports.next().await {
+                for (bucket, usage) in report? {
                     let sum = usages.entry(bucket).or_default();
                     *sum = sum.plus(usage);
                 }

@@ -94,7 +94,8 @@ impl Lister {
 
     /// Whether there is a version of anything in the incarnation on that set.
     pub async fn has_versions(&self, set: SetIndex, incarnation: Incarnation) -> Result<bool> {
-        let mut walk = Walk::over(set, Key::new(Keyspace::Objects, incarnation, b""), None, 1000);
+        let mut walk = Walk::over(set, Key::new(Keyspace::Objects, incarnation, b""), None, 1000)
+            .starting_small();
         let this = &self.for_records();
         while let Some(entry) = walk.next(this).await? {
             let Entry::Forwarded(key) = entry else { return Ok(true) };

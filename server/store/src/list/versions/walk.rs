@@ -154,6 +154,11 @@ impl Walk {
         }
     }
 
+    /// For a caller that probably needs only the first entries.
+    pub(super) fn starting_small(self) -> Self {
+        Self { heads: self.heads.starting_small(), expected: 8, ..self }
+    }
+
     pub(super) async fn begin(
         lister: &Lister,
         set: SetIndex,
@@ -166,10 +171,9 @@ impl Walk {
             VersionsFrom::Key(name) | VersionsFrom::Version(name, _) => ListAfter::Key(key(name)),
             VersionsFrom::Prefix(name) => ListAfter::Prefix(key(name)),
         });
-        let mut walk = Self::over(set, key(&list.prefix), after, list.limit);
+        let mut walk = Self::over(set, key(&list.prefix), after, list.limit).starting_small();
         walk.delimiter = list.delimiter.clone();
         walk.heads = walk.heads.grouped_by(list.delimiter.clone()).skipping_failures(skip_log);
-        walk.heads = walk.heads.starting_small();
         walk.skip_log = skip_log.cloned();
         if let Some(VersionsFrom::Version(name, version)) = &list.after
             && lister.registers().place(&list.bucket, name).set == set
