@@ -13,7 +13,7 @@ use basalt_engine::drive::{Drive, FormatOptions};
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime, SimStorage, Simulation, WallSkew};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{
@@ -51,6 +51,12 @@ pub struct TestMailbox {
     pub pages: Rc<Cell<usize>>,
     /// The number of requests sent to each set.
     pub requests: Rc<RefCell<BTreeMap<SetIndex, usize>>>,
+    /// A fixed delay of every request.
+    pub latency: Rc<Cell<Duration>>,
+    /// When each round of requests began. Requests that are sent less than `latency` later belong to it.
+    pub rounds: Rc<RefCell<Vec<Moment>>>,
+    /// The entries of all pages that drives have returned.
+    pub listed: Rc<Cell<usize>>,
 }
 
 impl Store {
@@ -76,6 +82,11 @@ impl Mailbox for TestMailbox {
     fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (sender, replies) = Replies::expect(requests.len());
         *self.requests.borrow_mut().entry(set).or_default() += requests.len();
+        let (now, latency) = (self.runtime.now(), self.latency.get());
+        let has_ended = |round: &Moment| now.since(*round) >= latency;
+        if latency > Duration::ZERO && self.rounds.borrow().last().is_none_or(has_ended) {
+            self.rounds.borrow_mut().push(now);
+        }
         for (index, request) in requests {
             let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
             if matches!(&request, Request::List(list) if list.prefix.name() != RESTRICTIONS.as_bytes())
@@ -86,9 +97,12 @@ impl Mailbox for TestMailbox {
             let is_corrupt = self.has_corrupt_shards.get();
             let is_off = self.off.borrow().contains(&number);
             let is_wrong = self.wrong.get() == Some(number);
-            let sender = sender.clone();
+            let (sender, listed) = (sender.clone(), Rc::clone(&self.listed));
             let (runtime, way) = (self.runtime.clone(), self.way.get());
             self.runtime.spawn(async move {
+                if latency > Duration::ZERO {
+                    runtime.sleep(latency).await;
+                }
                 if way > Duration::ZERO {
                     runtime.sleep(runtime.delay(Duration::ZERO..way)).await;
                 }
@@ -112,6 +126,9 @@ impl Mailbox for TestMailbox {
                     }
                     reply => reply,
                 };
+                if let Reply::Listed(page) = &reply {
+                    listed.update(|listed| listed + page.entries.len());
+                }
                 sender.send(index, reply);
             });
         }
@@ -228,6 +245,9 @@ impl TestStore {
             way: Rc::default(),
             pages: Rc::default(),
             requests: Rc::default(),
+            latency: Rc::default(),
+            rounds: Rc::default(),
+            listed: Rc::default(),
         };
         let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
         let deployment = Deployment {

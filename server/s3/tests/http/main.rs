@@ -19,6 +19,7 @@ mod multipart;
 mod operations;
 mod post;
 mod renewals;
+mod scale;
 mod sigv2;
 mod tagging;
 mod tarball;
