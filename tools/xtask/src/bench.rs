@@ -20,6 +20,7 @@ mod patterns;
 mod profile;
 mod program;
 mod rebuild;
+mod scale;
 mod slow_clients;
 mod space;
 mod start;
@@ -75,8 +76,8 @@ pub(crate) struct Options {
     /// index [default: 250000, short: 300]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
-    /// Instead, measure requests, memory and a restart at each of these object counts on four
-    /// drives (with --nodes: on four nodes), and the remaining usage after deleting all objects
+    /// Instead, measure requests, memory, a restart and the healing of a drive at each of these
+    /// object counts on four drives (with --nodes: on four nodes), then delete and purge all objects
     #[arg(long, value_name = "N", value_delimiter = ',', group = "crowd")]
     objects: Vec<u64>,
     /// Instead, measure the space that objects of several sizes use on four drives, before and
@@ -133,6 +134,10 @@ pub(crate) struct Options {
     /// With --memory-limit: create the cgroups in this one [default: that of this process]
     #[arg(long, value_name = "DIRECTORY", requires = "memory_limit")]
     cgroup: Option<PathBuf>,
+    /// Instead, measure the costs that could grow with sets, nodes or buckets [default: all parts]
+    #[arg(long, value_name = "PART", value_delimiter = ',', num_args = 0.., group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "crowd"])]
+    scale: Option<Vec<scale::Part>>,
     /// Instead, measure how fast a replacement drive heals
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile"])]
@@ -204,6 +209,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { overwrites: true, .. } => overwrites::run,
         Options { nodes: true, .. } => cluster::run,
         Options { patterns: Some(_), .. } => patterns::run,
+        Options { scale: Some(_), .. } => scale::run,
         Options { rebuild: true, .. } => rebuild::run,
         Options { healing: true, .. } => healing::run,
         Options { conversion: true, .. } => conversion::run,

@@ -91,6 +91,8 @@ enum Phase {
     Mounts,
     /// Nodes are killed, frozen and cut off, and their drives destroyed
     Faults,
+    /// The same faults, one of each kind by default, in 32 nodes with four erasure sets
+    Scale,
     /// Eight nodes with a drive each lose nodes down to the quorums and below
     Quorum,
     /// Two clusters on one machine, and nodes that do not belong to theirs
@@ -208,6 +210,7 @@ fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
         Phase::Restart,
         Phase::Soak,
         Phase::Faults,
+        Phase::Scale,
     ] {
         if !options.includes(phase) {
             continue;
@@ -225,9 +228,26 @@ fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
             Phase::Quorum => quorum::run(program, folder, seed),
             Phase::Neighbours => neighbours::run(program, folder, seed),
             Phase::Layouts => layouts::run(program, folder, seed, options.short),
+            Phase::Scale => faults::run(
+                program,
+                folder,
+                faults::MANY_NODES,
+                seed,
+                true,
+                options.cycles,
+                &options.fault,
+            ),
             _ => {
                 let (short, cycles) = (options.short, options.cycles);
-                faults::run(program, folder, seed, short, cycles, &options.fault)
+                faults::run(
+                    program,
+                    folder,
+                    faults::FOUR_NODES,
+                    seed,
+                    short,
+                    cycles,
+                    &options.fault,
+                )
             }
         })?;
     }

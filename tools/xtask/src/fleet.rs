@@ -20,7 +20,7 @@ const PROBE_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct Shape {
     pub(crate) nodes: usize,
     pub(crate) drives: usize,
-    /// Drives of the one set that can be lost.
+    /// Drives of each set that can be lost.
     pub(crate) parity: usize,
 }
 

@@ -79,7 +79,7 @@ enum Task {
     /// Create drive images with a released server, which later releases must read
     Images(images::Options),
     /// Measure throughput, latency and server CPU, compared with the raw volume
-    Bench(bench::Options),
+    Bench(Box<bench::Options>),
     /// Make the Debian package, the rpm and archives, with checksums and the list of dependencies
     Package(package::Options),
     /// Run a command under a seccomp filter that forbids io_uring, as in a container

@@ -105,6 +105,11 @@ impl Client {
         self.signer = Signer::new(credentials.clone(), None);
     }
 
+    /// Signs later requests for another service than `s3`, such as `sts`.
+    pub fn sign_for(&mut self, service: &'static str) {
+        self.signer.set_service(service);
+    }
+
     /// Speaks TLS, to a server that this authority vouches for.
     pub fn trusting(self, trust: Trust) -> Self {
         Self { connection: self.connection.trusting(trust), ..self }

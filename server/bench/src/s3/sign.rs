@@ -27,6 +27,7 @@ impl fmt::Debug for Credentials {
 pub(crate) struct Signer {
     credentials: Credentials,
     region: String,
+    service: &'static str,
     day: String,
     day_key: [u8; 32],
 }
@@ -55,14 +56,20 @@ pub(crate) struct Signature {
 impl Signer {
     pub(crate) fn new(credentials: Credentials, region: Option<&str>) -> Self {
         let region = region.unwrap_or(DEFAULT_REGION).to_owned();
-        Self { credentials, region, day: String::new(), day_key: [0; 32] }
+        Self { credentials, region, service: "s3", day: String::new(), day_key: [0; 32] }
+    }
+
+    pub(crate) fn set_service(&mut self, service: &'static str) {
+        if std::mem::replace(&mut self.service, service) != service {
+            self.day.clear();
+        }
     }
 
     pub(crate) fn sign(&mut self, request: &Signed<'_>, now: OffsetDateTime) -> Signature {
         let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
         let date = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
         if self.day != day {
-            self.day_key = derive_key(&self.credentials.secret, &day, &self.region);
+            self.day_key = derive_key(&self.credentials.secret, &day, &self.region, self.service);
             self.day.clone_from(&day);
         }
         let Signed { method, path, query, host, payload_hash, headers } = request;
@@ -80,7 +87,7 @@ impl Signer {
             let _infallible = writeln!(canonical, "{name}:{value}");
         }
         let _infallible = write!(canonical, "\n{names}\n{payload_hash}");
-        let scope = format!("{day}/{}/s3/aws4_request", self.region);
+        let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
         let digest = sha256_hex(canonical.as_bytes());
         let to_sign = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}");
         let signature = hex(&hmac(&self.day_key, to_sign.as_bytes()));
@@ -93,9 +100,9 @@ impl Signer {
     }
 }
 
-fn derive_key(secret: &str, day: &str, region: &str) -> [u8; 32] {
+fn derive_key(secret: &str, day: &str, region: &str, service: &str) -> [u8; 32] {
     let mut key = hmac(format!("AWS4{secret}").as_bytes(), day.as_bytes());
-    for part in [region, "s3", "aws4_request"] {
+    for part in [region, service, "aws4_request"] {
         key = hmac(&key, part.as_bytes());
     }
     key
@@ -134,7 +141,10 @@ mod tests {
             key = hmac(&key, part.as_bytes());
         }
         assert_eq!(hex(&key), "c4afb1cc5771d871763a393e44b703571b55cc28424d1a5e86da6ed3c154a4b9");
-        assert_ne!(derive_key(secret, "20150830", "r"), derive_key(secret, "20150831", "r"));
+        assert_ne!(
+            derive_key(secret, "20150830", "r", "s3"),
+            derive_key(secret, "20150831", "r", "s3")
+        );
     }
 
     #[test]

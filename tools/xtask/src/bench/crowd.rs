@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use super::deployment::{Deployment, metrics, plan};
 use super::load::Measured;
 use super::work::BUCKET;
-use crate::chaos::sum_of;
+use crate::chaos::{remove, sum_of};
 use crate::s3::{Client, Request, text_of};
 use crate::server::Layout;
 use crate::{proc, random};
@@ -28,6 +28,7 @@ pub(super) const DRIVES: usize = 4;
 const DELETERS: usize = 4;
 const DELETED_AT_ONCE: u64 = 1000;
 const START_LIMIT: Duration = Duration::from_secs(1800);
+const HEAL_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 /// Nodes look at their drives every second.
 const LOOK: Duration = Duration::from_secs(2);
@@ -42,6 +43,20 @@ pub(super) struct Crowd {
     troubles: Mutex<BTreeMap<String, u64>>,
     /// By processes that have ended.
     fenced: usize,
+    /// The drives that were taken offline on purpose.
+    replaced: AtomicUsize,
+}
+
+/// The rate of a step, and the servers' CPU time for each object.
+pub(super) struct Cost {
+    pub(super) per_second: f64,
+    pub(super) cpu_us: f64,
+}
+
+impl Cost {
+    pub(super) fn of(measured: &Measured) -> Self {
+        Self { per_second: measured.load.per_second(), cpu_us: measured.server_cpu * 1e6 }
+    }
 }
 
 pub(super) fn name(number: u64) -> String {
@@ -57,7 +72,7 @@ impl Crowd {
         }
         let mut nodes = Deployment::start(fleet)?;
         nodes.target.addresses = nodes.fleet.launches.iter().map(|launch| launch.address).collect();
-        Ok(Self { nodes, troubles: Mutex::default(), fenced: 0 })
+        Ok(Self { nodes, troubles: Mutex::default(), fenced: 0, replaced: AtomicUsize::new(0) })
     }
 
     pub(super) fn kill(&mut self) -> Result<()> {
@@ -125,6 +140,7 @@ impl Crowd {
     pub(super) fn check(&self) -> Result<String> {
         let (troubles, fenced) =
             (self.troubles.lock().expect("counting does not panic"), self.fenced());
+        let fenced = fenced - self.replaced.load(Ordering::Relaxed);
         let wrong: u64 = troubles.values().sum();
         let told = format!("{wrong} answers not 200 or wrong, {fenced} drives fenced");
         ensure!(wrong == 0 && fenced == 0, "{told}: {troubles:?}");
@@ -163,6 +179,49 @@ impl Crowd {
         self.load(numbers, CONNECTIONS, |client, number| {
             self.ask(client, &Request::new("PUT", BUCKET, &name(number)).body(body)).map(drop)
         })
+    }
+
+    /// Runs a step that handles this many objects.
+    pub(super) fn cost_of(&self, objects: u64, step: impl FnOnce() -> Result<()>) -> Result<Cost> {
+        let pids = self.nodes.target.pids.iter().copied();
+        let cpu = || pids.clone().map(proc::cpu_seconds).sum::<Result<f64>>();
+        let (before, start, objects) = (cpu()?, Instant::now(), objects as f64);
+        step()?;
+        let per_second = objects / start.elapsed().as_secs_f64();
+        Ok(Cost { per_second, cpu_us: (cpu()? - before) * 1e6 / objects })
+    }
+
+    /// Lists the whole bucket, which must have `count` keys in ascending order.
+    pub(super) fn list_all(&self, count: u64) -> Result<()> {
+        let (mut client, mut token) = (self.nodes.target.client(), None);
+        let (mut listed, mut last) = (0, String::new());
+        loop {
+            let page = client.list_page(BUCKET, token.as_deref())?;
+            for key in text_of(&page, "Key") {
+                ensure!(key > last, "{key} is listed after {last}");
+                (listed, last) = (listed + 1, key);
+            }
+            token = text_of(&page, "NextContinuationToken").pop();
+            if token.is_none() {
+                ensure!(listed == count, "{listed} of {count} objects are listed");
+                return Ok(());
+            }
+        }
+    }
+
+    /// Replaces the first drive by an empty one, and waits until it has all keys again.
+    pub(super) fn replace_drive(&self) -> Result<()> {
+        let (server, drive) = (self.nodes.fleet.server(0), self.nodes.fleet.drive(0, 0));
+        let (mark, keys) = (server.log_mark(), self.keys()?);
+        remove(&drive)?;
+        server.await_line(mark, &["drive fenced"], START_LIMIT)?;
+        self.replaced.fetch_add(1, Ordering::Relaxed);
+        fs::create_dir(&drive).context("replacing a drive")?;
+        server.await_line(mark, &["drive healed"], HEAL_LIMIT)?;
+        self.settle()?;
+        let missing = keys - self.keys()?;
+        ensure!(missing <= OWN_KEYS * DRIVES as f64, "the healed drive lacks {missing} keys");
+        Ok(())
     }
 
     /// Deletes the first so many objects.

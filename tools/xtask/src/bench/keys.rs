@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::crowd::{CONNECTIONS, Crowd, DRIVES, name};
+use super::crowd::{CONNECTIONS, Cost, Crowd, DRIVES, name};
 use super::load::Measured;
 use super::work::BUCKET;
 use super::{MIB, Options};
@@ -14,7 +14,7 @@ use crate::s3::{Request, text_of};
 use crate::verdict::Verdict;
 use crate::{proc, random};
 
-const BYTES: usize = 1 << 10;
+const BYTES: usize = 100;
 const LISTERS: usize = 4;
 const HEAD: &str = "| objects | request | a second | us of CPU | p99.9, ms | longest, ms |\n|---:|---|---:|---:|---:|---:|\n";
 
@@ -27,6 +27,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let at_first = when_empty(&crowd, "at the start")?;
     let (keys_before, body) = (crowd.keys()?, random::bytes(1, BYTES));
     let (mut verdict, mut table, mut count) = (Verdict::default(), HEAD.to_owned(), 0);
+    let mut costs = Vec::new();
     for &next in &options.objects {
         println!("\nup to {next} objects");
         let put = crowd.put(count..next, &body)?;
@@ -40,12 +41,29 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         print!("{HEAD}{rows}");
         table += &rows;
         verdict.check(&format!("memory, reading {count}"), memory(&crowd));
+        costs.push((count, "write", Cost::of(&put)));
+        costs.push((count, "list", crowd.cost_of(count, || crowd.list_all(count))?));
+        costs.push((count, "heal a drive", crowd.cost_of(count, || crowd.replace_drive())?));
+        verdict.check(&format!("memory, healing {count}"), memory(&crowd));
         verdict.check(&format!("answers up to {count}"), crowd.check());
     }
     println!("\ndeleting all of them");
-    table += &row(count, "DELETE of 1,000", &crowd.delete(count)?);
-    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds));
-    println!("\n{table}");
+    let delete =
+        || crowd.delete(count).map(|deleted| table += &row(count, "DELETE of 1,000", &deleted));
+    costs.push((count, "delete", crowd.cost_of(count, delete)?));
+    let (limit, mut purged) = (Duration::from_secs(options.purge_seconds), Ok(String::new()));
+    let purge = || {
+        purged = crowd.await_purge(keys_before, limit);
+        Ok(())
+    };
+    costs.push((count, "purge", crowd.cost_of(count, purge)?));
+    println!(
+        "\n{table}\n| objects | step | objects a second | us of CPU per object |\n|---:|---|---:|---:|"
+    );
+    for (count, step, Cost { per_second, cpu_us }) in costs {
+        println!("| {count} | {step} | {per_second:.0} | {cpu_us:.1} |");
+    }
+    println!();
     println!(
         "| | keys on drives | used, MiB | resident, MiB | listing, ms |\n|---|---:|---:|---:|---:|"
     );

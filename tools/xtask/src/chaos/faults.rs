@@ -1,4 +1,4 @@
-//! Injects a series of faults into four nodes of four drives each under load: one or all nodes
+//! Injects a series of faults into a cluster of 4 or 32 nodes under load: one or all nodes
 //! killed, a node frozen continuously or intermittently, a one-way or two-way partition, and a
 //! destroyed drive.
 //!
@@ -25,11 +25,13 @@ use crate::fleet::{Fleet, Shape};
 use crate::random::Random;
 use crate::verdict::Verdict;
 
-const SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
+pub(super) const FOUR_NODES: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
+/// Four erasure sets of 16 drives.
+pub(super) const MANY_NODES: Shape = Shape { nodes: 32, drives: 2, parity: 4 };
 const BUCKET: &str = "faults";
 const CHAINS_BUCKET: &str = "chains";
-/// The node and the drive that is on a device of its own, where there can be one.
-const SLOW: (usize, usize) = (0, SHAPE.drives - 1);
+/// The node whose last drive is on a device of its own, where there can be one.
+const SLOW_NODE: usize = 0;
 const KEYS: usize = 256;
 const WRITERS: usize = 8;
 const READERS: usize = 8;
@@ -99,6 +101,7 @@ struct Struck {
 pub(crate) fn run(
     program: &Path,
     folder: &Path,
+    shape: Shape,
     seed: u64,
     short: bool,
     cycles: Option<u32>,
@@ -109,19 +112,26 @@ pub(crate) fn run(
     let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
-        let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?
+        let mut fleet = Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?
             .with_both_backends(seed);
         // The slow drive alone has a file system of its own.
-        fleet.launches[SLOW.0].environment.push(("BASALT_CONFIRM", "mounts".to_owned()));
+        fleet.launches[SLOW_NODE].environment.push(("BASALT_CONFIRM", "mounts".to_owned()));
+        if shape == MANY_NODES {
+            for (node, launch) in fleet.launches.iter_mut().enumerate() {
+                launch.environment.push(("BASALT_MEMORY", "512MiB".to_owned()));
+                launch.environment.extend((node != 1).then(|| ("BASALT_CORES", "1".to_owned())));
+            }
+        }
         fleet.launches[1] = fleet.launches[1].clone().divided();
         let ways = fleet.launches.clone();
         let field =
             Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };
-        let device = Device::mount(&fleet.drive(SLOW.0, SLOW.1)).inspect_err(|error| {
-            println!(
-                "SKIPPED: a slow drive. It needs a loop device that can be throttled: {error:#}"
-            );
-        });
+        let device =
+            Device::mount(&fleet.drive(SLOW_NODE, shape.drives - 1)).inspect_err(|error| {
+                println!(
+                    "SKIPPED: a slow drive. It needs a loop device that can be throttled: {error:#}"
+                );
+            });
         let can_be = |fault: &Fault| match fault {
             Fault::SlowDrive => device.is_ok(),
             fault => !fault.needs_networks() || fleet.ground.can_be_cut(),
@@ -141,7 +151,7 @@ pub(crate) fn run(
         let storm = Storm { fleet, device, field, chains: &chains, random, short, seed };
         storm.run(faults, cycles, &mut verdict)
     })();
-    verdict.check(&format!("{SHAPE}: everything settles, and is read through every node"), ended);
+    verdict.check(&format!("{shape}: everything settles, and is read through every node"), ended);
     let tally = &register.tally;
     let (lost, wrong) = (total(&tally.lost), total(&tally.wrong));
     let line = format!(
@@ -153,7 +163,7 @@ pub(crate) fn run(
     println!("{line}");
     let sound = lost == 0 && wrong == 0 && total(&tally.acknowledged) > 0;
     let outcome = if sound { Ok(String::new()) } else { Err(anyhow::anyhow!(line)) };
-    verdict.check(&format!("{SHAPE}: nothing acknowledged lost, nothing wrong"), outcome);
+    verdict.check(&format!("{shape}: nothing acknowledged lost, nothing wrong"), outcome);
     verdict
 }
 
@@ -224,7 +234,7 @@ impl Storm<'_> {
         let gap = failures.longest_gap(ended, |way| !hit.contains(&way));
         ensure!(gap < GAP_LIMIT, "{what}: another node paused for {} ms", gap.as_millis());
         self.fleet.ensure_alive()?;
-        let through = cycle as usize % SHAPE.nodes;
+        let through = cycle as usize % self.fleet.shape.nodes;
         self.field.verify_through(through).with_context(|| format!("after {what}"))?;
         self.ensure_sound()?;
         Ok(format!(
@@ -331,7 +341,7 @@ fn strike(fleet: &mut Fleet, random: &mut Random, short: bool, fault: Fault) -> 
 /// One drive is slow for a while: slower than its node may put up with, or not.
 fn slow_down(fleet: &Fleet, device: &Device, random: &mut Random, short: bool) -> Result<Struck> {
     let slow = spell(random, if short { 10 } else { 30 });
-    let (node, drive) = SLOW;
+    let (node, drive) = (SLOW_NODE, fleet.shape.drives - 1);
     let server = fleet.server(node);
     let mark = server.log_mark();
     device.slow_down(server)?;
@@ -386,7 +396,9 @@ fn cut(
         }
     }
     thread::sleep(cut_for);
-    fleet.ground.heal()?;
+    for peer in fleet.nodes().filter(|peer| *peer != node) {
+        fleet.ground.reconnect(node, peer)?;
+    }
     let what = match fault {
         Fault::CutOut => format!("node {} is not heard", node + 1),
         Fault::CutIn => format!("node {} hears nothing", node + 1),
@@ -400,7 +412,7 @@ fn cut(
 
 fn destroy(fleet: &Fleet, random: &mut Random, fault: Fault, node: usize) -> Result<Struck> {
     // Where a device is mounted nothing can be removed.
-    let drives = if node == SLOW.0 { SLOW.1 } else { fleet.shape.drives };
+    let drives = fleet.shape.drives - usize::from(node == SLOW_NODE);
     let drive = random.index(drives);
     let path = fleet.drive(node, drive);
     let shown = path.to_string_lossy();

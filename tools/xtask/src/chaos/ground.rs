@@ -31,7 +31,7 @@ const BRIDGE_HARDWARE: &str = "02:00:00:00:00:fe";
 const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 const PORT: u16 = 9000;
 /// More than any layout has.
-const NODES_MAX: usize = 16;
+const NODES_MAX: usize = 32;
 
 #[derive(Debug)]
 pub(crate) enum Ground {
@@ -146,6 +146,11 @@ impl Ground {
     pub(crate) fn cut(&self, from: usize, to: usize) -> Result<()> {
         // 1 in the place of 0: nobody has this address.
         self.lead(from, to, 1)
+    }
+
+    /// Two nodes reach each other again.
+    pub(crate) fn reconnect(&self, one: usize, other: usize) -> Result<()> {
+        self.lead(one, other, 0).and_then(|()| self.lead(other, one, 0))
     }
 
     /// Everything reaches everybody.
