@@ -46,6 +46,8 @@ pub(crate) struct Merge<'a, S: Source> {
     /// The inputs whose next entry is not in `fronts` yet.
     advanced: Vec<usize>,
     has_read: bool,
+    /// A set returns a prefix again if its page has ended among deleted keys under it.
+    last_prefix: Option<Key>,
 }
 
 struct Input<S: Source> {
@@ -72,8 +74,16 @@ impl<'a, S: Source> Merge<'a, S> {
         sources: impl IntoIterator<Item = S>,
     ) -> Self {
         let (inputs, fronts, advanced) = Default::default();
-        let mut merge =
-            Self { layer, registers, bucket, inputs, fronts, advanced, has_read: false };
+        let mut merge = Self {
+            layer,
+            registers,
+            bucket,
+            inputs,
+            fronts,
+            advanced,
+            has_read: false,
+            last_prefix: None,
+        };
         sources.into_iter().for_each(|source| merge.add(source));
         merge
     }
@@ -103,6 +113,9 @@ impl<'a, S: Source> Merge<'a, S> {
                     && let Some(Reverse(repeated)) = self.fronts.pop()
                 {
                     self.take(repeated.input);
+                }
+                if self.last_prefix.replace(least.key.clone()) == Some(least.key) {
+                    continue;
                 }
             } else if self.is_next(&least) {
                 // The key has moved, and a later input has its current state.

@@ -119,6 +119,25 @@ fn the_other_drives_outvote_one_that_has_missed_writes_and_deletes() {
 }
 
 #[test]
+fn a_prefix_is_listed_once_if_a_page_ends_among_its_delete_markers() {
+    let world = server(1);
+    enable_versioning(&world);
+    let deleted = Vec::from_iter(keys(1100).iter().map(|key| format!("folder/{key}")));
+    write(&world, &[deleted[0].clone(), "folder/last".to_owned()]);
+    world.lose(0);
+    prepare(&world, async move |store| {
+        for key in deleted {
+            store.objects().delete("bucket", &Deletion::of(key.into())).await.unwrap();
+        }
+    });
+    world.simulation.run_for(super::QUIET);
+    world.recover();
+    for _ in 0..12 {
+        list(&world, "delimiter=%2F&max-keys=2", "Prefix", &["folder/".to_owned()]);
+    }
+}
+
+#[test]
 fn a_policy_about_tags_is_decided_from_the_listed_tags() {
     let world = server(1);
     let policy = br#"{"Version": "2012-10-17", "Statement": [
