@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_wire::secret::random_text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -76,18 +77,48 @@ impl Identities {
             stored.as_ref().is_some_and(|one| one.until_ms >= expires_ms && one.guest == *guest)
         };
         let late = self.store.runtime().sleep(RECORD_TIMEOUT);
-        let reading = self.cached_if(&name, is_current);
-        if let Either::Left((Ok(stored), _)) = select(reading, pin!(late)).await
+        if let Either::Left((Ok(stored), _)) =
+            select(self.cached_if(&name, is_current), pin!(late)).await
             && is_current(&stored)
         {
             return stored.map(|stored| stored.visit);
         }
+        let (this, user) = (self.clone(), guest.clone());
+        let writing = async move { this.write_sign_in(&name, &user, expires_ms).await };
+        let (this, writing) = (self.clone(), writing.boxed_local().shared());
+        // A later sign-in finds nothing to change, so a write that outlasts this one is published too.
+        let publishing = writing.clone().then(async move |(_, has_changed)| {
+            if has_changed && let Err(error) = this.publish().await {
+                tracing::debug!(%error, "existing sessions will use the new groups within a minute");
+            }
+        });
+        let publishing = publishing.boxed_local().shared();
+        self.store.runtime().spawn(publishing.clone());
+        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
+        let Either::Left(((Some(visit), _), _)) = select(writing, pin!(late)).await else {
+            tracing::warn!(
+                owner = guest.name,
+                "a sign-in could not be written to the drives: it gets credentials for {UNRECORDED_LIFETIME_SECONDS} s only, or none if its groups do not fit into a session token"
+            );
+            return None;
+        };
+        publishing.await;
+        Some(visit)
+    }
+
+    /// Returns the sign-in's ID if it is stored, and whether the user's groups may have changed.
+    async fn write_sign_in(
+        &self,
+        name: &str,
+        guest: &FederatedUser,
+        expires_ms: u64,
+    ) -> (Option<String>, bool) {
         let new = match guest.source {
             Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
-            Source::OpenId { .. } => name.clone(),
+            Source::OpenId { .. } => name.to_owned(),
         };
         let (mut visit, mut has_changed) = (new.clone(), false);
-        let noting = self.change(&name, |before: Option<StoredSignIn>| {
+        let writing = self.change(name, |before: Option<StoredSignIn>| {
             visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
             has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
             let until_ms = before.map_or(0, |before| before.until_ms);
@@ -97,20 +128,8 @@ impl Identities {
             let until_ms = until_ms.max(expires_ms + SPARE_MS);
             Ok(Some(StoredSignIn { guest: guest.clone(), visit: visit.clone(), until_ms }))
         });
-        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
-        let is_noted = matches!(
-            select(pin!(noting), pin!(late)).await,
-            Either::Left((Ok(()) | Err(IdentityUpdateError::Refused(())), _))
-        );
-        if !is_noted {
-            tracing::warn!(
-                owner = guest.name,
-                "a sign-in could not be written to the drives: it gets credentials for {UNRECORDED_LIFETIME_SECONDS} s only, or none if its groups do not fit into a session token"
-            );
-        } else if has_changed && let Err(error) = self.publish().await {
-            tracing::debug!(%error, "existing sessions will use the new groups within a minute");
-        }
-        is_noted.then_some(visit)
+        let is_stored = matches!(writing.await, Ok(()) | Err(IdentityUpdateError::Refused(())));
+        (is_stored.then_some(visit), has_changed)
     }
 
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
