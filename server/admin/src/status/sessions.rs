@@ -35,11 +35,22 @@ pub async fn of_cluster(
     filter: SessionFilter,
 ) -> SessionList {
     let name = format!("{REPORT}{}", serde_json::to_string(&filter).expect("strings"));
-    let reports =
-        overview.places.all_nodes().map(async |node| match node == overview.places.this {
+    let reports = overview.places.all_nodes().map(async |node| {
+        let report = match node == overview.places.this {
             true => of_node(&collector, filter.clone()).await.ok(),
-            false => serde_json::from_str(&overview.nodes.report(node, &name).await.ok()?).ok(),
-        });
+            false => {
+                let text = overview.nodes.report(node, &name).await.ok();
+                text.and_then(|text| serde_json::from_str(&text).ok())
+            }
+        };
+        if report.is_none() {
+            tracing::warn!(
+                node = overview.places.nodes[usize::from(node.0)].endpoint,
+                "a node did not report its temporary credentials: the listing may omit them"
+            );
+        }
+        report
+    });
     let (mut reports, mut all) = (FuturesUnordered::from_iter(reports), SessionTable::default());
     while let Some(report) = reports.next().await {
         all.extend(report.unwrap_or_default());
