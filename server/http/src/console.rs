@@ -82,13 +82,14 @@ impl Console {
         Self { traffic: Some(traffic), ..self }
     }
 
-    /// Asks all nodes for their counters since a graph was last viewed.
-    async fn complete_history(&self) {
+    /// The samples of a graph. It asks all nodes for their counters since the last view.
+    async fn samples_since(&self, from_ms: u64) -> Vec<history::Sample> {
         let moments = self.history.borrow().wanted();
-        if let Some(traffic) = self.traffic.as_ref().filter(|_| !moments.is_empty()) {
-            let nodes = traffic.at(&moments).await;
-            self.history.borrow_mut().complete(&moments, &nodes);
-        }
+        let (moments, nodes) = match self.traffic.as_ref().filter(|_| !moments.is_empty()) {
+            Some(traffic) => (&moments[..], traffic.at(&moments).await),
+            None => Default::default(),
+        };
+        self.history.borrow_mut().view(moments, &nodes, from_ms)
     }
 
     /// As [`Server::serve_connection`], on the console port.
@@ -287,8 +288,7 @@ impl ConsoleRequest {
         let span_ms = self.number("seconds")?.saturating_mul(1000);
         let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
         let metrics = (self.server.monitoring().metrics.page)(MetricsPage::Cluster).await;
-        self.console.complete_history().await;
-        let samples = self.console.history.borrow().since(from_ms);
+        let samples = self.console.samples_since(from_ms).await;
         Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
     }
 

@@ -19,6 +19,8 @@ const SAMPLES_MAX: usize = (KEPT_FOR.as_secs() / INTERVAL.as_secs()) as usize;
 const POINTS_MAX: usize = 240;
 /// The increase of a node that was silent for longer is left out. It would appear as a false peak.
 const SILENCE_MAX_MS: u64 = 30_000;
+/// For this long, later views ask an unreachable node again for the counters that it missed.
+const RETRY_FOR: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -32,13 +34,15 @@ pub(crate) struct Sample {
     missing_sets: usize,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct History {
     samples: VecDeque<Sample>,
     /// The later samples, which lack the nodes' counters.
     incomplete: VecDeque<(Moment, Sample)>,
     /// The time and content of each node's last report.
     reports: Vec<Option<(u64, Traffic)>>,
+    /// Since when every view has lacked a node.
+    lacks_node_since: Option<Moment>,
 }
 
 impl History {
@@ -69,9 +73,25 @@ impl History {
         moments
     }
 
+    /// The samples of a graph from `from_ms` on, given each node's counters at the `moments`.
+    pub(crate) fn view(
+        &mut self,
+        moments: &[Moment],
+        nodes: &[Vec<Option<Traffic>>],
+        from_ms: u64,
+    ) -> Vec<Sample> {
+        let Some(&now) = moments.last() else { return self.since(from_ms) };
+        let lacks_node = nodes.iter().any(|node| node.iter().all(Option::is_none));
+        self.lacks_node_since = lacks_node.then(|| self.lacks_node_since.unwrap_or(now).min(now));
+        let is_provisional = self.lacks_node_since.is_some_and(|at| now.since(at) < RETRY_FOR);
+        let history = if is_provisional { &mut self.clone() } else { self };
+        history.complete(moments, nodes);
+        history.since(from_ms)
+    }
+
     /// Takes each node's counters at the `moments`, and drops the samples between them. Another
     /// viewer may have completed some of them meanwhile.
-    pub(crate) fn complete(&mut self, moments: &[Moment], nodes: &[Vec<Option<Traffic>>]) {
+    fn complete(&mut self, moments: &[Moment], nodes: &[Vec<Option<Traffic>>]) {
         self.reports.resize(nodes.len(), None);
         for (index, moment) in moments.iter().enumerate() {
             let count = self.incomplete.partition_point(|(at, _)| at <= moment);
@@ -99,7 +119,7 @@ impl History {
     }
 
     /// Evenly spaced samples for a graph, oldest first.
-    pub(crate) fn since(&self, from_ms: u64) -> Vec<Sample> {
+    fn since(&self, from_ms: u64) -> Vec<Sample> {
         let recent = self.samples.iter().rev().take_while(|sample| sample.at_ms >= from_ms);
         let mut samples = Vec::from_iter(recent.copied());
         if let [newest, .., oldest] = samples[..] {
@@ -143,6 +163,19 @@ mod tests {
         assert_eq!((all.len(), all[POINTS_MAX - 1].at_ms), (POINTS_MAX, last));
         assert!(all[0].at_ms > last / 2);
         assert_eq!(history.since(last - 2).len(), 3);
+    }
+
+    #[test]
+    fn a_view_during_a_short_outage_does_not_lose_the_history_of_that_node() {
+        let mut history = History::default();
+        (0..3).for_each(|at_ms| add(&mut history, at_ms));
+        let mut requests_seen = |is_online: bool| {
+            let moments = history.wanted();
+            let counter = |at: &Moment| Traffic { requests: 10 * at.0, ..Traffic::default() };
+            let node = moments.iter().map(|at| is_online.then(|| counter(at))).collect();
+            history.view(&moments, &[node], 0).last().map(|sample| sample.traffic.requests)
+        };
+        assert_eq!([false, true].map(&mut requests_seen), [Some(0), Some(20)]);
     }
 
     #[test]
