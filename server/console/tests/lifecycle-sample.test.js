@@ -75,6 +75,13 @@ async function passes() {
   return Number(/^basalt_lifecycle_passes_total\S* (\d+)/m.exec(metrics)[1]);
 }
 
+/** Changes a bucket without leaving a version. The server scans only buckets that have changed. */
+async function touch(bucket) {
+  const written = await succeeded(node.s3("PUT", `/${bucket}/scratch`, "x"));
+  const id = written.headers.get("x-amz-version-id") ?? "null";
+  await succeeded(node.s3("DELETE", `/${bucket}/scratch?versionId=${id}`));
+}
+
 /** Asserts that the server does what `rows` predict for the next `days`, and no more. */
 async function serverAgrees(rows, bucket, before, days = 0) {
   const due = rows.filter(({ when }) => when === "Now" || when <= day(days));
@@ -88,7 +95,10 @@ async function serverAgrees(rows, bucket, before, days = 0) {
   );
   // A bucket has up to two scans, and either may have begun before the last change.
   const enough = (await passes()) + 4;
-  await until("the bucket is scanned again", async () => (await passes()) >= enough);
+  await until("the bucket is scanned again", async () => {
+    await touch(bucket);
+    return (await passes()) >= enough;
+  });
   assert.deepEqual((await actual()).sort(), predicted.sort());
   await node.s3("DELETE", `/${bucket}?lifecycle`);
 }
