@@ -28,6 +28,7 @@ const CLUSTERS: u64 = 350;
 const BESIEGED: u64 = 150;
 const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
+const ROLLING: u64 = 20;
 const OVERFLOWS: u64 = 100;
 const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
@@ -244,6 +245,16 @@ fn a_growing_deployment_holds_the_invariants() {
 #[test]
 fn a_decommissioned_pool_is_not_needed() {
     hold("a_decommissioned_pool_is_not_needed", DECOMMISSIONS, decommission::run);
+}
+
+#[test]
+fn pools_change_by_rolling_restarts_without_a_failed_request() {
+    hold("pools_change_by_rolling_restarts_without_a_failed_request", ROLLING, world::rolling::run);
+}
+
+#[test]
+fn pools_change_by_rolling_restarts_under_faults() {
+    hold("pools_change_by_rolling_restarts_under_faults", ROLLING, world::rolling::run_besieged);
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn run(state: State) -> Latencies {
     let simulation = Simulation::new(7);
     let world = simulation.group();
     let shared = Shared::new(Workload::none(), NODES);
-    let seats = Spread { nodes: NODES, drives: DRIVES };
+    let seats = Spread { nodes: NODES, drives: DRIVES, split: None };
     let wires = Rc::new(Wires {
         fleet: Fleet::new(world.clone(), seats),
         drives: vec![DRIVES],

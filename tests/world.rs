@@ -35,6 +35,7 @@ pub mod pools;
 pub mod processes;
 pub mod rebuilds;
 pub mod revocation;
+pub mod rolling;
 pub mod scripted;
 pub mod scrub;
 pub mod set_outages;
@@ -223,7 +224,8 @@ fn wires(
     shared: &Rc<Shared>,
     tamper: Option<Rc<dyn Tamper>>,
 ) -> Rc<Wires> {
-    let fleet = Fleet::new(world.clone(), Spread { nodes: options.nodes, drives: options.drives });
+    let Options { nodes, drives, split, .. } = *options;
+    let fleet = Fleet::new(world.clone(), Spread { nodes, drives, split });
     fleet.network.streams.weather.replace(Weather {
         slow_ppm: options.wire.slow_ppm,
         slow: options.wire.slow.clone(),

@@ -294,6 +294,11 @@ pub enum Request {
         since: Option<ChangeCursor>,
         limit: u32,
     },
+    /// Raises the number of sets in the superblock. `Done` once it is durable. A node passes this on to
+    /// its drives only after it has stopped serving nodes that list fewer sets.
+    RecordSetCount {
+        formed: u16,
+    },
 }
 
 #[derive(Debug, Clone)]

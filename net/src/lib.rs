@@ -33,4 +33,5 @@ pub mod reachability;
 pub mod reader;
 pub mod service;
 pub mod update;
+pub mod view;
 pub mod wire;

@@ -15,6 +15,7 @@
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue ([`credit`]).
 
+mod connect;
 mod credit;
 mod stepwise;
 
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::Error;
@@ -36,17 +38,17 @@ use futures_util::future::{Either, select};
 
 use crate::changes::{BeaconSchedule, Changes, next_tick};
 use crate::link::heartbeats::{CLIENT_CHECK_INTERVAL, Side};
-use crate::link::{Frame, Link, Stream, read_exact, write_all};
+use crate::link::{Frame, Link, Stream};
 use crate::mailbox::ReplySender;
 use crate::node::NodeIndex;
 use crate::reachability::Reachability;
-use crate::service::{HANDSHAKE, draw_nonce};
+use crate::service::HANDSHAKE;
+use crate::view::View;
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
-use crate::wire::handshake::{
-    ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
-};
+use crate::wire::handshake::{ChannelKind, Identity, Negotiated};
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
+use connect::Connection;
 use credit::{Account, Credit};
 use stepwise::LaterSteps;
 
@@ -130,6 +132,7 @@ struct ConnectedChannel<R: Runtime> {
     link: Link<R>,
     /// The node would refuse every request to a drive. It ends this connection when it has started.
     is_starting: bool,
+    view: Option<Arc<View>>,
     credit: Credit,
     tickets: BTreeMap<u32, InFlightBatch>,
     next_ticket: u32,
@@ -259,13 +262,18 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         let is_payload = matches!(call, Call::Minio(_))
             && matches!(*self.line(node, ChannelKind::Payload).state.borrow(), State::Up(_));
         let channel = if is_payload { ChannelKind::Payload } else { ChannelKind::Steps };
-        let answer = {
-            match &mut *self.line(node, channel).state.borrow_mut() {
-                State::Up(up) => up.call(call),
-                State::Down => return None,
-            }
+        let (answer, view) = match &mut *self.line(node, channel).state.borrow_mut() {
+            State::Up(up) => match up.view.as_ref().and_then(|_| View::intercept(call)) {
+                Some(answer) => return Some(answer),
+                None => (up.call(call), up.view.clone()),
+            },
+            State::Down => return None,
         };
-        answer.await.ok()
+        let answer = answer.await.ok()?;
+        Some(match view {
+            Some(view) => view.import(answer),
+            None => answer,
+        })
     }
 
     async fn keep_connected(self, node: NodeIndex, channel: ChannelKind) {
@@ -275,8 +283,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
             let looking = std::pin::pin!(self.look_for(node, channel, pause));
             let found_by_another = std::pin::pin!(self.another_return(node, returns));
             pause = match select(looking, found_by_another).await {
-                Either::Left((Some((stream, agreed)), _)) => {
-                    self.run(node, channel, stream, agreed).await;
+                Either::Left((Some(connection), _)) => {
+                    self.run(node, channel, connection).await;
                     self.shared.runtime.sleep(PAUSE).await;
                     PAUSE
                 }
@@ -293,7 +301,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         node: NodeIndex,
         channel: ChannelKind,
         pause: Duration,
-    ) -> Option<(D::Stream, Negotiated)> {
+    ) -> Option<Connection<D::Stream>> {
         match self.connect(node, channel).await {
             Ok(connected) => Some(connected),
             Err(connect_error) => {
@@ -315,55 +323,35 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         &self,
         node: NodeIndex,
         channel: ChannelKind,
-    ) -> Result<(D::Stream, Negotiated), String> {
+    ) -> Result<Connection<D::Stream>, String> {
         let connecting = std::pin::pin!(self.dial_and_handshake(node, channel));
         let limit = std::pin::pin!(self.shared.runtime.sleep(HANDSHAKE));
         match select(connecting, limit).await {
-            Either::Left((connected, _)) => connected,
+            Either::Left((connected, _)) => connected.map_err(|error| error.to_string()),
             Either::Right(_) => {
                 Err(format!("the peer did not respond within {} s", HANDSHAKE.as_secs()))
             }
         }
     }
 
-    async fn dial_and_handshake(
-        &self,
-        node: NodeIndex,
-        channel: ChannelKind,
-    ) -> Result<(D::Stream, Negotiated), String> {
-        let runtime = &self.shared.runtime;
-        let stream = self.shared.dial.dial(node).await.map_err(|error| error.to_string())?;
-        let identity = self.shared.reach.narrow(self.shared.identity.clone());
-        let (wall_ms, nonce) = (runtime.wall().0, draw_nonce(runtime));
-        let connecting = Connecting::new(identity, node, channel, wall_ms, nonce);
-        let io = |error: io::Error| format!("the handshake failed: {error}");
-        let refused = |refusal: Refusal| refusal.to_string();
-        write_all(&stream, connecting.hello()).await.map_err(io)?;
-        let mut challenge = [0; HELLO_BYTES];
-        read_exact(&stream, &mut challenge).await.map_err(io)?;
-        let proved = connecting.challenged(&challenge, runtime.wall().0);
-        let (proving, proof) = proved.map_err(refused)?;
-        write_all(&stream, &proof).await.map_err(io)?;
-        let mut welcome = [0; WELCOME_BYTES];
-        read_exact(&stream, &mut welcome).await.map_err(io)?;
-        Ok((stream, proving.welcomed(&welcome).map_err(refused)?))
-    }
-
     async fn run(
         &self,
         node: NodeIndex,
         channel: ChannelKind,
-        stream: D::Stream,
-        agreed: Negotiated,
+        Connection { stream, agreed, view }: Connection<D::Stream>,
     ) {
         let link = Link::new(self.shared.runtime.clone(), Side::Client, agreed.version);
         let _connected = self.shared.reach.connected(node);
         let line = self.line(node, channel);
-        *line.state.borrow_mut() = State::Up(ConnectedChannel::new(link.clone(), agreed));
+        *line.state.borrow_mut() =
+            State::Up(ConnectedChannel::new(link.clone(), agreed, view.clone()));
         line.look();
         self.log_connected(node, channel);
         let take = |frame| match &mut *line.state.borrow_mut() {
-            State::Up(up) => up.take(frame),
+            State::Up(up) => {
+                view.iter().try_for_each(|view| self.shared.identity.views.check(view))?;
+                up.take(frame)
+            }
             State::Down => unreachable!("it is up while its link runs"),
         };
         let end = link.run(&stream, take).await;
@@ -524,10 +512,11 @@ impl<R: Runtime> PeerChannel<R> {
 }
 
 impl<R: Runtime> ConnectedChannel<R> {
-    fn new(link: Link<R>, agreed: Negotiated) -> Self {
+    fn new(link: Link<R>, agreed: Negotiated, view: Option<Arc<View>>) -> Self {
         Self {
             link,
             is_starting: agreed.is_starting,
+            view,
             credit: Credit::new(agreed.credit_bytes.into()),
             tickets: BTreeMap::new(),
             next_ticket: 0,

@@ -5,18 +5,23 @@
 //! secret.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
+use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, select};
 
 use crate::link::heartbeats::Side;
 use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
 use crate::mailbox::Replies;
 use crate::node::NodeIndex;
+use crate::view::{View, Views};
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
-use crate::wire::handshake::{Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal};
+use crate::wire::handshake::{
+    Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal, offers_views,
+};
 use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
 
 /// How long a handshake may take.
@@ -36,6 +41,9 @@ pub trait Service: 'static {
 pub enum PeerServeError {
     #[error("{0}")]
     Refused(#[from] Refusal),
+    /// No fault yet: the peer reports it if none of its views fits either.
+    #[error("the peer lists other pools, and tries again without those that hold no data")]
+    OtherPools,
     #[error("the handshake failed: {0}")]
     Handshake(std::io::Error),
     #[error("{0}")]
@@ -52,6 +60,7 @@ pub async fn serve<R: Runtime, S: Stream>(
     service: Rc<impl Service>,
     untrusted: impl Sized,
 ) -> (Option<NodeIndex>, PeerServeError) {
+    let views = identity.views.clone();
     let shaking = std::pin::pin!(run_handshake(&runtime, &stream, identity, credit_bytes));
     let limit = std::pin::pin!(runtime.sleep(HANDSHAKE));
     let shaken = match select(shaking, limit).await {
@@ -59,9 +68,9 @@ pub async fn serve<R: Runtime, S: Stream>(
         Either::Right(_) => Err(PeerServeError::Handshake(std::io::ErrorKind::TimedOut.into())),
     };
     match shaken {
-        Ok(agreed) => {
+        Ok((agreed, view)) => {
             drop(untrusted);
-            let end = serve_trusted(&runtime, &stream, agreed, service).await;
+            let end = serve_trusted(&runtime, &stream, agreed, (&views, view), service).await;
             (Some(agreed.peer), PeerServeError::Lost(end))
         }
         Err(ended) => (None, ended),
@@ -73,19 +82,30 @@ async fn run_handshake<R: Runtime, S: Stream>(
     stream: &S,
     identity: Identity,
     credit_bytes: u32,
-) -> Result<Negotiated, PeerServeError> {
+) -> Result<(Negotiated, Option<Arc<View>>), PeerServeError> {
     let mut hello = [0; HELLO_BYTES];
     read_exact(stream, &mut hello).await.map_err(PeerServeError::Handshake)?;
     let wall_ms = runtime.wall().0;
     let nonce = draw_nonce(runtime);
+    let (view, identity) = match identity.view_for(&hello) {
+        Some((view, identity)) => (Some(view), identity),
+        None => (None, identity),
+    };
     let (challenge, accepting) = Accepting::hello(identity, &hello, wall_ms, nonce, credit_bytes);
     write_all(stream, &challenge).await.map_err(PeerServeError::Handshake)?;
-    let accepting = accepting?;
+    let accepting = accepting.map_err(|refusal| match refusal {
+        Refusal::Topology { .. } if offers_views(&hello) => PeerServeError::OtherPools,
+        refusal => refusal.into(),
+    })?;
     let mut proof = [0; PROOF_BYTES];
     read_exact(stream, &mut proof).await.map_err(PeerServeError::Handshake)?;
     let (welcome, agreed) = accepting.proved(&proof);
     write_all(stream, &welcome).await.map_err(PeerServeError::Handshake)?;
-    Ok(agreed?)
+    let mut agreed = agreed?;
+    if let Some(view) = &view {
+        agreed.peer = view.own_node(agreed.peer).expect("the view was chosen for this node");
+    }
+    Ok((agreed, view))
 }
 
 pub(crate) fn draw_nonce(runtime: &impl Runtime) -> [u8; 32] {
@@ -100,12 +120,14 @@ async fn serve_trusted<R: Runtime, S: Stream>(
     runtime: &R,
     stream: &S,
     agreed: Negotiated,
+    (views, view): (&Views, Option<Arc<View>>),
     service: Rc<impl Service>,
 ) -> LinkError {
     let link = Link::new(runtime.clone(), Side::Server, agreed.version);
     let answers = link.clone();
     let take = |frame| match frame {
         Frame::Ask(asked) => {
+            view.iter().try_for_each(|view| views.check(view))?;
             let (ticket, link) = (asked.ticket, answers.clone());
             let mut replies = service.ask(asked);
             runtime.spawn(async move {
@@ -116,7 +138,16 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             Ok(())
         }
         Frame::Call(number, call) => {
-            let (answer, link) = (service.call(agreed.peer, call), answers.clone());
+            view.iter().try_for_each(|view| views.check(view))?;
+            let answer = match (view.clone(), View::intercept(&call)) {
+                (None, _) => service.call(agreed.peer, call),
+                (Some(_), Some(answer)) => std::future::ready(answer).boxed_local(),
+                (Some(view), None) => {
+                    let answer = service.call(agreed.peer, call);
+                    answer.map(move |answer| view.export(answer)).boxed_local()
+                }
+            };
+            let link = answers.clone();
             runtime.spawn(async move {
                 link.send(Kind::CallAnswer, pack_call_answer(number, &answer.await));
             });

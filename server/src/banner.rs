@@ -266,6 +266,8 @@ mod tests {
             this,
             versions: Versions::SUPPORTED,
             topology_hash: [0; 32],
+            topology: topology.clone().into(),
+            parity: Vec::new(),
             peer_key: [0; 32],
             peer_address: None,
         });

@@ -13,6 +13,7 @@ mod layout;
 mod listener;
 mod memory;
 mod peer_service;
+mod pools;
 mod readiness;
 mod services;
 mod settings;
@@ -74,6 +75,7 @@ use crate::minio::setup::MinioSetup;
 use bootstrap::{distributed, drive_paths, standalone};
 use drives::{own_supervisors, start_drive_workers};
 use listener::CoreListener;
+use pools::NodePools;
 use services::{for_peers, forward, peers, serve_s3};
 use shutdown::{CoreShutdown, Stop};
 use takeover::NodeTakeover;
@@ -182,7 +184,8 @@ pub fn run(
     let huge_pages = HugePages::new(is_single_drive).map_err(StartFailure::Thread)?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
-    let Some((mut config, plan)) = form(&config, &signals)? else { return Ok(ExitAction::ForGood) };
+    let listed = config;
+    let Some((mut config, plan)) = form(&listed, &signals)? else { return Ok(ExitAction::ForGood) };
     basalt_store::set_name::init_unlisted(plan.paths.unlisted().collect());
     for set in plan.sets_without_quorum() {
         tracing::warn!(
@@ -241,6 +244,7 @@ pub fn run(
         ready: Box::new(ready),
         ending: ending.clone(),
         takeover: takeover.clone(),
+        pools: NodePools::of(&listed, &plan),
         probes: services::probes(&config),
         initial_buckets: initial_buckets::find(&config),
         md5_lanes: Arc::new(SharedLanes::new(processors)),
@@ -284,6 +288,13 @@ struct Shared {
     initial_buckets: Arc<server::InitialBuckets>,
     md5_lanes: Arc<SharedLanes>,
     takeover: Option<Arc<NodeTakeover>>,
+    pools: Option<NodePools>,
+}
+
+impl Shared {
+    fn pools(&self) -> &NodePools {
+        self.pools.as_ref().expect("the node has peers")
+    }
 }
 
 /// The receiving ends of one core's queues.
@@ -372,7 +383,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         let mailbox = mailbox.clone();
         move |envelope| mailbox.receive(envelope)
     });
-    let level = drives::open(&hosts, &shared).await;
+    let formed = drives::only(&hosts, |set| !shared.plan.is_pending(set));
+    let level = drives::open(&formed, &shared).await;
     let deployment = Deployment {
         id: shared.plan.deployment,
         founded_sets: shared.plan.founded_sets,
@@ -390,6 +402,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let witness = ActivityFeed::new(gathering.clone(), shared.plan.deployment, places.clone());
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
+    store.sets().start_with_pending(shared.plan.pending_sets);
     store.set_shared_memory(shared.config.shared_memory.clone());
     store.minio().allow_random_etags(shared.config.settings.skips_md5);
     store.stager().hashing().share_lanes(shared.md5_lanes.clone(), store.runtime().clone());
@@ -400,7 +413,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
     let runner = Runner::new(runtime.clone()).with_connectivity(nodes.connectivity());
-    start_drive_workers(&runner, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
+    start_drive_workers(&runner, &formed, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
         health::local_changes::start(&store, peers, core == CoreId(0));
@@ -433,6 +446,19 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     initial_buckets::start(&runtime, &shared, &server);
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
     drives::start_services(&runner, &server, &shared, &adjusted);
+    if let Some((endpoint, peers)) = for_peers.as_ref().zip(peers.clone()) {
+        pools::follow(&shared, &endpoint.serving, peers);
+    }
+    if shared.plan.pending_sets > 0 {
+        let (shared, workers) = (Arc::clone(&shared), (runner.clone(), server.clone()));
+        runtime.spawn(pools::add_pending(
+            shared,
+            hosts.clone(),
+            workers,
+            peers.clone(),
+            adjusted.clone(),
+        ));
+    }
     let telling = systemd::notify_forever(gathering.clone(), overview.clone());
     let (collector, log) = (gathering.clone(), shared.traffic.clone());
     if core == CoreId(0) && peers.is_some() {

@@ -109,6 +109,8 @@ pub(crate) fn server_config(
         this,
         versions: Versions::SUPPORTED,
         topology_hash: topology_hash(&settings.topology, &settings.adjustable.parity),
+        topology: Arc::new(settings.topology.clone()),
+        parity: settings.adjustable.parity.clone(),
         peer_key: peer_key(&credentials.user, &credentials.secret),
         peer_address: settings.peer_address,
     });

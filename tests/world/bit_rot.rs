@@ -47,7 +47,7 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
     let simulation = Simulation::new(seed);
     let root = simulation.group();
     let shared = Shared::new(options.workload.clone(), options.nodes);
-    let seats = Spread { nodes: options.nodes, drives: options.drives };
+    let seats = Spread { nodes: options.nodes, drives: options.drives, split: None };
     let wires = Rc::new(Wires {
         fleet: Fleet::new(root.clone(), seats),
         drives: vec![options.drives],

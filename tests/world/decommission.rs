@@ -114,7 +114,7 @@ impl Operator {
 }
 
 /// Gives a command after `delay`, and repeats it while faults keep it from being answered.
-async fn command<F: Future<Output = Result<(), PoolError>> + 'static>(
+pub(super) async fn command<F: Future<Output = Result<(), PoolError>> + 'static>(
     client: &mut Client,
     delay: Duration,
     may_lack_space: bool,

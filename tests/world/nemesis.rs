@@ -168,7 +168,7 @@ impl Nemesis {
         self.heal().await;
     }
 
-    async fn strike(&mut self, fault: Fault) {
+    pub(super) async fn strike(&mut self, fault: Fault) {
         let set = self.prng.index(self.machine.places.len());
         let drives = self.machine.places[set].len();
         let any = self.prng.index(drives);

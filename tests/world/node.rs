@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use basalt_cluster::connectivity::Connectivity;
 use basalt_cluster::core_assignment;
+use basalt_cluster::format::command_line::ShorterLine;
 use basalt_cluster::format::{LayoutMismatch, Plan};
 use basalt_cluster::health::local_changes;
+use basalt_cluster::pool_change::PoolChange;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -25,11 +27,13 @@ use basalt_net::cores::{Owner, Owners, cores_among};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::reachability::Reachability;
-use basalt_net::wire::handshake::ChannelKind;
+use basalt_net::view::View;
+use basalt_net::wire::handshake::{ChannelKind, topology_hash};
 use basalt_store::{ClassParity, Deployment, Store};
 
 use super::drive_location::{Place, SimDriveLocation};
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
+use super::peering::SimPeers;
 use super::processes::Process;
 use super::rebuilds::SimRebuilds;
 use super::{peering, start};
@@ -105,6 +109,28 @@ impl Machine {
         Self { places: Rc::new(self.places[..sets].to_vec()), growth, ..self.clone() }
     }
 
+    /// The sets on the command line.
+    pub fn listed(&self) -> impl Iterator<Item = SetIndex> {
+        let sets = (0..).map(SetIndex).zip(&*self.places);
+        sets.filter(|(_, places)| !places.is_empty()).map(|(set, _)| set)
+    }
+
+    pub fn listed_number(&self, set: SetIndex) -> SetIndex {
+        SetIndex(self.listed().filter(|other| *other < set).count() as u16)
+    }
+
+    pub fn topology_hash(&self) -> [u8; 32] {
+        topology_hash(&format!("{:?}", Vec::from_iter(self.listed())))
+    }
+
+    /// Simulated nodes keep their numbers on every command line.
+    pub fn view(&self, ShorterLine { sets, set_count }: ShorterLine) -> View {
+        let kept = self.listed().filter(|set| sets.contains(&self.listed_number(*set)));
+        let topology = topology_hash(&format!("{:?}", Vec::from_iter(kept)));
+        let nodes = (0..self.nodes() as u16).map(NodeIndex).collect();
+        View { topology, nodes, sets, set_count }
+    }
+
     pub fn nodes(&self) -> usize {
         self.wires.fleet.seats.nodes
     }
@@ -140,6 +166,7 @@ impl Machine {
     }
 }
 
+#[derive(Clone)]
 pub struct Node {
     pub number: usize,
     pub cores: Vec<SimRuntime>,
@@ -169,9 +196,15 @@ impl Node {
             hosts.insert((set, position), (owner, host));
         }
         let hosts: Hosts = Rc::new(hosts);
-        for (_, host) in hosts.values() {
+        for (_, host) in hosts.values().filter(|(_, host)| !plan.is_pending(host.set())) {
             host.start(&plan).await;
         }
+        if plan.pending_sets > 0 {
+            // The pending drives have a bootstrap of their own.
+            process.ground.take();
+        }
+        let (topology, view) = (machine.topology_hash(), |line| machine.view(line));
+        process.pools.get_or_init(|| PoolChange::new(&plan, &topology, view, cores.len() as u16));
         let is_first = process.hosts.set(hosts.clone()).is_ok();
         assert!(is_first, "a process starts once");
         let is_first = process.serving.set((plan.deployment, cores.clone())).is_ok();
@@ -189,12 +222,14 @@ impl Node {
             lost_after: machine.lost_after,
             admitted_bytes_max: ADMITTED_BYTES_MAX,
         };
+        let mut first_peers = None;
         let reach = process.reach.clone();
         let store = |(index, core): (usize, &SimRuntime)| {
             let wires = machine.wires.clone();
             let peers = machine.frames.then(|| {
-                let peers = peering::peers(machine, number, core, &reach, Some(plan.deployment));
+                let peers = peering::peers(machine, number, core, &reach, &process);
                 peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+                first_peers.get_or_insert_with(|| peers.clone());
                 peers
             });
             let mailbox =
@@ -209,6 +244,7 @@ impl Node {
             };
             let quorums = plan.maps.iter().map(of).collect();
             let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
+            store.sets().start_with_pending(plan.pending_sets);
             if let Some(peers) = &peers {
                 local_changes::start(&store, peers, index == 0);
             }
@@ -229,11 +265,52 @@ impl Node {
             sets.learn_supported_level(FeatureLevel::NEWEST);
         }
         let node = Self { number, cores, stores, hosts };
-        node.start_workers(machine, &owners);
+        let is_formed = |set, _| !plan.is_pending(set);
+        node.start_workers(machine, &owners, is_formed);
+        let silences = StallDetector::default();
+        node.watch_drives(machine, &owners, &silences, is_formed);
+        if let Some(peers) = first_peers.filter(|_| machine.has_several_pools) {
+            node.follow_pools(&process, peers);
+        }
+        for core in (0..node.cores.len()).filter(|_| plan.pending_sets > 0) {
+            let (owners, plan, silences) = (owners.clone(), plan.clone(), silences.clone());
+            node.cores[core].spawn(node.clone().add_pending(
+                core,
+                process.clone(),
+                owners,
+                plan,
+                silences,
+            ));
+        }
         if machine.syncs_records {
             node.start_record_sync(machine, nodes, reach);
         }
         Ok(node)
+    }
+
+    fn follow_pools(&self, process: &Rc<Process>, peers: SimPeers) {
+        let pools = process.pools.get().expect("it has started").clone();
+        let rounds = start::rounds(self.number, process, Some(peers), pools.views.clone());
+        let process = process.clone();
+        let end_bootstrap = async move || process.ground.borrow_mut().close().is_ok();
+        self.cores[0].spawn(pools.follow(rounds, self.stores[0].clone(), end_bootstrap, |_| ()));
+    }
+
+    async fn add_pending(
+        self,
+        core: usize,
+        process: Rc<Process>,
+        owners: Owners,
+        plan: Plan,
+        silences: StallDetector,
+    ) {
+        let own = self.hosts.iter().filter(|((set, at), _)| core_of(&owners, *set, *at) == core);
+        let own = Vec::from_iter(own.map(|(_, (_, host))| host.clone()));
+        let is_added = |set, on| plan.is_pending(set) && on == core;
+        let watch = || self.watch_drives(&process.machine, &owners, &silences, is_added);
+        let pools = process.pools.get().expect("it has started");
+        pools.add_to_core(&self.stores[core].for_records(), &own, watch).await;
+        self.start_workers(&process.machine, &owners, is_added);
     }
 
     pub fn runner(&self, machine: &Machine, core: &SimRuntime) -> Runner {
@@ -262,17 +339,27 @@ impl Node {
         ));
     }
 
-    fn start_workers(&self, machine: &Machine, owners: &Owners) {
+    /// Starts the workers that are `wanted`, by their set and core.
+    fn start_workers(
+        &self,
+        machine: &Machine,
+        owners: &Owners,
+        wanted: impl Fn(SetIndex, usize) -> bool,
+    ) {
         let mut sets: Vec<SetIndex> = self.hosts.keys().map(|(set, _)| *set).collect();
         sets.dedup();
         for set in sets {
             let cores = cores_among(&owners[usize::from(set.0)]);
             if cores.len() > 1 {
-                for store in cores.iter().map(|core| &self.stores[usize::from(core.0)]) {
-                    map_refresh::start(&store.for_records(), set);
+                for core in cores.iter().map(|core| core.0.into()).filter(|core| wanted(set, *core))
+                {
+                    map_refresh::start(&self.stores[core].for_records(), set);
                 }
             }
             let core = usize::from(cores[0].0);
+            if !wanted(set, core) {
+                continue;
+            }
             let nodes = machine.wires.fleet.seats.of_set(set);
             let seats = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
@@ -306,9 +393,21 @@ impl Node {
                 workers.rebalance().await;
             });
         }
-        let silences = StallDetector::default();
+    }
+
+    fn watch_drives(
+        &self,
+        machine: &Machine,
+        owners: &Owners,
+        silences: &StallDetector,
+        wanted: impl Fn(SetIndex, usize) -> bool,
+    ) {
         for ((set, position), (owner, host)) in self.hosts.iter() {
-            let store = self.stores[core_of(owners, *set, *position)].for_records();
+            let core = core_of(owners, *set, *position);
+            if !wanted(*set, core) {
+                continue;
+            }
+            let store = self.stores[core].for_records();
             owner.spawn(host.clone().watch(store.clone(), MOUNTS_COME_LATE, silences.clone()));
             if machine.mends {
                 let runner = Runner::new(owner.clone());

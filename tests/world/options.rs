@@ -7,6 +7,7 @@ use std::time::Duration;
 use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::{Prng, WallSkew};
+use basalt_engine::units::SetIndex;
 
 use super::clients::{Weights, Workload};
 use super::decommission::Scenario;
@@ -38,6 +39,8 @@ pub struct Options {
     /// Nodes talk by the product's frames over streams of bytes, and not by the model of its links.
     pub frames: bool,
     pub growth: Growth,
+    /// See [`super::processes::Spread::split`].
+    pub split: Option<(SetIndex, usize)>,
     pub decommission: Option<Scenario>,
     pub full_sets: Option<Rc<FullSets>>,
     /// Operators say of every empty place that its drive is gone for good.
@@ -84,6 +87,7 @@ impl Options {
             skews: vec![WallSkew::default()],
             frames: false,
             growth: Growth::default(),
+            split: None,
             decommission: None,
             full_sets: None,
             hasty_operators: false,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
-use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
@@ -36,25 +36,27 @@ pub struct SimDial {
     here: usize,
 }
 
-/// The lanes of one core of the node `here`. The deployment is known once it was formed.
+/// The lanes of one core of the node `here`.
 pub fn peers(
     machine: &Machine,
     here: usize,
     core: &SimRuntime,
     reach: &Reachability,
-    deployment: Option<DeploymentId>,
+    process: &Process,
 ) -> SimPeers {
     let dial = SimDial { machine: machine.clone(), here };
-    Peers::new(core.clone(), dial, identity(machine, here, deployment), reach.clone(), false)
+    Peers::new(core.clone(), dial, identity(process, here), reach.clone(), false)
 }
 
-fn identity(machine: &Machine, node: usize, deployment: Option<DeploymentId>) -> Identity {
+fn identity(process: &Process, node: usize) -> Identity {
+    let (machine, deployment) = (&process.machine, process.serving.get().map(|(id, _)| *id));
+    let views = process.pools.get().map_or(&process.starting_views, |pools| &pools.views).clone();
     let (this, secret) = (NodeIndex(node as u16), Secret::new([2; 32]));
     let versions = match machine.has_older_node && node == 0 {
         true => Versions { newest: RELEASED_VERSION, ..Versions::SUPPORTED },
         false => Versions::SUPPORTED,
     };
-    Identity { this, versions, topology: [1; 32], deployment, secret }
+    Identity { this, versions, topology: machine.topology_hash(), deployment, secret, views }
 }
 
 impl Dial for SimDial {
@@ -77,14 +79,12 @@ impl Dial for SimDial {
 fn accept(machine: &Machine, node: usize, stream: SimStream) -> io::Result<()> {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let process = machine.wires.fleet.process(node).ok_or_else(refused)?;
-    let (core, deployment) = match process.serving.get() {
-        Some((deployment, cores)) => {
-            (cores[process.group.draw(|prng| prng.index(cores.len()))].clone(), Some(*deployment))
-        }
-        None => (process.forming.borrow().clone().ok_or_else(refused)?, None),
+    let core = match process.serving.get() {
+        Some((_, cores)) => cores[process.group.draw(|prng| prng.index(cores.len()))].clone(),
+        None => process.forming.borrow().clone().ok_or_else(refused)?,
     };
-    let identity = identity(machine, node, deployment);
-    let service = Here { machine: machine.clone(), node, process, core: core.clone() };
+    let identity = identity(&process, node);
+    let service = Here { machine: process.machine.clone(), node, process, core: core.clone() };
     let served = service::serve(core.clone(), stream, identity, CREDIT_BYTES, Rc::new(service), ());
     core.spawn(served.map(move |(peer, ended)| tracing::debug!(node, ?peer, %ended, "served")));
     Ok(())

@@ -2,15 +2,19 @@
 //! are started, paused and killed.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_cluster::format::initialize::BootstrapState;
+use basalt_cluster::pool_change::PoolChange;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
+use basalt_net::view::Views;
 
 use super::clients::Shared;
 use super::mailbox::Hosts;
@@ -25,12 +29,20 @@ const RESTART: Duration = Duration::from_secs(1);
 pub struct Spread {
     pub nodes: usize,
     pub drives: usize,
+    /// The first set and the first node of a pool that has nodes of its own.
+    pub split: Option<(SetIndex, usize)>,
 }
 
 impl Spread {
     pub fn node(self, set: SetIndex, position: DriveIndex) -> usize {
-        (usize::from(set.0) * self.drives + usize::from(position.0)) % self.nodes
+        let nodes = match self.split {
+            None => 0..self.nodes,
+            Some((first_set, first_node)) if set < first_set => 0..first_node,
+            Some((_, first_node)) => first_node..self.nodes,
+        };
+        nodes.start + (usize::from(set.0) * self.drives + usize::from(position.0)) % nodes.len()
     }
+
     /// The nodes of a set, by position.
     pub fn of_set(self, set: SetIndex) -> Vec<NodeIndex> {
         let positions = (0..self.drives).map(|position| DriveIndex(position as u8));
@@ -42,11 +54,19 @@ pub struct Fleet {
     pub seats: Spread,
     pub network: Rc<Network>,
     processes: Vec<RefCell<Option<Rc<Process>>>>,
+    /// The command lines of the nodes that have one of their own. They apply at the next start.
+    pub command_lines: RefCell<BTreeMap<usize, Machine>>,
 }
 
 /// One life of a node.
 pub struct Process {
     pub group: SimRuntime,
+    /// As its command line has it.
+    pub machine: Machine,
+    /// The shorter command lines that it accepts while it starts.
+    pub starting_views: Views,
+    /// Set when it opens its drives.
+    pub pools: OnceCell<Arc<PoolChange>>,
     /// What others may do to its drives during a first start.
     pub ground: RefCell<BootstrapState>,
     /// Its drives, once it has opened them.
@@ -65,7 +85,7 @@ impl Fleet {
     pub fn new(world: SimRuntime, seats: Spread) -> Rc<Self> {
         let network = Network::new(world, seats.nodes);
         let processes = (0..seats.nodes).map(|_| RefCell::new(None)).collect();
-        Rc::new(Self { seats, network, processes })
+        Rc::new(Self { seats, network, processes, command_lines: RefCell::default() })
     }
 
     pub fn process(&self, node: usize) -> Option<Rc<Process>> {
@@ -79,6 +99,7 @@ impl Fleet {
     /// The run is over. Processes hold the fleet, and the fleet holds them.
     pub fn dismiss(&self) {
         self.processes.iter().for_each(|process| drop(process.take()));
+        self.command_lines.take();
     }
 
     pub fn is_paused(&self, node: usize) -> bool {
@@ -89,9 +110,14 @@ impl Fleet {
 /// Starts the process of a node, and again should it be refused. Once it serves, clients are told.
 pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: usize) {
     let fleet = &machine.wires.fleet;
+    let own = fleet.command_lines.borrow().get(&node).cloned();
+    let machine = own.as_ref().unwrap_or(machine);
     // A new group is a new process.
     let process = Rc::new(Process {
         group: world.subgroup(),
+        machine: machine.clone(),
+        starting_views: Views::of(&machine.topology_hash()),
+        pools: OnceCell::new(),
         ground: RefCell::default(),
         hosts: OnceCell::new(),
         forming: RefCell::default(),

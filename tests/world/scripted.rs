@@ -99,7 +99,7 @@ pub fn tell<T: 'static>(
     let shared = Shared::new(Workload::none(), nodes);
     let sets = setting.sets + growth.sets;
     let wires = Rc::new(Wires {
-        fleet: Fleet::new(world.clone(), Spread { nodes, drives }),
+        fleet: Fleet::new(world.clone(), Spread { nodes, drives, split: None }),
         drives: vec![drives; sets],
         wire: Rc::new(RefCell::new(Wire::sound())),
         tamper: setting.tamper.clone(),

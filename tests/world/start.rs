@@ -3,12 +3,12 @@
 //! `basalt_cluster::format` makes the decision, and `basalt_cluster::format::initialize` validates
 //! the coordinator's commands.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::format::command_line::{Planner, Reports};
+use basalt_cluster::format::command_line::{Planner, ShorterLine};
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound};
+use basalt_cluster::format::round::{Calls, Rounds};
 use basalt_cluster::format::{Decision, LayoutMismatch, LocationContents, Plan};
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::request::SetMap;
@@ -17,10 +17,11 @@ use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
+use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::ChannelKind;
-use basalt_net::wire::message::{Call, CallAnswer, PositionReport};
+use basalt_net::wire::message::{Call, CallAnswer, PoolState, PositionReport};
 use futures_channel::oneshot;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::LocalBoxFuture;
 
 use super::drive_location::SimDriveLocation;
 use super::mailbox::SimHost;
@@ -34,8 +35,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node that does not answer within this has not answered.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// A node that starts.
-struct Starting {
+/// How a node calls the others.
+struct SimCalls {
     machine: Machine,
     here: usize,
     process: Rc<Process>,
@@ -55,122 +56,94 @@ pub async fn agree(
     process.forming.replace(Some(forming.clone()));
     let peers = machine.frames.then(|| {
         let peers =
-            peering::peers(machine, here, &forming, &Reachability::new(machine.nodes()), None);
+            peering::peers(machine, here, &forming, &Reachability::new(machine.nodes()), process);
         peers.connect_all(&[ChannelKind::Steps]);
         peers
     });
-    let starting = Starting { machine: machine.clone(), here, process: process.clone(), peers };
-    let agreed = starting.plan().await;
+    let agreed = plan(&rounds(here, process, peers, process.starting_views.clone()), process).await;
     process.forming.take();
     forming.stop();
     agreed
 }
 
-impl Starting {
-    async fn plan(&self) -> Result<Plan, LayoutMismatch> {
-        let group = &self.process.group;
-        let mut planner = Planner::default();
-        loop {
-            let ticket = group.random_u128();
-            match self.decide(ticket, &mut planner).await? {
-                Decision::Start(plan) => {
-                    if self.process.ground.borrow_mut().close().is_ok() {
-                        return Ok(plan);
-                    }
+async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch> {
+    let (machine, mut planner) = (&process.machine, Planner::default());
+    loop {
+        let ticket = process.group.random_u128();
+        match rounds.decide_start(&mut planner, ticket).await?.0 {
+            Decision::Start(plan) => {
+                if process.ground.borrow_mut().close().is_ok() {
+                    return Ok(plan);
                 }
-                Decision::Form(plan) => match self.form(ticket, plan).await {
+            }
+            Decision::Form(mut plan) => {
+                // Without these workers, the machine models an upgrade that does not end.
+                if machine.purge_pause.is_some() && machine.syncs_records {
+                    plan.start_at(machine.first_level);
+                }
+                match rounds.form(ticket, &plan).await {
                     // Now to see what has become of it.
                     Ok(()) => continue,
                     Err(trouble) => tracing::info!(trouble, "not formed yet"),
-                },
-                Decision::Wait(waiting) => tracing::info!(node = self.here, "waits: {waiting}"),
-            }
-            group.sleep(ASK_INTERVAL).await;
-        }
-    }
-
-    async fn decide(
-        &self,
-        ticket: BootstrapRound,
-        planner: &mut Planner,
-    ) -> Result<Decision, LayoutMismatch> {
-        let nodes = (0..self.machine.nodes()).map(|node| NodeIndex(node as u16));
-        let told = self.order_all(nodes, &Call::Identify { ticket }).await;
-        let (machine, seats) = (&self.machine, self.machine.wires.fleet.seats);
-        let unreached = |drives: &Vec<_>| vec![LocationContents::Unreached; drives.len()];
-        let mut found: Vec<Vec<LocationContents>> = machine.places.iter().map(unreached).collect();
-        for answer in told {
-            let Some(CallAnswer::Seats(told)) = answer else { continue };
-            for PositionReport { set, position, state } in told {
-                let seen = match &machine.wires.tamper {
-                    Some(tamper) => tamper.found(state.into()),
-                    None => state.into(),
-                };
-                found[usize::from(set.0)][usize::from(position.0)] = seen;
-            }
-        }
-        let sets = (0..machine.places.len()).map(|set| SetIndex(set as u16));
-        let sets = sets.filter(|set| !machine.places[usize::from(set.0)].is_empty());
-        let nodes: Vec<_> = sets.map(|set| seats.of_set(set)).collect();
-        let this = NodeIndex(self.here as u16);
-        found.retain(|set| !set.is_empty());
-        // Simulated drives stay on their nodes.
-        let reports =
-            Reports { found: &found, nodes: &nodes, pool_sets: &[found.len()], served: None };
-        planner
-            .decide(&reports, this, self.process.group.now(), || self.process.group.random_u128())
-    }
-
-    /// Forms the sets that the plan wants formed.
-    async fn form(&self, ticket: BootstrapRound, mut plan: Plan) -> Result<(), String> {
-        // Without these workers, the machine models an upgrade that does not end.
-        if self.machine.purge_pause.is_some() && self.machine.syncs_records {
-            plan.start_at(self.machine.first_level);
-        }
-        let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
-        let first = plan.forms.expect("a plan to form sets");
-        let maps = plan.maps[usize::from(first.0)..].to_vec();
-        let format = Call::Format { ticket, deployment, founded_sets, first, maps };
-        let seats = self.machine.wires.fleet.seats;
-        let new = (usize::from(first.0)..self.machine.places.len()).map(|set| SetIndex(set as u16));
-        let new: BTreeSet<_> = new.flat_map(|set| seats.of_set(set)).collect();
-        for order in [format, Call::Mark { ticket, deployment, first }] {
-            for answer in self.order_all(new.iter().copied(), &order).await {
-                match answer {
-                    Some(CallAnswer::Done) => {}
-                    other => return Err(format!("{other:?}")),
                 }
             }
+            Decision::Wait(waiting) => tracing::info!(node = rounds.this.0, "waits: {waiting}"),
         }
-        Ok(())
+        process.group.sleep(ASK_INTERVAL).await;
     }
+}
 
-    /// Has nodes carry out an order, this one as well.
-    async fn order_all(
-        &self,
-        nodes: impl Iterator<Item = NodeIndex>,
-        order: &Call,
-    ) -> Vec<Option<CallAnswer>> {
-        join_all(nodes.map(|node| self.order(usize::from(node.0), order))).await
+/// The rounds of the node `here`, at its start or while it has a pending pool.
+pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views: Views) -> Rounds {
+    let machine = process.machine.clone();
+    let nodes: Vec<_> = machine.listed().map(|set| machine.wires.fleet.seats.of_set(set)).collect();
+    Rounds {
+        runtime: process.group.clone().into(),
+        calls: Box::new(SimCalls { machine, here, process: process.clone(), peers }),
+        views,
+        this: NodeIndex(here as u16),
+        pool_sets: vec![nodes.len()],
+        nodes,
+        answer_timeout: ANSWER_MAX,
     }
+}
 
-    /// `None` where the node does not answer.
-    async fn order(&self, node: usize, order: &Call) -> Option<CallAnswer> {
-        let this = NodeIndex(self.here as u16);
-        if node == self.here {
-            return Some(carry_out(&self.machine, node, &self.process, this, order.clone()).await);
-        }
-        let answering = async {
-            match &self.peers {
-                Some(peers) => peers.call(NodeIndex(node as u16), order).await,
-                None => call_over_model(&self.machine, (self.here, node), order.clone()).await,
+impl Calls for SimCalls {
+    fn call<'a>(
+        &'a self,
+        node: NodeIndex,
+        call: &'a Call,
+    ) -> LocalBoxFuture<'a, Option<CallAnswer>> {
+        Box::pin(async move {
+            let (machine, number) = (&self.machine, usize::from(node.0));
+            let mut answer = match (call, &self.peers) {
+                (Call::Positions, _) => CallAnswer::Refused("drives stay on their nodes".into()),
+                _ if number == self.here => {
+                    carry_out(machine, number, &self.process, node, call.clone()).await
+                }
+                (_, Some(peers)) => peers.call(node, call).await?,
+                (_, None) => call_over_model(machine, (self.here, number), call.clone()).await?,
+            };
+            if let (CallAnswer::Seats(reports), Some(tamper)) = (&mut answer, &machine.wires.tamper)
+            {
+                for report in reports {
+                    report.state = tamper.found(report.state.clone().into()).into();
+                }
             }
-        };
-        let limit = std::pin::pin!(self.process.group.sleep(ANSWER_MAX));
-        match select(std::pin::pin!(answering), limit).await {
-            Either::Left((answer, _)) => answer,
-            Either::Right(_) => None,
-        }
+            Some(answer)
+        })
+    }
+
+    fn name(&self, node: NodeIndex) -> String {
+        format!("node {}", node.0)
+    }
+
+    fn connect_error(&self, node: NodeIndex) -> Option<String> {
+        self.peers.as_ref()?.connect_error(node)
+    }
+
+    fn view(&self, line: ShorterLine) -> View {
+        self.machine.view(line)
     }
 }
 
@@ -220,6 +193,9 @@ pub async fn carry_out(
             mark(machine, node, process, ticket, (deployment, first)).await
         }
         Call::Rebuild(job) => Ok(super::rebuilds::run(machine, node, process, job).await),
+        Call::Pools => {
+            Ok(CallAnswer::Pools(process.pools.get().map_or(PoolState::Starting, |it| it.state())))
+        }
         Call::Describe
         | Call::Positions
         | Call::Report { .. }
@@ -243,7 +219,7 @@ async fn tell(
     let seats = machine.seats_of(node).zip(look(machine, node, process).await);
     let told = seats.map(|((set, position), found)| {
         let state = found.into();
-        PositionReport { set, position, state }
+        PositionReport { set: machine.listed_number(set), position, state }
     });
     Ok(CallAnswer::Seats(told.collect()))
 }
@@ -278,7 +254,9 @@ async fn mark(
     (deployment, first): (DeploymentId, SetIndex),
 ) -> Result<CallAnswer, BootstrapRejection> {
     process.ground.borrow_mut().mark(ticket)?;
-    for (set, position) in machine.seats_of(node).filter(|(set, _)| *set >= first) {
+    for (set, position) in
+        machine.seats_of(node).filter(|(set, _)| machine.listed_number(*set) >= first)
+    {
         let of = (deployment, SetCount::default());
         let host = host(machine, of, process, set, position);
         // One that cannot be marked now is marked when it is opened.

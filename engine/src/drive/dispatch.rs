@@ -149,6 +149,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::RecordRemovedPools(removed) => {
                 Box::pin(self.record_removed_pools(*removed)).await.map(|()| Reply::Done)
             }
+            Request::RecordSetCount { formed } => {
+                Box::pin(self.record_set_count(formed)).await.map(|()| Reply::Done)
+            }
             Request::Closed { after, limit } => Ok(self.state.borrow().closed(after, limit)),
             Request::Changes { since, limit } => Ok(self.changes(since, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),

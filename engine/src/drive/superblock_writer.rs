@@ -109,6 +109,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(copies.chosen().is_some_and(is_last))
     }
 
+    /// Makes the number of sets durable, unless the drive knows of as many.
+    pub(super) async fn record_set_count(&self, formed: u16) -> Result<()> {
+        if self.state.borrow().superblock.sets.formed >= formed {
+            return Ok(());
+        }
+        self.check_writable()?;
+        let raise = |it: &mut Superblock| it.sets.formed = it.sets.formed.max(formed);
+        let written = self.superblock_writer.rewrite(self, raise).await;
+        written.map(drop).inspect_err(|error| self.fence(error.clone()))
+    }
+
     /// Makes the list durable, unless the drive has a later one.
     pub(super) async fn record_removed_pools(&self, removed: RemovedPools) -> Result<()> {
         if self.state.borrow().superblock.sets.removed >= removed {

@@ -236,6 +236,7 @@ fn identity(this: u16) -> Identity {
         this: NodeIndex(this),
         versions: Versions::SUPPORTED,
         topology: [1; 32],
+        views: Default::default(),
         deployment: Some(DeploymentId(1)),
         secret: Secret::new([2; 32]),
     }

@@ -60,6 +60,7 @@ fn the_hello() {
         this: NodeIndex(0),
         versions: Versions { oldest: 2, newest: 9 },
         topology: [7; 32],
+        views: Default::default(),
         deployment: Some(DeploymentId(5)),
         secret: Secret::new([0; 32]),
     };

@@ -11,6 +11,7 @@
 //! misconfiguration.
 
 use std::fmt;
+use std::sync::Arc;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::units::DeploymentId;
@@ -18,8 +19,9 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 use super::Malformed;
-use super::message::{VERSION, VERSION_OLDEST};
+use super::message::{VERSION, VERSION_OLDEST, VERSION_POOL_CHANGES};
 use crate::node::NodeIndex;
+use crate::view::{View, Views};
 
 /// What a connection of a peer begins with: neither a method of HTTP nor a record of TLS.
 pub const MAGIC: [u8; 8] = *b"\x00BASALT\n";
@@ -113,6 +115,34 @@ pub struct Identity {
     /// Once the deployment is formed.
     pub deployment: Option<DeploymentId>,
     pub secret: Secret,
+    pub views: Views,
+}
+
+impl Identity {
+    /// What this node presents under `view`; `None` if the view lacks this node.
+    pub(crate) fn under(&self, view: &View) -> Option<Self> {
+        let oldest = self.versions.oldest.max(VERSION_POOL_CHANGES);
+        let versions = Versions { oldest, ..self.versions };
+        let this = view.number_of(self.this)?;
+        Some(Self { this, versions, topology: view.topology, ..self.clone() })
+    }
+
+    /// The view that `hello` asks for, and this node's identity under it. Nodes with equal command lines
+    /// use no view: each would wait for the other to change its command line.
+    pub(crate) fn view_for(&self, hello: &[u8; HELLO_BYTES]) -> Option<(Arc<View>, Self)> {
+        let said = Hello::decode(hello).ok().filter(|said| {
+            said.version >= VERSION_POOL_CHANGES.into()
+                && said.fingerprint != self.views.fingerprint()
+        })?;
+        let view = self.views.valid().into_iter().find(|view| view.topology == said.topology)?;
+        view.own_node(NodeIndex(said.from))?;
+        self.under(&view).map(|identity| (view, identity))
+    }
+}
+
+/// Whether the sender of `hello` tries its views if its topology is rejected.
+pub(crate) fn offers_views(hello: &[u8; HELLO_BYTES]) -> bool {
+    Hello::decode(hello).is_ok_and(|said| said.fingerprint != 0)
 }
 
 /// Why a node does not talk to another.
@@ -125,9 +155,13 @@ pub enum Refusal {
     Version { theirs: u16, their_oldest: u16, ours: Versions },
     #[error(
         "its arguments differ (topology {theirs}, here {ours}): start every node with the same drives, \
-         in the same order, and the same storage classes and set size"
+         in the same order, and the same storage classes and set size. {}",
+        match .is_older_release {
+            true => "One of the two nodes runs an older release: finish the upgrade before you change the pools",
+            false => "A pool that is in use must be on every command line",
+        }
     )]
-    Topology { theirs: String, ours: String },
+    Topology { theirs: String, ours: String, is_older_release: bool },
     #[error(
         "the peer belongs to deployment {theirs}, this node to {ours}: check whether its \
          drives or its address belong to another cluster"
@@ -183,6 +217,8 @@ struct Hello {
     /// Zero while there is none.
     deployment: u128,
     nonce: [u8; 32],
+    /// See [`Views::fingerprint`].
+    fingerprint: u64,
 }
 
 impl Hello {
@@ -199,6 +235,7 @@ impl Hello {
         bytes[32..64].copy_from_slice(&self.topology);
         bytes[64..80].copy_from_slice(&self.deployment.to_le_bytes());
         bytes[80..112].copy_from_slice(&self.nonce);
+        bytes[112..120].copy_from_slice(&self.fingerprint.to_le_bytes());
         let crc = crc64(&bytes[..CRC_AT]);
         bytes[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -224,6 +261,7 @@ impl Hello {
             topology: bytes[32..64].try_into().expect("32"),
             deployment: u128::from_le_bytes(bytes[64..80].try_into().expect("16")),
             nonce: bytes[80..112].try_into().expect("32"),
+            fingerprint: u64_at(112),
         })
     }
 
@@ -239,6 +277,7 @@ impl Hello {
             topology: identity.topology,
             deployment: identity.deployment.map_or(0, |deployment| deployment.0),
             nonce,
+            fingerprint: identity.views.fingerprint(),
         }
     }
 
@@ -253,7 +292,8 @@ impl Hello {
     fn differs(&self, identity: &Identity, wall_ms: u64) -> Result<(), Refusal> {
         if self.topology != identity.topology {
             let (theirs, ours) = (short(&self.topology), short(&identity.topology));
-            return Err(Refusal::Topology { theirs, ours });
+            let is_older_release = self.version < VERSION_POOL_CHANGES.into();
+            return Err(Refusal::Topology { theirs, ours, is_older_release });
         }
         if self.to != identity.this.0 {
             return Err(Refusal::OtherNode { theirs: identity.this.0, expected: self.to });
@@ -330,7 +370,8 @@ impl Connecting {
     ) -> Result<(Proving, [u8; PROOF_BYTES]), Refusal> {
         let said = Hello::decode(challenge)?;
         let version = said.version_for(&self.identity)?;
-        if said.from != self.to.0 {
+        // Node numbers of different topologies cannot be compared.
+        if said.from != self.to.0 && said.topology == self.identity.topology {
             return Err(Refusal::OtherNode { theirs: said.from, expected: self.to.0 });
         }
         said.differs(&self.identity, wall_ms)?;
@@ -451,6 +492,7 @@ mod tests {
             topology: [7; 32],
             deployment: Some(DeploymentId(5)),
             secret: Secret::new([9; 32]),
+            views: Views::default(),
         }
     }
 
@@ -520,6 +562,27 @@ mod tests {
         let (one, two) = run_handshake(identity(0), identity(2), NOW);
         let elsewhere = Refusal::OtherNode { theirs: 2, expected: 1 };
         assert_eq!((one, two), (Err(elsewhere.clone()), Err(elsewhere)));
+    }
+
+    #[test]
+    fn a_view_serves_a_shorter_command_line_of_this_release_only() {
+        let views = Views::of(&[8; 32]);
+        let nodes = [4, 2].map(NodeIndex).to_vec();
+        let view = View { topology: [7; 32], nodes, sets: Vec::new(), set_count: 1 };
+        views.add(view.clone());
+        let longer = |this| Identity { topology: [8; 32], views: views.clone(), ..identity(this) };
+        let answer = |from| {
+            let one = Connecting::new(from, NodeIndex(1), ChannelKind::Steps, NOW, [1; 32]);
+            longer(2).view_for(one.hello()).map(|(_, identity)| identity)
+        };
+        let (one, two) = run_handshake(identity(0), answer(identity(0)).expect("it fits"), NOW);
+        assert!(one.is_ok() && two.is_ok());
+        assert!(answer(longer(4).under(&view).expect("it has the node")).is_none());
+
+        let older = Identity { versions: Versions { oldest: 2, newest: 10 }, ..identity(0) };
+        assert!(answer(older.clone()).is_none());
+        let refusal = run_handshake(longer(2), older, NOW).0.expect_err("the topologies differ");
+        assert!(refusal.to_string().contains("finish the upgrade"), "{refusal}");
     }
 
     #[test]

@@ -20,8 +20,8 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 pub use call::{
-    Call, CallAnswer, Description, EventStreamFilter, MinioMessage, PositionReport, PositionState,
-    ServedPosition, StreamBatch, Topic, TraceStreamFilter,
+    Call, CallAnswer, Description, EventStreamFilter, MinioMessage, PoolState, PositionReport,
+    PositionState, ServedPosition, StreamBatch, Topic, TraceStreamFilter,
 };
 
 use super::Malformed;
@@ -57,6 +57,8 @@ pub const VERSION_CHANGES: u8 = 11;
 pub const VERSION_SWEEP_SHARES: u8 = 11;
 /// From this version on, drives list one name in every bucket.
 pub const VERSION_ANY_BUCKET: u8 = 11;
+/// From this version on, nodes change their list of pools one at a time.
+pub const VERSION_POOL_CHANGES: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -13,7 +13,7 @@
 //! request. Trailing sets are formed only if none of their drives is formed, R drives of every
 //! earlier set are present, and none of those records them. That never holds for a set of the first
 //! start, because every drive was formatted with a count that includes it. An added set stores
-//! nothing until the layout assigns it partitions. That takes W drives of every set, opened with
+//! nothing until W drives of every set record
 //! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
 //! empty, and a recorded set whose drives are all blank is reported and left untouched, until the
 //! operator gives it up.
@@ -26,6 +26,7 @@ pub mod command_line;
 mod error;
 pub mod grace;
 pub mod initialize;
+pub mod round;
 
 use std::collections::BTreeSet;
 
@@ -136,6 +137,9 @@ pub struct Plan {
     /// By set, then by position.
     pub steps: Vec<Vec<Step>>,
     pub removed: RemovedPools,
+    /// So many of the last sets are not formatted yet. The node serves without them, and
+    /// [adds them](crate::pool_change) later.
+    pub pending_sets: u16,
     /// Where the command line lists each position. [`command_line::Planner`] fills this in.
     pub paths: command_line::Paths,
 }
@@ -153,9 +157,20 @@ impl Plan {
     pub fn set_count(&self) -> SetCount {
         SetCount {
             founded: self.founded_sets,
-            formed: count(self.maps.len()),
+            formed: count(self.maps.len()) - self.pending_sets,
             removed: self.removed,
         }
+    }
+
+    pub fn is_pending(&self, set: SetIndex) -> bool {
+        set.0 >= self.set_count().formed
+    }
+
+    /// Appends a pending set of so many drives.
+    fn push_pending(&mut self, drives: usize) {
+        self.maps.push(placeholder_map(drives));
+        self.steps.push(vec![Step::Leave; drives]);
+        self.pending_sets += 1;
     }
 
     /// Whether R members of the set were found. Otherwise its map may be outdated.
@@ -166,7 +181,7 @@ impl Plan {
     }
 
     pub fn sets_without_quorum(&self) -> impl Iterator<Item = SetIndex> {
-        (0..count(self.steps.len()))
+        (0..self.set_count().formed)
             .map(SetIndex)
             .filter(|set| !self.removed.contains(*set) && !self.has_quorum(*set))
     }
@@ -395,6 +410,7 @@ fn with_new_sets(
         maps: Vec::new(),
         steps: Vec::new(),
         removed: RemovedPools::default(),
+        pending_sets: 0,
         paths: Default::default(),
     });
     plan.forms = Some(SetIndex(count(plan.maps.len())));
@@ -460,6 +476,11 @@ fn count_sets(
     }
 }
 
+fn placeholder_map(drives: usize) -> SetMap {
+    let nobody = Member { drive: DriveId::default(), voting: true };
+    SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives] }
+}
+
 /// How the drives of formed sets are opened.
 fn resume(
     found: &[Vec<LocationContents>],
@@ -478,10 +499,7 @@ fn resume(
             }
             Some(map) => map.clone(),
             // No drive of this set is here: nothing is known, and nothing may be formatted.
-            None => {
-                let nobody = Member { drive: DriveId::default(), voting: true };
-                SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives.len()] }
-            }
+            None => placeholder_map(drives.len()),
         };
         let newest = if removed.contains(set) { map.epoch } else { newest };
         let step = |(position, found): (u8, &LocationContents)| {
@@ -497,6 +515,7 @@ fn resume(
         maps,
         steps,
         removed,
+        pending_sets: 0,
         paths: Default::default(),
     })
 }

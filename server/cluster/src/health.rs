@@ -51,7 +51,7 @@ pub type SetsSnapshot = Arc<Vec<SetState>>;
 
 type Check = WeakShared<LocalBoxFuture<'static, Result<(), MaintenanceBlocker>>>;
 
-/// A snapshot has no removed sets, and none at all before the first poll.
+/// A snapshot has no removed or pending sets, and none at all before the first poll.
 pub fn state_of(sets: &[SetState], set: SetIndex) -> Option<&SetState> {
     sets.binary_search_by_key(&set, |state| state.set).ok().map(|at| &sets[at])
 }
@@ -150,10 +150,8 @@ pub async fn poll_forever(
         (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
     loop {
         let began = runtime.now();
-        let sets = (0..)
-            .map(SetIndex)
-            .zip(&mut backlogs)
-            .filter(|(set, _)| !store.sets().removed().contains(*set));
+        let sets =
+            (0..).map(SetIndex).zip(&mut backlogs).filter(|(set, _)| store.sets().is_in_use(*set));
         let fresh = sets.map(|(set, backlog)| probe::look(&store, &places, set, backlog));
         let mut fresh = join_all(fresh).await;
         readiness.update(&places, &mut fresh).await;

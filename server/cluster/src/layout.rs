@@ -22,7 +22,7 @@ pub struct DeploymentInventory {
     pub arguments: Vec<String>,
     /// Of new writes, for each set on the command line.
     pub parity: RefCell<Vec<ClassParity>>,
-    /// Sets that were decommissioned. Their drives are not reported, even if the command line has them.
+    /// Sets that were decommissioned or are pending. Their drives are not reported, even if the command line has them.
     pub removed: RefCell<Vec<SetIndex>>,
 }
 

@@ -3,6 +3,7 @@
 //! [`drives`] examines paths and devices, and [`mod@format`] decides which to format. A [`supervisor`]
 //! keeps each drive open and in its erasure set. [`workers`] maintain the sets, scheduled by the
 //! [`runner`]. [`peers`] connects to the other nodes, and [`health`] reports the state of all sets.
+//! [`pool_change`] adds and drops pools while the node serves.
 //! [`takeover`] fences, reads and returns the drives of a MinIO deployment.
 
 pub mod connectivity;
@@ -14,6 +15,7 @@ pub mod layout;
 pub mod local_drives;
 mod lost_set;
 pub mod peers;
+pub mod pool_change;
 pub mod positions;
 pub mod rebuild_router;
 pub mod runner;

@@ -18,6 +18,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::drives::location::LocalDriveLocation;
 use crate::format::Plan;
+use crate::pool_change::PoolChange;
 use crate::runner::{Runner, Setting};
 use crate::supervisor::liveness::StallDetector;
 use crate::supervisor::replacement::MOUNT_GRACE_PERIOD;
@@ -66,6 +67,17 @@ pub fn serve(supervisors: CoreSupervisors, changes: Changes) -> Serve {
 
 pub fn open<'a>(supervisors: &'a CoreSupervisors, plan: &'a Plan) -> LocalBoxFuture<'a, ()> {
     Box::pin(join_all(supervisors.values().map(|supervisor| supervisor.start(plan))).map(drop))
+}
+
+/// See [`PoolChange::add_to_core`].
+pub fn add_pool<'a>(
+    change: &'a PoolChange,
+    store: &'a Store,
+    supervisors: &'a CoreSupervisors,
+    watch: &'a dyn Fn(),
+) -> LocalBoxFuture<'a, ()> {
+    let supervisors = Vec::from_iter(supervisors.values().cloned());
+    Box::pin(async move { change.add_to_core(store, &supervisors, watch).await })
 }
 
 /// Waits for the shards that are being written.

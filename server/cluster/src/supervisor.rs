@@ -108,7 +108,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     runtime: R,
     deployment: DeploymentId,
     /// What its drives are to know.
-    sets: SetCount,
+    sets: Cell<SetCount>,
     set: SetIndex,
     position: DriveIndex,
     sizes: Sizes,
@@ -170,7 +170,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             location,
             runtime,
             deployment,
-            sets,
+            sets: Cell::new(sets),
             set,
             position,
             sizes,
@@ -200,12 +200,19 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.location.name()
     }
 
+    /// Lets the drive record the sets of an added pool. The node must have stopped serving nodes that do
+    /// not list them.
+    pub fn raise_set_count(&self, formed: u16) {
+        self.sets.update(|sets| SetCount { formed: sets.formed.max(formed), ..sets });
+    }
+
     /// Formats the drive as one of the first members of its set, still forming.
     pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
-        if self.sets.formed != self.sets.founded {
+        let sets = self.sets.get();
+        if sets.formed != sets.founded {
             self.location.check_for_added_pool().await?;
         }
-        self.format(drive, crate::format::first_level(self.sets, &map), map).await
+        self.format(drive, crate::format::first_level(sets, &map), map).await
     }
 
     /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash
@@ -218,9 +225,13 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// As [`Self::open`]; the drive takes over the map before it answers anything.
     async fn open_under(&self, map: Option<SetMap>, freshness: Freshness) -> Result<(), Error> {
         let storage = self.location.open().await?;
-        let drive =
-            Drive::open_within(self.runtime.clone(), storage, self.sets, self.sizes.memory_bytes)
-                .await?;
+        let drive = Drive::open_within(
+            self.runtime.clone(),
+            storage,
+            self.sets.get(),
+            self.sizes.memory_bytes,
+        )
+        .await?;
         if drive.damaged().is_none() && drive.is_forming() {
             drive.mark_formed().await?;
         }
@@ -264,7 +275,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 deployment: self.deployment,
                 set: self.set,
                 position: self.position,
-                sets: self.sets,
+                sets: self.sets.get(),
                 forming: drive.is_forming(),
                 map: drive.map(),
             }),
@@ -296,6 +307,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
+        }
+        if matches!(request, Request::RecordSetCount { formed } if formed > self.sets.get().formed)
+        {
+            return unavailable("its node has not added the pool yet");
         }
         match self.screen(&drive, &mut request) {
             Screened::Serve => {}

@@ -246,7 +246,7 @@ impl Purger {
             return Ok(false);
         }
         let now = self.store.registers().current_assignment().await?;
-        Ok(now.takes_part(set) || now.sets() < usize::from(self.store.sets().count()))
+        Ok(now.takes_part(set) || now.sets() < usize::from(self.store.sets().formed_count()))
     }
 }
 

@@ -2,5 +2,6 @@
 
 pub(super) mod distributed;
 pub(super) mod drive_paths;
+pub(super) mod new_drives;
 pub(super) mod standalone;
 pub(crate) mod takeover;

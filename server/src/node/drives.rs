@@ -60,6 +60,12 @@ pub(super) fn own_supervisors(runtime: &CoreRuntime, shared: &Shared) -> CoreSup
     Rc::new(hosts)
 }
 
+/// The supervisors of the sets that are `wanted`.
+pub(super) fn only(all: &CoreSupervisors, wanted: impl Fn(SetIndex) -> bool) -> CoreSupervisors {
+    let some = all.iter().filter(|((set, _), _)| wanted(*set));
+    Rc::new(some.map(|(position, supervisor)| (*position, Rc::clone(supervisor))).collect())
+}
+
 /// Opens this core's drives and waits for the other cores. Returns the feature level that the node's
 /// drives prove, so that every core knows it before its first request.
 pub(super) async fn open(supervisors: &CoreSupervisors, shared: &Shared) -> FeatureLevel {
@@ -82,17 +88,30 @@ pub(super) fn start_drive_workers(
     peers: Option<&NodePeers>,
     adjusted: &LiveSettings,
 ) {
-    let (runtime, config) = (store.runtime(), &shared.config);
-    let here = config.this();
-    let nodes = distributed::nodes(config, here);
     if let Some(peers) = peers.cloned() {
         store.sets().watch_peer_versions(move || peers.oldest_version());
     }
-    runtime.spawn(upgrade::follow_peers(
+    store.runtime().spawn(upgrade::follow_peers(
         store.clone(),
         shared.reach.clone(),
         supported_level(peers),
     ));
+    start_set_workers(runner, hosts, store, shared, peers, adjusted);
+    watch(runner, hosts, store, shared, adjusted);
+}
+
+/// Starts the workers of the erasure sets that `hosts` belong to.
+pub(super) fn start_set_workers(
+    runner: &Runner,
+    hosts: &CoreSupervisors,
+    store: &Store,
+    shared: &Shared,
+    peers: Option<&NodePeers>,
+    adjusted: &LiveSettings,
+) {
+    let (runtime, config) = (store.runtime(), &shared.config);
+    let here = config.this();
+    let nodes = distributed::nodes(config, here);
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
     sets.dedup();
     for set in sets {
@@ -123,6 +142,16 @@ pub(super) fn start_drive_workers(
         let upload_expiry = Setting::new(move || adjusted.borrow().upload_expiry);
         takeover::when_attached(shared, store, move || workers.start(upload_expiry));
     }
+}
+
+/// Starts to supervise and scrub the drives of `hosts`.
+pub(super) fn watch(
+    runner: &Runner,
+    hosts: &CoreSupervisors,
+    store: &Store,
+    shared: &Shared,
+    adjusted: &LiveSettings,
+) {
     let adjusted = Rc::clone(adjusted);
     let scrub_rate = Setting::new(move || adjusted.borrow().scrub);
     local_drives::start(hosts, runner, store, &shared.silences, &scrub_rate);
@@ -139,7 +168,21 @@ pub(super) fn start_services(
     takeover::when_serving(shared, server.store(), move || {
         let (runner, server, shared, adjusted) = &owned;
         start_deployment_services(runner, server, server.store(), shared, adjusted);
-        start_set_services(runner, server, server.store(), shared, adjusted);
+        start_set_services(runner, server, shared, adjusted, |set| !shared.plan.is_pending(set));
+    });
+}
+
+/// As [`start_services`], for the sets that were pending when the node started.
+pub(super) fn start_added_services(
+    runner: &Runner,
+    server: &Server,
+    shared: &Arc<Shared>,
+    adjusted: &LiveSettings,
+) {
+    let owned = (runner.clone(), server.clone(), Arc::clone(shared), Rc::clone(adjusted));
+    takeover::when_serving(shared, server.store(), move || {
+        let (runner, server, shared, adjusted) = &owned;
+        start_set_services(runner, server, shared, adjusted, |set| shared.plan.is_pending(set));
     });
 }
 
@@ -147,17 +190,17 @@ pub(super) fn start_services(
 fn start_set_services(
     runner: &Runner,
     server: &Server,
-    store: &Store,
     shared: &Shared,
     adjusted: &LiveSettings,
+    wanted: impl Fn(SetIndex) -> bool,
 ) {
-    let here = shared.config.this();
+    let (store, here) = (server.store(), shared.config.this());
     let nodes = distributed::nodes(&shared.config, here);
     for (index, owners) in shared.owners.iter().enumerate() {
-        if cores_among(owners).first() != Some(&store.runtime().core()) {
+        let set = SetIndex(index as u16);
+        if !wanted(set) || cores_among(owners).first() != Some(&store.runtime().core()) {
             continue;
         }
-        let set = SetIndex(index as u16);
         let positions = || SetPositions::new(nodes[index].clone(), here);
         server.replicator().start_for_set(
             runner,

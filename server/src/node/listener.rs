@@ -17,7 +17,7 @@ use basalt_http::console::Console;
 use basalt_http::server::Server;
 use basalt_net::link::Stream;
 use basalt_net::reachability::Reachability;
-use basalt_net::service;
+use basalt_net::service::{self, PeerServeError};
 use basalt_net::wire::handshake::Identity;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_transport::stream::HttpStream;
@@ -218,6 +218,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         };
         match (peer, ended) {
             (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
+            (None, ended @ PeerServeError::OtherPools) => tracing::debug!("{ended}"),
             (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
         }
     }

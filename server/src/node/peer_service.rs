@@ -6,12 +6,15 @@ use basalt_cluster::format::command_line::Paths;
 use basalt_store::Store;
 use serde_json::json;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
+use basalt_cluster::format::initialize::BootstrapRound;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::pool_change::PoolChange;
 use basalt_cluster::rebuild_router::RebuildRouter;
 use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
@@ -32,15 +35,20 @@ use basalt_net::wire::message::call::{
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 
+use super::bootstrap::new_drives::NewDrives;
+
 /// This node's drive positions and their locations.
 pub(super) type LocalDriveSlots = Vec<(SetIndex, DriveIndex, Drive)>;
 
 /// The service that a running node offers to peers.
+#[derive(Clone)]
 pub(super) struct RunningPeerService {
     pub(super) runtime: CoreRuntime,
     pub(super) mailbox: CoreMailbox,
     pub(super) deployment: DeploymentId,
-    pub(super) sets: SetCount,
+    pub(super) pools: Arc<PoolChange>,
+    /// The drives of the sets that were pending when the node started.
+    pub(super) new_drives: Option<NewDrives>,
     pub(super) store: Store,
     pub(super) paths: Paths,
     pub(super) seats: Rc<LocalDriveSlots>,
@@ -64,16 +72,22 @@ impl Service for RunningPeerService {
         self.changes.note_beacon(from, has_changed, self.runtime.now());
     }
 
-    fn call(&self, _from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {
+    fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {
         match call {
-            Call::Identify { .. } => {
-                let looks = (0..self.seats.len()).map(|seat| self.look(seat)).collect::<Vec<_>>();
-                async move { CallAnswer::Seats(join_all(looks).await) }.boxed_local()
+            Call::Identify { ticket } => {
+                let reports = self.clone().identify(from, ticket);
+                reports
+                    .map(|all| all.map_or_else(CallAnswer::Refused, CallAnswer::Seats))
+                    .boxed_local()
             }
-            Call::Format { .. } | Call::Mark { .. } => {
-                let refused = CallAnswer::Refused("this node has already started".to_owned());
-                std::future::ready(refused).boxed_local()
-            }
+            Call::Format { .. } | Call::Mark { .. } => match self.new_drives.clone() {
+                Some(drives) => async move { drives.obey(call).await }.boxed_local(),
+                None => {
+                    let refused = CallAnswer::Refused("this node has already started".to_owned());
+                    std::future::ready(refused).boxed_local()
+                }
+            },
+            Call::Pools => std::future::ready(CallAnswer::Pools(self.pools.state())).boxed_local(),
             Call::Positions => {
                 let served = |&(set, position, _): &_| ServedPosition {
                     listed: self.paths.path_of((set, position)),
@@ -135,11 +149,34 @@ impl RunningPeerService {
         })
     }
 
+    async fn identify(
+        self,
+        from: NodeIndex,
+        ticket: BootstrapRound,
+    ) -> Result<Vec<PositionReport>, String> {
+        let mut reports = Vec::new();
+        if let Some(drives) = &self.new_drives {
+            match drives.identify(from, ticket).await {
+                Ok(pending) => reports = pending,
+                Err(reason) if !drives.is_closed() => return Err(reason),
+                // Examining a drive would keep its core from opening it.
+                Err(_) if !self.pools.are_drives_open() => {
+                    return Err("it is opening the drives of a new pool".to_owned());
+                }
+                Err(_) => {}
+            }
+        }
+        // The pending drives come last.
+        let looks = (0..self.seats.len() - reports.len()).map(|seat| self.look(seat));
+        reports.extend(join_all(looks).await);
+        Ok(reports)
+    }
+
     /// What stands at one of this node's seats: the drive that is open there says it itself.
     fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
         let (set, position, drive) = self.seats[seat].clone();
-        let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
-        let sets = SetCount { removed: self.store.sets().removed(), ..sets };
+        let (runtime, deployment) = (self.runtime.clone(), self.deployment);
+        let sets = SetCount { removed: self.store.sets().removed(), ..self.pools.set_count() };
         let listed = self.paths.path_of((set, position));
         let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
         async move {

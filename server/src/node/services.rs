@@ -25,6 +25,7 @@ use basalt_engine::seam::Spawn;
 use basalt_http::server::{self, Server};
 use basalt_net::cores::{CoreMailbox, Forward};
 use basalt_net::peers::Peers;
+use basalt_net::wire::handshake::Identity;
 use basalt_notify::webhook::CoreShare;
 use basalt_store::Store;
 use basalt_transport::outbound::Origin;
@@ -39,9 +40,13 @@ use super::{DriveSlot, NodeConfig, Shared, layout};
 /// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &CoreRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
     let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), shared.config.certificates.clone());
-    let identity = connection::identity(cluster, Some(shared.plan.deployment));
     let tells = runtime.core() == CoreId(0);
-    Peers::new(runtime.clone(), dial, identity, shared.reach.clone(), tells)
+    Peers::new(runtime.clone(), dial, identity(shared, cluster), shared.reach.clone(), tells)
+}
+
+fn identity(shared: &Shared, cluster: &Cluster) -> Identity {
+    let views = shared.pools().change.views.clone();
+    Identity { views, ..connection::identity(cluster, Some(shared.plan.deployment)) }
 }
 
 pub(super) fn forward(peers: Option<NodePeers>) -> Forward {
@@ -66,14 +71,15 @@ pub(super) fn for_peers(
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
     Some(PeerEndpoint {
-        identity: connection::identity(cluster, Some(deployment)),
+        identity: identity(shared, cluster),
         reach: shared.reach.clone(),
         credit_bytes: connection::credit_bytes(cluster, shared.config.arena_bytes),
         serving: Rc::new(RunningPeerService {
             runtime: runtime.clone(),
             mailbox: mailbox.clone(),
             deployment,
-            sets: shared.plan.set_count(),
+            pools: Arc::clone(&shared.pools().change),
+            new_drives: shared.pools().new_drives(runtime, shared),
             store: store.clone(),
             paths: shared.plan.paths.clone(),
             seats: Rc::new(distributed::local_drive_slots(&shared.config)),

@@ -403,8 +403,10 @@ impl Buckets {
     }
 
     async fn close_on_quorums(&self, incarnation: Incarnation) -> Result<()> {
+        // A writer on a set that enters the assignment after this read finds the bucket closing.
+        let in_use = self.registers().current_sets().await?;
         let (sets, close) = (self.sets(), Request::CloseBucket { incarnation });
-        let closings = sets.indexes().map(|set| sets.on_quorum(set, sets.all_drives(set), &close));
+        let closings = in_use.map(|set| sets.on_quorum(set, sets.all_drives(set), &close));
         // After a failure the caller reopens the bucket, so no closing may still be in flight.
         join_all(closings).await.into_iter().try_for_each(|closed| closed.map(drop))
     }

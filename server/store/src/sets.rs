@@ -21,6 +21,7 @@ use crate::api::StorageClass;
 pub use feature::Feature;
 use query::DriveLatencies;
 
+mod added;
 mod broadcast;
 mod certify;
 pub mod changes;
@@ -71,6 +72,9 @@ struct SetsState {
     runtime: RuntimeHandle,
     deployment: DeploymentId,
     founded_sets: u16,
+    formed_count: Cell<u16>,
+    /// The number of sets that a write quorum of every set is known to record.
+    recorded_count: Cell<u16>,
     parity: RefCell<Vec<ClassParity>>,
     quorums: Vec<Quorums>,
     maps: RefCell<Vec<SetMap>>,
@@ -112,6 +116,8 @@ impl ErasureSets {
             runtime,
             deployment: deployment.id,
             founded_sets: deployment.founded_sets,
+            formed_count: Cell::new(sets as u16),
+            recorded_count: Cell::new(deployment.founded_sets),
             parity: RefCell::new(removed::by_set(&deployment.parity, &is_listed)),
             quorums,
             maps: RefCell::new(deployment.maps.iter().map(removed::or_placeholder).collect()),
@@ -154,13 +160,13 @@ impl ErasureSets {
         &*self.state.mailbox
     }
 
-    /// The sets in use, which excludes those of removed pools.
+    /// The sets in use, which excludes those of removed and pending pools.
     pub fn indexes(&self) -> impl Iterator<Item = SetIndex> + use<> {
         let removed = self.removed();
-        (0..self.count()).map(SetIndex).filter(move |set| !removed.contains(*set))
+        (0..self.formed_count()).map(SetIndex).filter(move |set| !removed.contains(*set))
     }
 
-    /// Includes removed sets.
+    /// Includes removed and pending sets.
     pub fn count(&self) -> u16 {
         u16::try_from(self.state.quorums.len()).expect("fewer than 2^16 sets")
     }
@@ -284,6 +290,6 @@ impl ErasureSets {
 
     /// Whether sets were added after the deployment was formatted.
     pub fn has_grown(&self) -> bool {
-        self.count() > self.state.founded_sets
+        self.formed_count() > self.state.founded_sets
     }
 }

@@ -49,6 +49,20 @@ pub enum Call {
     Report { name: String },
     /// Asks the node to rebuild shards. Answered with [`CallAnswer::Rebuilt`] when they are durable.
     Rebuild(RebuildJob),
+    /// Are you waiting to add a pool?
+    Pools,
+}
+
+/// How a node treats the pools on its command line.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Archive, Serialize)]
+pub enum PoolState {
+    Starting,
+    /// It serves, and has no pool to add.
+    Settled,
+    /// It serves without its last pools, which are not formatted yet.
+    Pending,
+    /// It lists other pools than the caller. The connection gives this answer, not the node.
+    OtherPools,
 }
 
 /// One payload whose shards are to be rebuilt on those of `drives` that lack them.
@@ -75,6 +89,7 @@ impl Call {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
+            Self::Pools => super::VERSION_POOL_CHANGES,
             Self::Positions | Self::Minio(_) | Self::Report { .. } => 10,
             Self::Rebuild(_) => 11,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
@@ -135,6 +150,7 @@ pub enum CallAnswer {
     Report(String),
     /// The drives that received a shard.
     Rebuilt(DriveSet),
+    Pools(PoolState),
 }
 
 /// A path on the command line, and the drive position that it serves.
@@ -198,6 +214,7 @@ enum WireCall {
     Report { name: String },
     // Since version 11.
     Rebuild { drives: u16, key: Bytes, layout: Bytes, operation: u128 },
+    Pools,
 }
 
 #[derive(Archive, Serialize)]
@@ -232,6 +249,7 @@ enum WireAnswer {
     Report(String),
     // Since version 11.
     Rebuilt(u16),
+    Pools(PoolState),
 }
 
 #[derive(Archive, Serialize)]
@@ -281,6 +299,7 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
             WireCall::Minio { head: head.clone(), data: data.clone() }
         }
         Call::Positions => WireCall::Positions,
+        Call::Pools => WireCall::Pools,
         Call::Report { name } => WireCall::Report { name: name.clone() },
         Call::Rebuild(job) => {
             let mut layout = BytesMut::new();
@@ -329,6 +348,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
             Call::Minio(MinioMessage { head: bytes(body, head), data: bytes(body, data) })
         }
         ArchivedWireCall::Positions => Call::Positions,
+        ArchivedWireCall::Pools => Call::Pools,
         ArchivedWireCall::Report { name } => Call::Report { name: name.to_string() },
         ArchivedWireCall::Rebuild { drives, key: stored, layout, operation } => {
             Call::Rebuild(RebuildJob {
@@ -374,6 +394,7 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
         }
         CallAnswer::Seats(seats) => WireAnswer::Seats(seats.iter().map(WireSeat::from).collect()),
         CallAnswer::Done => WireAnswer::Done,
+        CallAnswer::Pools(state) => WireAnswer::Pools(*state),
         CallAnswer::Minio(MinioMessage { head, data }) => {
             WireAnswer::Minio { head: head.clone(), data: data.clone() }
         }
@@ -418,6 +439,12 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             CallAnswer::Positions(all.collect())
         }
         ArchivedWireAnswer::Done => CallAnswer::Done,
+        ArchivedWireAnswer::Pools(state) => CallAnswer::Pools(match state {
+            ArchivedPoolState::Starting => PoolState::Starting,
+            ArchivedPoolState::Settled => PoolState::Settled,
+            ArchivedPoolState::Pending => PoolState::Pending,
+            ArchivedPoolState::OtherPools => PoolState::OtherPools,
+        }),
         ArchivedWireAnswer::Minio { head, data } => {
             CallAnswer::Minio(MinioMessage { head: bytes(body, head), data: bytes(body, data) })
         }

@@ -204,6 +204,7 @@ pub(super) enum Request {
         since: Option<(u64, u64)>,
         limit: u32,
     },
+    RecordSetCount(u16),
 }
 
 #[derive(Archive, Serialize)]
@@ -380,6 +381,9 @@ impl Request {
                 epoch: epoch.0,
                 keys: keys.iter().map(|(key, slot)| (pack_key(key), (*slot).into())).collect(),
             },
+            // An older node is connected only if it lists the same sets, which its open drives have recorded.
+            From::RecordSetCount { .. } if version < super::VERSION_POOL_CHANGES => Self::Status,
+            From::RecordSetCount { formed } => Self::RecordSetCount(formed),
             From::RecordRemovedPools(removed) => Self::RecordRemovedPools(removed.encode()),
             From::Closed { after, limit } => {
                 Self::Closed { after: after.map(|bucket| bucket.0), limit }
@@ -564,6 +568,7 @@ impl ArchivedRequest {
                     keys: keys.collect::<Result<_, Malformed>>()?,
                 }
             }
+            Self::RecordSetCount(formed) => To::RecordSetCount { formed: formed.to_native() },
             Self::RecordRemovedPools(removed) => To::RecordRemovedPools(Box::new(
                 RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?,
             )),

@@ -129,6 +129,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::ReadCopy { key: key("a"), bytes_max: 9000 },
         Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
         Request::Changes { since: Some(CURSOR), limit: 12 },
+        Request::RecordSetCount { formed: 3 },
     ]
 }
 
@@ -340,7 +341,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 13] {
+pub(in crate::wire) fn calls() -> [Call; 14] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -367,6 +368,7 @@ pub(in crate::wire) fn calls() -> [Call; 13] {
         Call::Positions,
         Call::Report { name: "activity".to_owned() },
         Call::Rebuild(rebuild_job()),
+        Call::Pools,
     ]
 }
 
@@ -391,7 +393,7 @@ fn minio_message() -> super::MinioMessage {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 10] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -436,6 +438,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 10] {
         CallAnswer::Seats(after_removal),
         CallAnswer::Report("{}".to_owned()),
         CallAnswer::Rebuilt(rebuild_job().drives),
+        CallAnswer::Pools(super::PoolState::Pending),
     ]
 }
 

@@ -16,8 +16,8 @@ use basalt_net::wire::message::ServedPosition;
 use super::arrangement::{SetPosition, of_main_deployment};
 use super::grace::{GRACE_PERIOD, GracePeriod};
 use super::{
-    BootstrapWait, Decision, FormatReason, Identity, LayoutMismatch, LocationContents, decide,
-    is_member, newest_map, reported_sets,
+    BootstrapWait, Decision, FormatReason, Identity, LayoutMismatch, LocationContents, count,
+    decide, is_member, newest_map, reported_sets,
 };
 
 /// What the nodes report, by the sets that the command line lists.
@@ -57,6 +57,23 @@ impl Paths {
         SetIndex(set.0 - self.unlisted().filter(|other| *other < set).count() as u16)
     }
 
+    /// The shorter command lines that other nodes may have while pools are added or dropped: without
+    /// the sets that are not formed, without the removed ones, and without both.
+    pub fn shorter_lines(&self, known: SetCount) -> Vec<ShorterLine> {
+        let listed = (0..).map(SetIndex).zip(&self.0).filter(|(_, paths)| !paths.is_empty());
+        let listed: Vec<SetIndex> = listed.map(|(set, _)| set).collect();
+        let line = |(set_count, keeps_removed): (u16, bool)| {
+            let keeps = |set: SetIndex| {
+                set.0 < set_count && (keeps_removed || !known.removed.contains(set))
+            };
+            let kept = (0..).map(SetIndex).zip(&listed).filter(|(_, set)| keeps(**set));
+            ShorterLine { sets: kept.map(|(number, _)| number).collect(), set_count }
+        };
+        let all = count(self.0.len());
+        let lines = [(known.formed, true), (known.formed, false), (all, false)].map(line);
+        lines.into_iter().filter(|line| (1..listed.len()).contains(&line.sets.len())).collect()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = ServedPosition> {
         (0..).map(SetIndex).zip(&self.0).flat_map(|(set, paths)| {
             (0..).zip(paths).map(move |(drive, path)| ServedPosition {
@@ -65,6 +82,15 @@ impl Paths {
             })
         })
     }
+}
+
+/// A part of this node's command line.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShorterLine {
+    /// The sets that it keeps, by their numbers on the whole command line.
+    pub sets: Vec<SetIndex>,
+    /// It lists every set in use while the deployment has no more than these, including removed ones.
+    pub set_count: u16,
 }
 
 fn at<T>(table: &[Vec<T>], (set, drive): SetPosition) -> &T {
@@ -81,6 +107,53 @@ pub struct Planner {
 }
 
 impl Planner {
+    /// Decides the start while other nodes serve without the pools that [`Reports::lists_new_sets`] finds,
+    /// or do not list them. This node then starts without them too, and formats nothing. `None` if it has
+    /// only drives of those pools, or if the command line does not fit the drives.
+    pub fn decide_without_new_sets(
+        &mut self,
+        reports: &Reports<'_>,
+        here: NodeIndex,
+        now: Moment,
+    ) -> Option<Decision> {
+        let paths = reports.with_drives_in_place(reports.numbered(true));
+        let (found, nodes) = (paths.arrange(reports.found), paths.arrange(reports.nodes));
+        let formed = usize::from(known_sets(reports.found).formed);
+        let ((found, new), nodes) = (found.split_at(formed), &nodes[..formed]);
+        if !nodes.iter().flatten().any(|node| *node == here) {
+            return None;
+        }
+        let decision = decide(found, nodes, here, || 0).ok()?;
+        let mut decision = self.grace.apply(decision, found, now);
+        match &mut decision {
+            Decision::Start(plan) => {
+                new.iter().for_each(|set| plan.push_pending(set.len()));
+                plan.paths = paths;
+            }
+            Decision::Wait(_) => {}
+            Decision::Form(_) => return None,
+        }
+        Some(decision)
+    }
+
+    /// Decides the next step of a serving node that started with `paths` and has pending sets.
+    pub fn decide_pending_sets(
+        &mut self,
+        reports: &Reports<'_>,
+        paths: &Paths,
+        here: NodeIndex,
+        now: Moment,
+        random: impl FnMut() -> u128,
+    ) -> Result<Decision, LayoutMismatch> {
+        let found = paths.arrange(reports.found);
+        let decision = decide(&found, &paths.arrange(reports.nodes), here, random)?;
+        let mut decision = self.grace.apply(decision, &found, now);
+        if let Decision::Start(plan) | Decision::Form(plan) = &mut decision {
+            plan.paths = paths.clone();
+        }
+        Ok(decision)
+    }
+
     pub fn decide(
         &mut self,
         reports: &Reports<'_>,
@@ -137,6 +210,20 @@ pub(super) fn known_sets(found: &[Vec<LocationContents>]) -> SetCount {
 }
 
 impl Reports<'_> {
+    /// Whether the command line ends with sets of which no drive of the deployment knows.
+    pub fn lists_new_sets(&self) -> bool {
+        let known = known_sets(self.found);
+        known.founded > 0 && self.numbered(true).0.len() > known.formed.into()
+    }
+
+    /// See [`Paths::shorter_lines`]. Until enough drives have reported, it is open whether a removed pool
+    /// is listed. A wrong guess does no harm, because it matches no node that can start.
+    pub fn shorter_lines(&self) -> Vec<ShorterLine> {
+        let known = known_sets(self.found);
+        let lines = |may_add_pool| self.numbered(may_add_pool).shorter_lines(known);
+        if known.founded == 0 { Vec::new() } else { [true, false].map(lines).concat() }
+    }
+
     /// Every path at its own position, with gaps for the pools that are left out.
     fn numbered(&self, may_add_pool: bool) -> Paths {
         let unlisted = self.unlisted_pools(may_add_pool);

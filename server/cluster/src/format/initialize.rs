@@ -124,6 +124,10 @@ impl BootstrapState {
         }
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.stage == Stage::Closed
+    }
+
     fn obey(&self, expected: Stage) -> Result<(), BootstrapRejection> {
         match self.stage {
             stage if stage == expected => Ok(()),

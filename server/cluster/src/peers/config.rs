@@ -1,15 +1,20 @@
 //! Static cluster configuration: the node addresses, this node's index and the peer authentication
 //! key.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use basalt_config::topology::Topology;
 use basalt_config::topology::node_address::NodeAddress;
+use basalt_config::topology::{DriveEndpoint, Topology};
 use basalt_net::node::NodeIndex;
+use basalt_net::view::View;
 use basalt_net::wire::handshake::{self, Versions};
 use basalt_store::ClassParity;
 use basalt_store::wrapping::slow_key;
+
+use crate::format::command_line::ShorterLine;
 
 /// The configuration of a deployment of two or more nodes.
 #[derive(Clone)]
@@ -21,6 +26,9 @@ pub struct Cluster {
     pub versions: Versions,
     /// Equal on nodes that agree on every drive position and on parity.
     pub topology_hash: [u8; 32],
+    /// What the hash covers.
+    pub topology: Arc<Topology>,
+    pub parity: Vec<ClassParity>,
     /// What nodes have in common that others lack: derived from the root user's keys.
     pub peer_key: [u8; 32],
     /// Where this node listens for its peers, if not where it listens for clients.
@@ -36,6 +44,11 @@ impl Cluster {
             address.port = own.port();
         }
         address
+    }
+
+    /// The topology of a node that lists only the sets of `line`.
+    pub fn view(&self, line: ShorterLine) -> View {
+        view(&self.topology, &self.parity, line)
     }
 
     /// All nodes but this one.
@@ -62,8 +75,26 @@ pub fn peer_key(access_key: &str, secret_key: &str) -> [u8; 32] {
 /// Hashes a text of every drive position, in order, and each set's parity. Nodes with different
 /// hashes reject each other, so the text must not change between releases.
 pub fn topology_hash(topology: &Topology, parity: &[ClassParity]) -> [u8; 32] {
-    let mut text = format!("basalt topology 1, {} nodes\n", topology.nodes.len());
-    for ((set, places), parity) in topology.sets().enumerate().zip(parity) {
+    hash(topology, topology.nodes.len(), topology.sets().zip(parity))
+}
+
+fn view(topology: &Topology, parity: &[ClassParity], line: ShorterLine) -> View {
+    let all: Vec<_> = topology.sets().zip(parity).collect();
+    let sets = || line.sets.iter().map(|set| all[usize::from(set.0)]);
+    let mut seen = BTreeSet::new();
+    let nodes = sets().flat_map(|(places, _)| places).map(|place| place.node);
+    let nodes: Vec<_> = nodes.filter(|node| seen.insert(*node)).collect();
+    let topology = hash(topology, nodes.len(), sets());
+    View { topology, nodes, sets: line.sets, set_count: line.set_count }
+}
+
+fn hash<'a>(
+    topology: &Topology,
+    nodes: usize,
+    sets: impl Iterator<Item = (&'a [DriveEndpoint], &'a ClassParity)>,
+) -> [u8; 32] {
+    let mut text = format!("basalt topology 1, {nodes} nodes\n");
+    for (set, (places, parity)) in sets.enumerate() {
         let ClassParity { standard, reduced_redundancy } = parity;
         let drives = places.len();
         let _ =
@@ -123,12 +154,25 @@ mod tests {
     }
 
     #[test]
+    fn a_view_has_the_hash_and_the_node_numbers_of_the_shorter_command_line() {
+        let parity = [1, 2, 3].map(|standard| ClassParity { standard, reduced_redundancy: 1 });
+        let pools =
+            ["http://n{1...3}/a{1...2}", "http://n{3...4}/b{1...4}", "http://n{1...2}/c{1...4}"];
+        let sets = [1, 2].map(basalt_engine::units::SetIndex).to_vec();
+        let view = view(&topology(&pools, None), &parity, ShorterLine { sets, set_count: 3 });
+        assert_eq!(view.topology, topology_hash(&topology(&pools[1..], None), &parity[1..]));
+        assert_eq!(view.nodes, [2, 3, 0, 1].map(NodeIndex));
+    }
+
+    #[test]
     fn peers_are_at_the_hosts_of_the_urls_and_the_secret_is_not_shown() {
         let mut cluster = Cluster {
             nodes: topology(&["http://n{1...3}/d{1...4}"], None).nodes,
             this: NodeIndex(1),
             versions: Versions::SUPPORTED,
             topology_hash: [0; 32],
+            topology: Arc::new(topology(&["http://n{1...3}/d{1...4}"], None)),
+            parity: Vec::new(),
             peer_key: [0xab; 32],
             peer_address: None,
         };

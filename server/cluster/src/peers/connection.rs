@@ -16,6 +16,7 @@ use basalt_engine::units::DeploymentId;
 use basalt_net::link::Stream;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
+use basalt_net::view::Views;
 use basalt_net::wire::handshake::{Identity, MAGIC, Secret};
 use basalt_transport::certificates::{Certificates, FileStamps};
 use basalt_transport::resolver::Resolver;
@@ -43,6 +44,7 @@ pub fn identity(cluster: &Cluster, deployment: Option<DeploymentId>) -> Identity
         topology: cluster.topology_hash,
         deployment,
         secret: Secret::new(cluster.peer_key),
+        views: Views::default(),
     }
 }
 

@@ -218,7 +218,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             deployment: self.deployment,
             set: self.set,
             position: self.position.0,
-            sets: self.sets,
+            sets: self.sets.get(),
             map,
             level: match crate::takeover::is_takeover(self.deployment) {
                 true => level.max(FeatureLevel::Migrations),

@@ -38,6 +38,8 @@ struct RecordSync {
     is_replicated: bool,
     first_attempt: Option<Moment>,
     has_warned: bool,
+    /// While a pool is pending, the records are only compared. The next pass is due then.
+    next_comparison: Moment,
 }
 
 /// The worker's task, for one core of every node.
@@ -55,6 +57,7 @@ pub fn task(
         is_replicated: false,
         first_attempt: None,
         has_warned: false,
+        next_comparison: store.runtime().now().plus(INTERVAL),
     };
     runner.task(Scope::Deployment, ownership, move |_| worker)
 }
@@ -87,6 +90,10 @@ impl Worker for RecordSync {
         let sets = self.store.sets();
         let has_work = match self.is_replicated {
             true => sets.count() > 1,
+            false if sets.has_pending() => {
+                self.store.runtime().now() >= self.next_comparison
+                    && sets.record_members() > Members::LEGACY
+            }
             false => {
                 sets.record_members() > Members::LEGACY
                     || (self.supported_level)() >= FeatureLevel::ClusterRecords
@@ -116,6 +123,12 @@ impl Worker for RecordSync {
                 );
             }
         };
+        if self.store.sets().has_pending() {
+            let counts = records.sync(&mut self.state, &progress).await;
+            let pause = INTERVAL.max(clock.now().since(began) * REST_FACTOR);
+            self.next_comparison = clock.now().plus(pause);
+            return Ok(counts.map(|_| Next::After(GROWTH_INTERVAL))?);
+        }
         let pass = if self.is_replicated {
             records.sync(&mut self.state, &progress)
         } else {

@@ -29,6 +29,8 @@ pub enum PoolError {
     InProgress,
     #[error("the pool is already decommissioned; remove it from the command line")]
     AlreadyRemoved,
+    #[error("a new pool is not in use yet; restart the nodes that the log names")]
+    PoolPending,
     #[error("the pool is not being decommissioned")]
     NotStarted,
     #[error("all objects have left the pool, and the last step cannot be cancelled")]
@@ -55,6 +57,9 @@ impl Rebalancer {
     pub fn start_decommission(&self, sets: Range<u16>) -> Outcome<'_> {
         Box::pin(async move {
             self.require(Feature::DECOMMISSION).await?;
+            if self.store.sets().has_pending() {
+                return Err(PoolError::PoolPending);
+            }
             if !Box::pin(self.store.converter().has_counted_all()).await? {
                 return Err(PoolError::NotSurveyed);
             }

@@ -90,7 +90,7 @@ impl Rebalancer {
     }
 
     pub(super) async fn enter_added_sets(&self) -> Result<bool> {
-        let there = usize::from(self.store.sets().count());
+        let there = usize::from(self.store.sets().formed_count());
         if self.store.registers().current_assignment().await?.sets() >= there {
             return Ok(false);
         }

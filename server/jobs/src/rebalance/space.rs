@@ -54,10 +54,12 @@ pub(super) fn shortage(next: &Assignment, spaces: &[Space]) -> Option<(SetIndex,
 }
 
 impl Rebalancer {
-    /// By set number. Removed sets have no space.
+    /// By set number. Removed sets have no space. Every set in the result may enter the assignment.
     pub(super) async fn spaces(&self) -> Result<Vec<Space>> {
-        let mut spaces = vec![Space::default(); self.store.sets().count().into()];
-        for set in self.store.sets().indexes() {
+        let mut spaces = vec![Space::default(); self.store.sets().formed_count().into()];
+        let sets = self.store.sets().indexes();
+        self.store.sets().record_count().await?;
+        for set in sets {
             spaces[usize::from(set.0)] = self.space(set).await?;
         }
         Ok(spaces)

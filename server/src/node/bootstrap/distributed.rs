@@ -5,42 +5,39 @@
 //!
 //! Meanwhile the node answers peers and returns 503 to clients.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::io::IoSlice;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::drives::{self, Drive};
-use basalt_cluster::format::command_line::{Planner, Reports};
-use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound, BootstrapState};
+use basalt_cluster::format::command_line::{Planner, ShorterLine};
+use basalt_cluster::format::initialize::BootstrapRound;
+use basalt_cluster::format::round::{Calls, Rounds};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
-use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
-use basalt_cluster::peers::connection::{self, Caller, NodeDial};
-use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
+use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers};
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
-use basalt_engine::request::{Reply, SetMap};
+use basalt_engine::request::Reply;
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::{Listener, ListenerHandle, TcpStream};
 use basalt_engine::seam::{Clock, Random, Spawn};
-use basalt_engine::superblock::SetCount;
-use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::link::Stream;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::Peers;
 use basalt_net::reachability::Reachability;
-use basalt_net::service::{self, Service};
+use basalt_net::service::{self, PeerServeError, Service};
+use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::{ChannelKind, Identity};
-use basalt_net::wire::message::{Call, CallAnswer, PositionReport, RequestBatch, ServedPosition};
+use basalt_net::wire::message::{Call, CallAnswer, PoolState, RequestBatch};
 use basalt_transport::tls::Acceptor;
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, join_all, select};
-use futures_util::lock::Mutex;
+use futures_util::future::LocalBoxFuture;
 
+use super::new_drives::NewDrives;
 use super::takeover;
 use crate::node::peer_service::LocalDriveSlots;
 use crate::node::{DriveSlot, NodeConfig, StartFailure};
@@ -65,25 +62,18 @@ pub(crate) async fn agree(
     config: &NodeConfig,
     cluster: &Cluster,
 ) -> Result<Plan, StartFailure> {
-    let ground = Rc::new(RefCell::new(BootstrapState::default()));
-    let seats = Rc::new(local_drive_slots(config));
+    let drives = NewDrives::new(runtime, config, Arc::default(), local_drive_slots(config));
     let minio = takeover::service(runtime, config);
-    let here = LocalBootstrap {
-        runtime: runtime.clone(),
-        minio,
-        ground,
-        seats,
-        listed_sets: config.sets.len(),
-        turns: Rc::default(),
-    };
-    let listening = here.listen(config, cluster)?;
+    let here = LocalBootstrap { runtime: runtime.clone(), drives, minio };
+    let views = Views::of(&cluster.topology_hash);
+    let identity = Identity { views: views.clone(), ..connection::identity(cluster, None) };
+    let listening = here.listen(config, cluster, identity.clone())?;
     let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), config.certificates.clone());
-    let identity = connection::identity(cluster, None);
     let reach = Reachability::new(cluster.nodes.len());
     let peers = Peers::new(runtime.clone(), dial, identity, reach, false);
     peers.connect_all(&[ChannelKind::Steps]);
-    let starting =
-        ClusterBootstrap { here, peers, this: cluster.this, nodes: nodes(config, cluster.this) };
+    let rounds = rounds(runtime, config, peers.clone(), Rc::new(here.clone()), views);
+    let starting = ClusterBootstrap { here, peers, rounds };
     let agreed = starting.agree(config).await;
     for listening in listening {
         if let Err(error) = listening.end().await {
@@ -135,25 +125,69 @@ pub(crate) fn nodes(config: &NodeConfig, this: NodeIndex) -> Vec<Vec<NodeIndex>>
     config.sets.iter().map(|seats| seats.iter().map(node).collect()).collect()
 }
 
+/// The rounds of a node whose `config` is in the order of the command line. `local` answers its own calls.
+pub(crate) fn rounds(
+    runtime: &CoreRuntime,
+    config: &NodeConfig,
+    peers: NodePeers,
+    local: Rc<dyn Service>,
+    views: Views,
+) -> Rounds {
+    let cluster = config.cluster.clone().expect("it has peers");
+    Rounds {
+        runtime: runtime.clone().into(),
+        views,
+        this: cluster.this,
+        nodes: nodes(config, cluster.this),
+        pool_sets: config.pool_sets.clone(),
+        answer_timeout: ANSWER_MAX,
+        calls: Box::new(NodeCalls { cluster, peers, local }),
+    }
+}
+
+struct NodeCalls {
+    cluster: Cluster,
+    peers: NodePeers,
+    local: Rc<dyn Service>,
+}
+
+impl Calls for NodeCalls {
+    fn call<'a>(
+        &'a self,
+        node: NodeIndex,
+        call: &'a Call,
+    ) -> LocalBoxFuture<'a, Option<CallAnswer>> {
+        match node == self.cluster.this {
+            true => self.local.call(node, call.clone()).map(Some).boxed_local(),
+            false => self.peers.call(node, call).boxed_local(),
+        }
+    }
+
+    fn name(&self, node: NodeIndex) -> String {
+        self.peers.name(node)
+    }
+
+    fn connect_error(&self, node: NodeIndex) -> Option<String> {
+        self.peers.connect_error(node)
+    }
+
+    fn view(&self, line: ShorterLine) -> View {
+        self.cluster.view(line)
+    }
+}
+
 /// A node that starts, and what it learns from the others.
 struct ClusterBootstrap {
     here: LocalBootstrap,
     peers: Peers<CoreRuntime, NodeDial>,
-    this: NodeIndex,
-    nodes: Vec<Vec<NodeIndex>>,
+    rounds: Rounds,
 }
 
 /// The local side of bootstrap.
 #[derive(Clone)]
 struct LocalBootstrap {
     runtime: CoreRuntime,
-    ground: Rc<RefCell<BootstrapState>>,
-    seats: Rc<LocalDriveSlots>,
-    /// The number of sets on the command line.
-    listed_sets: usize,
-    /// Who looks at a drive, or writes to it, locks it, and two of this process would take each other for
-    /// another one. So questions and orders have the drives in turn.
-    turns: Rc<Mutex<()>>,
+    drives: NewDrives,
     minio: LocalService,
 }
 
@@ -179,16 +213,10 @@ impl ClusterBootstrap {
         loop {
             takeover::check_not_refused(&self.here.minio)?;
             let ticket = runtime.random_u128();
-            let found = self.find(ticket).await;
-            let reports = Reports {
-                found: &found,
-                nodes: &self.nodes,
-                pool_sets: &config.pool_sets,
-                served: self.served_positions().await,
-            };
-            match planner.decide(&reports, self.this, runtime.now(), || runtime.random_u128())? {
+            let (decision, found) = self.rounds.decide_start(&mut planner, ticket).await?;
+            match decision {
                 Decision::Start(plan) => {
-                    if self.here.ground.borrow_mut().close().is_ok() {
+                    if self.here.drives.close().await {
                         log_misplaced(config, &found, &plan);
                         return Ok(plan);
                     }
@@ -235,37 +263,6 @@ impl ClusterBootstrap {
         text
     }
 
-    /// `None` if a node is too old to say.
-    async fn served_positions(&self) -> Option<Vec<ServedPosition>> {
-        let mut all = Vec::new();
-        for (_, answer) in self.order_from(SetIndex(0), &Call::Positions).await {
-            match answer {
-                Some(CallAnswer::Positions(served)) => all.extend(served),
-                Some(_) => return None,
-                None => {}
-            }
-        }
-        Some(all)
-    }
-
-    async fn find(&self, ticket: BootstrapRound) -> Vec<Vec<LocationContents>> {
-        let told = self.order_from(SetIndex(0), &Call::Identify { ticket }).await;
-        let unreached = |nodes: &Vec<NodeIndex>| vec![LocationContents::Unreached; nodes.len()];
-        let mut seen: Vec<Vec<LocationContents>> = self.nodes.iter().map(unreached).collect();
-        for (node, answer) in told {
-            let Some(CallAnswer::Seats(seats)) = answer else { continue };
-            for PositionReport { set, position, state } in seats {
-                let (set, position) = (usize::from(set.0), usize::from(position.0));
-                // A node tells of its own seats only.
-                let its_own = self.nodes.get(set).and_then(|nodes| nodes.get(position));
-                if its_own == Some(&node) {
-                    seen[set][position] = state.into();
-                }
-            }
-        }
-        seen
-    }
-
     async fn form(
         &self,
         config: &NodeConfig,
@@ -277,48 +274,7 @@ impl ClusterBootstrap {
         prepared.map_err(|obstacle| obstacle.to_string())?;
         // A node that has restarted since the query, perhaps as an older release, rejects the ticket.
         plan.start_at(self.peers.supported_level());
-        let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
-        let first = plan.forms.expect("a plan to form sets");
-        let maps = plan.maps[usize::from(first.0)..].to_vec();
-        let format = Call::Format { ticket, deployment, founded_sets, first, maps };
-        let first = plan.paths.listed_number(first);
-        for order in [format, Call::Mark { ticket, deployment, first }] {
-            for (node, answer) in self.order_from(first, &order).await {
-                let name = self.peers.name(node);
-                match answer {
-                    Some(CallAnswer::Done) => {}
-                    Some(CallAnswer::Refused(reason)) => return Err(format!("{name}: {reason}")),
-                    Some(_) => {
-                        return Err(format!("{name} sent an unexpected response"));
-                    }
-                    None => return Err(format!("{name} does not answer")),
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Has every node carry out an order that has a drive of the set `first` or of one behind it, this one
-    /// as well.
-    async fn order_from(
-        &self,
-        first: SetIndex,
-        order: &Call,
-    ) -> Vec<(NodeIndex, Option<CallAnswer>)> {
-        let nodes = self.nodes[usize::from(first.0)..].iter().flatten();
-        join_all(BTreeSet::from_iter(nodes).into_iter().map(|&node| async move {
-            if node == self.this {
-                let answer = self.here.clone().carry_out(node, order.clone()).await;
-                return (node, Some(answer));
-            }
-            let answering = std::pin::pin!(self.peers.call(node, order));
-            let limit = std::pin::pin!(self.here.runtime.sleep(ANSWER_MAX));
-            match select(answering, limit).await {
-                Either::Left((answer, _)) => (node, answer),
-                Either::Right(_) => (node, None),
-            }
-        }))
-        .await
+        self.rounds.form(ticket, plan).await
     }
 }
 
@@ -328,10 +284,10 @@ impl LocalBootstrap {
         &self,
         config: &NodeConfig,
         cluster: &Cluster,
+        identity: Identity,
     ) -> Result<Vec<ListenerHandle>, StartFailure> {
         let credit_bytes = connection::credit_bytes(cluster, config.arena_bytes);
-        let to_peers =
-            BootstrapService { identity: connection::identity(cluster, None), credit_bytes };
+        let to_peers = BootstrapService { identity, credit_bytes };
         let certificates = config.certificates.as_ref();
         let acceptor = certificates.map(|found| Acceptor::watch(&self.runtime, found)).transpose();
         let acceptor = acceptor.map_err(|error| StartFailure::Address {
@@ -387,6 +343,7 @@ impl LocalBootstrap {
         let runtime = self.runtime.clone();
         match service::serve(runtime, stream, identity, credit_bytes, Rc::new(self), ()).await {
             (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
+            (None, ended @ PeerServeError::OtherPools) => tracing::debug!("{ended}"),
             (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
         }
     }
@@ -395,14 +352,11 @@ impl LocalBootstrap {
         let carried_out = match call {
             Call::Minio(message) => Ok(self.minio.answer(message).await),
             Call::Positions => Ok(CallAnswer::Positions(Vec::new())),
-            Call::Identify { ticket } => self.tell(asker, ticket).await.map(CallAnswer::Seats),
-            Call::Format { ticket, deployment, founded_sets, first, maps } => {
-                let formatted = self.format(ticket, deployment, founded_sets, first, &maps).await;
-                formatted.map(|()| CallAnswer::Done)
+            Call::Pools => Ok(CallAnswer::Pools(PoolState::Starting)),
+            Call::Identify { ticket } => {
+                self.drives.identify(asker, ticket).await.map(CallAnswer::Seats)
             }
-            Call::Mark { ticket, deployment, first } => {
-                self.mark(ticket, deployment, first).await.map(|()| CallAnswer::Done)
-            }
+            Call::Format { .. } | Call::Mark { .. } => Ok(self.drives.obey(call).await),
             Call::Describe
             | Call::End { .. }
             | Call::Tell { .. }
@@ -412,112 +366,6 @@ impl LocalBootstrap {
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)
     }
-
-    async fn tell(
-        &self,
-        asker: NodeIndex,
-        ticket: BootstrapRound,
-    ) -> Result<Vec<PositionReport>, String> {
-        self.ground.borrow_mut().question(asker, ticket).map_err(text)?;
-        let seats = self.seats.iter().zip(self.look(SetIndex(0)).await);
-        let seats = seats.map(|((set, position, _), found)| PositionReport {
-            set: *set,
-            position: *position,
-            state: found.into(),
-        });
-        Ok(seats.collect())
-    }
-
-    /// This node's seats of the set `first` and of those behind it.
-    fn seats_from(&self, first: SetIndex) -> impl Iterator<Item = &(SetIndex, DriveIndex, Drive)> {
-        self.seats.iter().filter(move |(set, _, _)| *set >= first)
-    }
-
-    async fn look(&self, first: SetIndex) -> Vec<LocationContents> {
-        let _turn = self.turns.lock().await;
-        let looks = self.seats_from(first).map(|(_, _, drive)| async move {
-            LocalDriveLocation::new(self.runtime.clone(), drive.clone()).look_with_timeout().await
-        });
-        join_all(looks).await
-    }
-
-    async fn format(
-        &self,
-        ticket: BootstrapRound,
-        deployment: DeploymentId,
-        founded: u16,
-        first: SetIndex,
-        maps: &[SetMap],
-    ) -> Result<(), String> {
-        let formed = u16::try_from(usize::from(first.0) + maps.len());
-        let sets = SetCount::new(founded, formed.map_err(|_| "the plan has too many sets")?);
-        // The new sets end the command line, which may leave out removed sets before them.
-        let unlisted = sets
-            .formed
-            .checked_sub(self.listed_sets as u16)
-            .filter(|unlisted| *unlisted <= first.0)
-            .ok_or("the plan does not fit the command line")?;
-        let first = SetIndex(first.0 - unlisted);
-        let found = self.look(first).await;
-        self.ground.borrow_mut().format(ticket, &found).map_err(text)?;
-        let _turn = self.turns.lock().await;
-        let formatting = self.seats_from(first).map(|(set, position, drive)| async move {
-            let map = maps.get(usize::from(set.0 - first.0)).ok_or("the plan lacks a set")?;
-            let member =
-                map.drives.get(usize::from(position.0)).ok_or("the plan lacks a drive position")?;
-            let host = self.host(deployment, sets, SetIndex(set.0 + unlisted), *position, drive);
-            let formatted = local_drives::format(&host, member.drive, map.clone()).await;
-            formatted.map_err(|error| format!("{}: {error}", host.name()))
-        });
-        let formatted: Result<Vec<()>, String> = join_all(formatting).await.into_iter().collect();
-        self.ground.borrow_mut().formatted(ticket, formatted.is_ok());
-        formatted.map(|_| ())
-    }
-
-    async fn mark(
-        &self,
-        ticket: BootstrapRound,
-        deployment: DeploymentId,
-        first: SetIndex,
-    ) -> Result<(), String> {
-        self.ground.borrow_mut().mark(ticket).map_err(text)?;
-        let _turn = self.turns.lock().await;
-        let marking = self.seats_from(first).map(|(set, position, drive)| async move {
-            // They know how many sets there are since they were formatted.
-            let host = self.host(deployment, SetCount::default(), *set, *position, drive);
-            // After a failure, the drive is marked when it is opened later.
-            if let Err(error) = local_drives::mark_formatted(&host).await {
-                tracing::warn!(drive = host.name(), %error, "drive not marked as formatted yet");
-            }
-        });
-        join_all(marking).await;
-        self.ground.borrow_mut().marked(ticket);
-        Ok(())
-    }
-
-    fn host(
-        &self,
-        deployment: DeploymentId,
-        sets: SetCount,
-        set: SetIndex,
-        position: DriveIndex,
-        drive: &Drive,
-    ) -> Rc<DriveSupervisor<LocalDriveLocation, CoreRuntime>> {
-        let bay = LocalDriveLocation::new(self.runtime.clone(), drive.clone());
-        DriveSupervisor::new(
-            bay,
-            self.runtime.clone(),
-            deployment,
-            sets,
-            set,
-            position,
-            Sizes::default(),
-        )
-    }
-}
-
-fn text(declined: BootstrapRejection) -> String {
-    declined.to_string()
 }
 
 impl Service for LocalBootstrap {

@@ -77,7 +77,7 @@ pub(crate) fn log_plan(config: &NodeConfig, plan: &Plan) {
     }
     if plan.paths.unlisted().count() < plan.removed.set_count() {
         tracing::warn!(
-            "a decommissioned pool is still on the command line and is not used; remove it on all nodes and restart them together. If it is a new pool, make its drives available first"
+            "a decommissioned pool is still on the command line and is not used; remove it, and restart one node at a time. If it is a new pool, make its drives available first"
         );
     }
 }

@@ -81,7 +81,7 @@ impl Buckets {
     pub(super) async fn usage_by_set(&self, bucket: Incarnation) -> Vec<Result<Usage>> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
         let on_set = async |set| {
-            if self.sets().removed().contains(set) {
+            if !self.sets().is_in_use(set) {
                 return Ok(Usage::default());
             }
             let (found, _) = self.usage_on_drives(set, before, 1).await?;

@@ -192,7 +192,9 @@ impl Registers {
         let Some(record) = read.live() else { return Ok(()) };
         let assignment = Assignment::decode(record.metadata());
         let unreadable = Error::Unreadable { set: read.set(), short_by: 1 };
-        self.assignment_cache().learn(assignment.ok_or(unreadable)?);
+        let assignment = assignment.ok_or(unreadable)?;
+        self.sets().learn_set_count(assignment.sets());
+        self.assignment_cache().learn(assignment);
         Ok(())
     }
 
@@ -318,6 +320,14 @@ impl Registers {
                 return Ok(stored);
             }
         }
+    }
+
+    /// The sets in use, including an added pool of which this core has not learned yet.
+    pub(crate) async fn current_sets(&self) -> Result<impl Iterator<Item = SetIndex> + use<>> {
+        if self.sets().has_pending() {
+            self.current_assignment().await?;
+        }
+        Ok(self.sets().indexes())
     }
 
     /// Reads the current assignment, bypassing the cache.

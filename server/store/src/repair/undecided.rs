@@ -19,7 +19,7 @@ impl Repair {
     pub fn resolve_writes(&self, bucket: Incarnation) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let this = self.for_records();
-            for set in self.sets().indexes() {
+            for set in self.registers().current_sets().await? {
                 let mut next = Some(Key::new(Keyspace::Objects, bucket, b""));
                 while let Some(after) = next {
                     let uncertified;

@@ -43,6 +43,7 @@ impl ErasureSets {
             self.learn_stored_level(FeatureLevel::ClusterRecords);
             let removed = self.removals().first((members.era / 2).into());
             self.state.removed.update(|known| known.max(removed));
+            self.learn_set_count(usize::from(members.count()) + removed.set_count());
         }
     }
 

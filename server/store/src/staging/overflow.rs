@@ -160,6 +160,9 @@ impl Stager {
         let Some(set) = weighted_choice(&weights, self.runtime().random_u64()) else {
             return Ok(None);
         };
+        if usize::from(set.0) >= assignment.sets() {
+            self.sets().record_count().await?;
+        }
         registers.exclude_older_releases("writing to another pool").await?;
         let answered = registers.read_key(set, &overflow::key(key, own.payload)).await?.answered;
         let first_drive = DriveIndex(own.order[0] % self.sets().drive_count(set) as u8);

@@ -93,6 +93,7 @@ fn frame_headers_and_hellos() {
         this: NodeIndex(this),
         versions: Versions::SUPPORTED,
         topology: [1; 32],
+        views: Default::default(),
         deployment: None,
         secret: Secret::new([2; 32]),
     };

@@ -37,7 +37,7 @@ pub struct RebalanceTotals {
 impl RebalanceTotals {
     pub async fn read(store: &Store, set: SetIndex, assignment: &Assignment) -> Result<Self> {
         let decommission = latest_decommission(assignment);
-        let (sets, began_ms) = (usize::from(store.sets().count()), store.runtime().wall().0);
+        let (sets, began_ms) = (usize::from(store.sets().formed_count()), store.runtime().wall().0);
         let kept = decode(store.values().get(&name(set)).await?.as_deref());
         Ok(kept
             .filter(|kept| (kept.sets, kept.decommission) == (sets, decommission))

@@ -90,7 +90,9 @@ impl ClusterRecords {
         progress: &'a dyn Fn(&SyncCounts),
     ) -> LocalBoxFuture<'a, Result<SyncCounts>> {
         Box::pin(async move {
+            assert!(!self.sets().has_pending(), "pending sets cannot become members");
             self.sets().require(Feature::RECORD_COPIES).await?;
+            self.sets().record_count().await?;
             // An interrupted announcement may have reached a single set.
             self.announce(Members::LEGACY).await?;
             let mut counts = SyncCounts::default();

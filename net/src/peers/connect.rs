@@ -1,0 +1,86 @@
+//! Makes one connection to a node: dials it and runs the handshake, first with this node's whole command
+//! line and then under each of its [views](crate::view).
+
+use std::io;
+use std::sync::Arc;
+
+use basalt_engine::seam::Runtime;
+
+use super::{Dial, Peers};
+use crate::link::{read_exact, write_all};
+use crate::node::NodeIndex;
+use crate::service::draw_nonce;
+use crate::view::View;
+use crate::wire::handshake::{
+    ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
+};
+
+pub(super) struct Connection<S> {
+    pub stream: S,
+    pub agreed: Negotiated,
+    /// `None` if the peer accepted the whole command line.
+    pub view: Option<Arc<View>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("{0}")]
+    Dial(io::Error),
+    #[error("the handshake failed: {0}")]
+    Handshake(#[from] io::Error),
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+}
+
+impl ConnectError {
+    fn may_fit_a_view(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::Topology { is_older_release: false, .. }))
+    }
+}
+
+impl<R: Runtime, D: Dial> Peers<R, D> {
+    pub(super) async fn dial_and_handshake(
+        &self,
+        node: NodeIndex,
+        channel: ChannelKind,
+    ) -> Result<Connection<D::Stream>, ConnectError> {
+        let mismatch = match self.attempt(node, (&self.shared.identity, node), channel).await {
+            Err(error) if error.may_fit_a_view() => error,
+            outcome => return outcome,
+        };
+        for view in self.shared.identity.views.valid() {
+            let Some((identity, to)) = self.shared.identity.under(&view).zip(view.number_of(node))
+            else {
+                continue;
+            };
+            match self.attempt(node, (&identity, to), channel).await {
+                Err(error) if error.may_fit_a_view() => {}
+                outcome => return outcome.map(|made| Connection { view: Some(view), ..made }),
+            }
+        }
+        Err(mismatch)
+    }
+
+    /// `to` is the number that `node` has in the topology of `identity`.
+    async fn attempt(
+        &self,
+        node: NodeIndex,
+        (identity, to): (&Identity, NodeIndex),
+        channel: ChannelKind,
+    ) -> Result<Connection<D::Stream>, ConnectError> {
+        let runtime = &self.shared.runtime;
+        let stream = self.shared.dial.dial(node).await.map_err(ConnectError::Dial)?;
+        let identity = self.shared.reach.narrow(identity.clone());
+        let connecting =
+            Connecting::new(identity, to, channel, runtime.wall().0, draw_nonce(runtime));
+        write_all(&stream, connecting.hello()).await?;
+        let mut challenge = [0; HELLO_BYTES];
+        read_exact(&stream, &mut challenge).await?;
+        let (proving, proof) = connecting.challenged(&challenge, runtime.wall().0)?;
+        write_all(&stream, &proof).await?;
+        let mut welcome = [0; WELCOME_BYTES];
+        read_exact(&stream, &mut welcome).await?;
+        let agreed = Negotiated { peer: node, ..proving.welcomed(&welcome)? };
+        Ok(Connection { stream, agreed, view: None })
+    }
+}
