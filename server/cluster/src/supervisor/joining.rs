@@ -47,6 +47,15 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 identity.position.0
             ));
         }
+        // The node may have started without this drive, and without a pool that holds data.
+        if identity.sets.formed > self.sets.get().formed {
+            return Err(format!(
+                "it records {} erasure sets, but this node uses {}. If the command line lacks a pool, \
+                 add it and restart this node",
+                identity.sets.formed,
+                self.sets.get().formed
+            ));
+        }
         // A drive installs decided maps only; this one may be the first to show a newer one.
         store.sets().learn_map(self.set, identity.map.clone());
         if self.is_of_lost_set(identity.map.epoch, store).await {
