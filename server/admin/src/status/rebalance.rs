@@ -26,6 +26,8 @@ pub(crate) struct RebalanceInputs {
     pub(super) assignment: Rc<Assignment>,
     /// By set.
     pub(super) moved: Vec<RebalanceTotals>,
+    /// The number of sets without those of a pending pool.
+    formed: usize,
     now_ms: u64,
 }
 
@@ -34,13 +36,14 @@ impl RebalanceInputs {
         let assignment = store.registers().current_assignment().await?;
         let read = |set| RebalanceTotals::read(store, SetIndex(set), &assignment);
         let moved = try_join_all((0..store.sets().count()).map(read)).await?;
-        Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })
+        let formed = usize::from(store.sets().formed_count());
+        Ok(Self { assignment, moved, formed, now_ms: store.runtime().wall().0 })
     }
 
     pub(crate) fn message(&self, places: &DeploymentInventory, sets: &[SetState]) -> Value {
         let pools = places.pools.iter().enumerate().map(|(id, pool)| {
             let only_receives =
-                id + 1 == places.pools.len() && !self.assignment.has_decommissions();
+                pool.first_set + pool.sets >= self.formed && !self.assignment.has_decommissions();
             let mut told = match only_receives
                 || self.assignment.is_closed(SetIndex(pool.set_numbers().start))
             {
@@ -59,7 +62,7 @@ impl RebalanceInputs {
 
     fn of_sources(&self, sets: &[RebalanceTotals]) -> Value {
         let assignment = &self.assignment;
-        let is_completed = assignment.sets() == self.moved.len()
+        let is_completed = assignment.sets() == self.formed
             && !assignment.has_moves_left()
             && sets.iter().all(|set| set.at_rest == Some(assignment.number));
         let each = |figure: fn(&RebalanceTotals) -> u64| sets.iter().map(figure);
@@ -101,6 +104,7 @@ mod tests {
                 ..RebalanceTotals::default()
             };
             let about = RebalanceInputs {
+                formed: 3,
                 assignment: Rc::new(assignment.clone()),
                 moved: vec![moved; 3],
                 now_ms: 9,

@@ -77,6 +77,10 @@ impl Rebalancer {
             };
             let removed = seen.removed_pools().expect("the start has checked the number");
             if self.store.sets().removed() < removed {
+                // The members of the cluster records cannot shrink until the new pool has joined them.
+                if self.store.sets().has_pending() {
+                    return Ok(false);
+                }
                 self.announce_assignment(closing.sets.clone().map(SetIndex)).await?;
                 for set in closing.sets.clone().map(SetIndex) {
                     self.move_tasks(set, seen.task_set(set)).await?;
