@@ -30,12 +30,12 @@ fn begin(cluster: &mut Cluster, node: usize, pools: &[Pool]) {
         file += &format!("  - args: {:?}\n", nodes.map(url));
     }
     let path = cluster.path(&format!("pools{node}.yaml"));
-    fs::write(&path, file).unwrap();
-    cluster.begin(node, &["--config", path.to_str().unwrap()]);
+    fs::write(&path, file).expect("the directory is writable");
+    cluster.begin(node, &["--config", path.to_str().expect("the path is text")]);
 }
 
 fn stop(cluster: &mut Cluster, balancer: &Balancer, node: usize) {
-    balancer.lock().unwrap().retain(|other| *other != node);
+    balancer.lock().expect("the client has not failed").retain(|other| *other != node);
     cluster.stop(node);
 }
 
@@ -47,7 +47,7 @@ fn admit(cluster: &Cluster, balancer: &Balancer, node: usize) {
         cluster.client(node).exchange("GET", target, &[], &[]).status == 200
     };
     cluster.wait_until("the node is healthy", is_healthy);
-    balancer.lock().unwrap().push(node);
+    balancer.lock().expect("the client has not failed").push(node);
 }
 
 fn restart(cluster: &mut Cluster, balancer: &Balancer, node: usize, pools: &[Pool]) {
@@ -76,7 +76,7 @@ fn object(number: usize) -> (String, Vec<u8>) {
 /// Writes, reads and lists through each node in turn.
 fn work(clients: &[Client], balancer: &Balancer, is_over: &AtomicBool) {
     for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        let nodes = balancer.lock().unwrap();
+        let nodes = balancer.lock().expect("the client has not failed");
         let client = |turn: usize| &clients[nodes[(number + turn) % nodes.len()]];
         let ((path, body), (old_path, old_body)) =
             (object(number), object(number.saturating_sub(KEYS - 1)));
