@@ -127,7 +127,7 @@ function PoolSection({
       {info.complete ? (
         <p>
           {count(info.objectsDecommissioned, "key")} and {bytes(info.bytesDecommissioned)} have
-          moved. Remove the pool from the command line of all nodes, and restart them together.
+          moved. Remove the pool from the command line of all nodes, and restart them one at a time.
         </p>
       ) : (
         <>
