@@ -23,8 +23,8 @@ use bytes::Bytes;
 
 use crate::support::{
     EPOCH, SimDrive, check_run, check_small, content, digest, format, formatted_disk, idle,
-    in_world, key, layout, map, orphans, put, put_ok, record, request, run_buffer, settle,
-    stage_run, with_drive,
+    in_world, key, layout, list_all, map, orphans, put, put_ok, record, request, run_buffer,
+    settle, stage_run, with_drive,
 };
 
 #[test]
