@@ -3,15 +3,12 @@
 
 use std::time::Duration;
 
-use basalt_harness::{Cluster, SECRET, text};
+use basalt_harness::{Cluster, SECRET, free_address, text};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
-const VARIABLES: [(&str, &str); 3] = [
-    ("BASALT_CORES", "2"),
-    ("BASALT_CONSOLE_ADDRESS", "127.0.0.1:0"),
-    ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
-];
+const VARIABLES: [(&str, &str); 2] =
+    [("BASALT_CORES", "2"), ("MINIO_PROMETHEUS_AUTH_TYPE", "public")];
 const NODES: usize = 4;
 /// Longer than the interval of the console's samples.
 const WINDOW: Duration = Duration::from_secs(6);
@@ -34,7 +31,10 @@ fn has_default_classes(cluster: &Cluster, node: usize) -> Option<String> {
 fn an_idle_cluster_stops_polling_and_still_follows_its_settings() {
     let mut cluster = Cluster::new(BASALT, NODES).with(&VARIABLES);
     cluster.drives = (0..NODES).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();
-    cluster.start_nodes(&Vec::from_iter(0..NODES), &[]);
+    for node in 0..NODES {
+        cluster.begin(node, &["--console-address", &free_address().unwrap().to_string()]);
+    }
+    (0..NODES).for_each(|node| drop(cluster.await_serving(node)));
     cluster.client(0).put("/photos", &[]);
     cluster.client(0).put("/photos/one", &[7; 200_000]);
 
