@@ -9,6 +9,7 @@ use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_fixture::world::{Response, World, crc32, etag, payloads, refused, world};
 use basalt_s3::testing::bytes;
 use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::testing::settle_all;
 use basalt_store::{Body, ObjectInfo, Span, UploadSweepCounts};
 use bytes::Bytes;
 
@@ -471,6 +472,9 @@ fn parts_that_an_abort_left_behind_are_removed() {
         if answer.status == 204 {
             break;
         }
+        // An abort with an unknown outcome could otherwise take effect between the two sweeps.
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
         let swept = sweep(&world, REST);
         left += swept.orphaned;
         assert_eq!(
