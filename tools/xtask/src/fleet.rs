@@ -209,9 +209,20 @@ impl Fleet {
         }
     }
 
+    /// Asks all nodes at once, so that the first view of many is not outdated by the time of the last.
     fn views(&self) -> Result<Vec<(usize, View)>> {
-        let up = self.nodes().filter(|node| self.is_up(*node));
-        up.map(|node| Ok((node, self.view(node)?))).collect()
+        thread::scope(|scope| {
+            let up = self.nodes().filter(|node| self.is_up(*node));
+            let ask = |node: usize| {
+                let launch = &self.launches[node];
+                (node, scope.spawn(move || View::ask(&mut launch.client(PROBE_LIMIT))))
+            };
+            let views = Vec::from_iter(up.map(ask)).into_iter().map(|(node, asking)| {
+                let view = asking.join().expect("asking does not panic");
+                Ok((node, view.with_context(|| format!("node {}", node + 1))?))
+            });
+            views.collect()
+        })
     }
 
     pub(crate) fn view(&self, node: usize) -> Result<View> {
