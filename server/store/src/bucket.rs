@@ -202,7 +202,11 @@ impl Buckets {
                     let stored =
                         self.registers().cluster_records().complete(&bucket_key(name)).await?;
                     self.registers().publish_bucket(stored).await;
-                    return Ok(value);
+                    if before.consistency == Consistency::Linearizable {
+                        return Ok(value);
+                    }
+                    // The change that was finished may be another one, which the read did not see.
+                    continue;
                 }
                 let exempts = changed.exempt != VersioningExclusions::default();
                 if changed.lock.is_some() && (exempts || changed.versioning != Versioning::Enabled)

@@ -36,6 +36,7 @@ pub struct Value {
     pub bytes: Option<Bytes>,
     key: Key,
     unchanged: Expected,
+    consistency: Consistency,
 }
 
 /// Iterates over a folder's values in name order, yielding to other tasks between pages.
@@ -153,7 +154,7 @@ impl SystemValues {
             }
             let key = value_key(name);
             let (read, bytes) = self.records().read_value(&key).await?;
-            Ok(Value { bytes, key, unchanged: read.unchanged() })
+            Ok(Value { bytes, key, unchanged: read.unchanged(), consistency: read.consistency })
         })
     }
 
@@ -161,7 +162,10 @@ impl SystemValues {
     pub fn update(&self, before: Value, bytes: Option<Bytes>) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let records = self.records();
-            if before.bytes.is_none() && bytes.is_none() {
+            // After any other read, finishing an interrupted change could create the value.
+            let is_absent =
+                before.bytes.is_none() && before.consistency == Consistency::Linearizable;
+            if is_absent && bytes.is_none() {
                 return records.complete(&before.key).await.map(drop);
             }
             let content = bytes.map(|bytes| records.content_by_size(bytes));

@@ -122,6 +122,8 @@ impl ClusterRecords {
                 };
                 return match (consistency, states.acknowledged(is_copied_once)) {
                     (Consistency::Acknowledged, Some(state)) => {
+                        let record = String::from_utf8_lossy(key.name());
+                        tracing::debug!(%record, %error, "using a record whose newest value is unknown");
                         Ok(RecordRead::new(copies, state, consistency))
                     }
                     _ => Err(error),

@@ -7,7 +7,7 @@ use basalt_engine::units::{Key, SetIndex};
 use basalt_net::cross_set::Members;
 use basalt_net::reader::Head;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::format::epoch::{first_term, lacks_records};
 use crate::format::set_keys::belongs_to_set;
 use crate::register::head::KeyRead;
-use crate::register::range::{ConfirmedEntry, Range};
+use crate::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range};
 use crate::register::skipped::{SkippedItems, or_skip};
 
 /// Iterates over the live records in key order.
@@ -29,7 +29,7 @@ pub(crate) struct RecordScan {
     /// The key after which the next page begins; `None` at the end.
     next: Option<Option<Key>>,
     /// Keys whose copies differ have no result yet.
-    found: VecDeque<(Key, Option<RecordRead>)>,
+    found: VecDeque<(Key, Option<Result<RecordRead>>)>,
 }
 
 /// The copies of some consecutive keys.
@@ -67,12 +67,9 @@ impl RecordScan {
     ) -> LocalBoxFuture<'a, Result<Option<(Key, RecordRead)>>> {
         Box::pin(async move {
             loop {
-                while let Some((key, mut read)) = self.found.pop_front() {
-                    if read.is_none() {
-                        let result = records.read(&key, self.consistency).await;
-                        read = or_skip((&records.registers, self.skip_log.as_ref()), &key, result)
-                            .await?;
-                    }
+                while let Some((key, read)) = self.pop(records).await {
+                    let read =
+                        or_skip((&records.registers, self.skip_log.as_ref()), &key, read).await?;
                     if let Some(read) = read.filter(|read| read.live().is_some()) {
                         return Ok(Some((key, read)));
                     }
@@ -81,6 +78,20 @@ impl RecordScan {
                 self.fill(records, after).await?;
             }
         })
+    }
+
+    /// The next key of the page. If its copies differ, other such keys are read at the same time.
+    async fn pop(&mut self, records: &ClusterRecords) -> Option<(Key, Result<RecordRead>)> {
+        if self.found.front()?.1.is_none() {
+            let consistency = self.consistency;
+            let unread = self.found.iter_mut().filter(|(_, read)| read.is_none());
+            let reads = unread.take(LOOKUPS_IN_FLIGHT).map(|(key, read)| async move {
+                *read = Some(records.read(key, consistency).await);
+            });
+            join_all(reads).await;
+        }
+        let (key, read) = self.found.pop_front()?;
+        Some((key, read.expect("it was read")))
     }
 
     async fn fill(&mut self, records: &ClusterRecords, after: Option<Key>) -> Result<()> {
@@ -98,7 +109,7 @@ impl RecordScan {
         self.next = page.next.map(Some);
         self.found.extend(page.records.into_iter().map(|(key, copies)| {
             let current = states(records.sets(), members, &copies).current();
-            (key, current.map(|state| RecordRead::new(&copies, state, self.consistency)))
+            (key, current.map(|state| Ok(RecordRead::new(&copies, state, self.consistency))))
         }));
         Ok(())
     }

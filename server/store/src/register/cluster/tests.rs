@@ -1,6 +1,7 @@
 //! Cluster records on simulated drives: lost sets, migration, contention, repair and removal.
 
 mod damage;
+mod interrupted;
 
 use std::time::Duration;
 
@@ -119,6 +120,23 @@ fn a_set_that_missed_changes_is_outvoted_and_then_repaired() {
         assert_eq!([sync(&store).await.repaired, sync(&store).await.repaired], [2, 0]);
         take_offline(&store, &[1, 2]);
         assert_eq!(other.values().list("word/").await, expected);
+    });
+}
+
+#[test]
+fn a_listing_reads_the_records_that_a_set_missed_concurrently() {
+    const RECORDS: usize = 64;
+    run(&TestStore::with_sets(1, 3).upgraded(), async |store, other| {
+        take_offline(&store, &[0]);
+        for number in 0..RECORDS {
+            set(&store, &format!("word/{number}"), Some("new".into())).await.unwrap();
+        }
+        take_offline(&store, &[2]);
+        let mailbox = store.test_mailbox();
+        mailbox.latency.set(Duration::from_millis(1));
+        assert_eq!(other.values().list("word/").await.map(|all| all.len()), Ok(RECORDS));
+        let rounds = mailbox.rounds.borrow().len();
+        assert!(rounds < RECORDS, "{rounds} round trips");
     });
 }
 

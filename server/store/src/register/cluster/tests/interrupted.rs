@@ -1,0 +1,82 @@
+//! Changes that only the first of two sets has accepted.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use basalt_net::cross_set::{Change, CopyState, Expected};
+
+use super::*;
+use crate::bucket_key;
+use crate::format::bucket::Value;
+use crate::register::cluster::copy::change_id;
+
+/// Leaves the second set offline.
+async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
+    let (records, members) = (store.values().records(), store.sets().record_members());
+    let copies = records.read_all(key, members).await.replies;
+    let ballot = states(records.sets(), members, &copies).next_ballot(1, 0);
+    let loaded = records.load_contents(key, &copies).await;
+    let written = records.promise(key, ballot, &loaded).await.unwrap();
+    let content = records.content(value);
+    let mut change = Change::new(change_id(content.version), Expected::Anything, true);
+    let state = CopyState::accepted(ballot, change.propose(ballot, &copies[0].state.history));
+    take_offline(store, &[1]);
+    records.accept(key, &written, &state, Some(&content)).await.unwrap_err();
+}
+
+/// Each set alone has the same copy as after a change that was acknowledged, or that no set accepted.
+#[test]
+fn the_value_is_undecided_until_a_reader_reaches_both_sets() {
+    run(&TestStore::with_sets(1, 2).upgraded(), async |store, other| {
+        set(&store, "word/a", Some("old".into())).await.unwrap();
+        interrupt_change(&store, &key("word/a"), "new".into()).await;
+        for (offline, value) in [(&[1][..], "new"), (&[0], "old"), (&[], "new"), (&[0], "new")] {
+            take_offline(&store, offline);
+            assert_eq!(other.values().get("word/a").await, Ok(Some(value.into())), "{offline:?}");
+        }
+    });
+}
+
+#[test]
+fn a_deletion_that_did_not_see_the_value_is_not_acknowledged() {
+    run(&TestStore::with_sets(1, 2).upgraded(), async |store, other| {
+        interrupt_change(&store, &key("word/a"), "new".into()).await;
+        take_offline(&store, &[0]);
+        let before = other.values().get_for_update("word/a").await.unwrap();
+        assert_eq!(before.bytes, None);
+        take_offline(&store, &[]);
+        assert_eq!(other.values().update(before, None).await, Err(Error::Conflict));
+    });
+}
+
+#[test]
+fn an_acknowledged_return_to_the_old_versioning_holds() {
+    let acknowledged = Rc::new(Cell::new(0));
+    // The first set returns at each step of the second change.
+    for outage_ms in 0..30 {
+        let acknowledged = Rc::clone(&acknowledged);
+        run(&TestStore::with_sets(1, 2).upgraded(), async move |store, other| {
+            let buckets = other.buckets();
+            let enable =
+                || buckets.set_versioning("bucket", Versioning::Enabled, Default::default());
+            buckets.create("bucket").await.unwrap();
+            enable().await.unwrap();
+            let (_, value) = store.registers().bucket_value("bucket").await.unwrap();
+            let suspended = Value { versioning: Versioning::Suspended, ..value.unwrap() };
+            interrupt_change(&store, &bucket_key("bucket"), suspended.encode()).await;
+
+            take_offline(&store, &[0]);
+            store.test_mailbox().latency.set(Duration::from_millis(1));
+            let end_outage = async {
+                store.runtime().sleep(Duration::from_micros(outage_ms * 1000 + 500)).await;
+                take_offline(&store, &[]);
+            };
+            if join(enable(), end_outage).await.0.is_ok() {
+                acknowledged.update(|count| count + 1);
+                let versioning = buckets.get("bucket").await.unwrap().versioning;
+                assert_eq!(versioning, Versioning::Enabled, "an outage of {outage_ms} ms");
+            }
+        });
+    }
+    assert!(acknowledged.get() > 0);
+}
