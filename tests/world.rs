@@ -172,6 +172,7 @@ fn run_script(
 ) -> Ran {
     let told = Told(format!("{options:?}"));
     let quiet = options.faults.is_empty();
+    let has_several_sets = options.sets + options.growth.sets > 1;
     let simulation = Simulation::new(seed);
     simulation.set_step_budget(STEPS_MAX * options.nodes.div_ceil(8) as u64);
     let root = simulation.group();
@@ -195,7 +196,11 @@ fn run_script(
         ..Ran::default()
     };
     shared.versions.check_order();
-    for (name, register) in shared.registers() {
+    for (name, mut register) in shared.registers() {
+        // A request that cannot reach all sets reads the bucket with `Consistency::Acknowledged`.
+        if has_several_sets && !quiet && name == clients::Name::Versioning {
+            register = register.without_reads_that_miss_pending_writes();
+        }
         match register.check() {
             Checked::Explained => ran.checked += 1,
             Checked::GaveUp => ran.given_up += 1,

@@ -90,6 +90,29 @@ impl Register {
         self.operations.is_empty()
     }
 
+    /// The history for a register that promises only acknowledged writes. While a write is pending, a
+    /// read may miss it although an earlier read saw it. Reads that may have done so are left out,
+    /// unless an acknowledged write had replaced their value.
+    pub fn without_reads_that_miss_pending_writes(&self) -> Self {
+        let writes = Vec::from_iter(self.operations.iter().filter(|one| one.write.is_some()));
+        let first_acknowledged_after = |moment: Moment| {
+            let later = writes.iter().filter(|later| later.start > moment);
+            later.filter_map(|later| later.end).min()
+        };
+        let is_excused = |read: &Operation| {
+            let is_open = |until: Option<Moment>| until.is_none_or(|until| read.start <= until);
+            let begun = writes.iter().filter(|write| Some(write.start) <= read.end);
+            let (same, other): (Vec<&Operation>, Vec<&Operation>) =
+                begun.partition(|write| write.write.map(Need::Is) == Some(read.need));
+            let pending_until =
+                |write: &Operation| write.end.or_else(|| first_acknowledged_after(write.start));
+            other.into_iter().any(|write| is_open(pending_until(write)))
+                && same.iter().any(|write| is_open(write.end.and_then(first_acknowledged_after)))
+        };
+        let kept = self.operations.iter().filter(|one| one.write.is_some() || !is_excused(one));
+        Self { operations: kept.cloned().collect() }
+    }
+
     pub fn check(&self) -> Checked {
         // Ends before starts at the same moment would forbid what touched; starts come first.
         let mut events: Vec<(Moment, bool, usize)> = Vec::new();
@@ -219,6 +242,33 @@ mod tests {
         register.write(at(7), Some(at(8)), Need::Anything, Some(2), name());
         register.read(at(9), at(10), Need::Is(Some(1)), name());
         assert!(matches!(register.check(), Checked::Violation(_)));
+    }
+
+    #[test]
+    fn a_pending_write_may_be_seen_and_missed_until_a_later_one_is_acknowledged() {
+        let mut register = Register::default();
+        register.write(at(1), Some(at(2)), Need::Anything, Some(1), name());
+        register.write(at(3), None, Need::Anything, Some(0), name());
+        for (start, value) in [(4, 0), (6, 1), (8, 0)] {
+            register.read(at(start), at(start + 1), Need::Is(Some(value)), name());
+        }
+        assert!(matches!(register.check(), Checked::Violation(_)));
+        assert_eq!(register.without_reads_that_miss_pending_writes().check(), Checked::Explained);
+        register.write(at(10), Some(at(11)), Need::Anything, Some(1), name());
+        register.read(at(12), at(13), Need::Is(Some(0)), name());
+        let checked = register.without_reads_that_miss_pending_writes().check();
+        assert!(matches!(checked, Checked::Violation(_)));
+    }
+
+    #[test]
+    fn a_pending_write_does_not_excuse_a_value_that_was_replaced() {
+        let mut register = Register::default();
+        register.write(at(1), Some(at(2)), Need::Anything, Some(1), name());
+        register.write(at(3), Some(at(4)), Need::Anything, Some(0), name());
+        register.write(at(5), None, Need::Anything, Some(0), name());
+        register.read(at(6), at(7), Need::Is(Some(1)), name());
+        let checked = register.without_reads_that_miss_pending_writes().check();
+        assert!(matches!(checked, Checked::Violation(_)));
     }
 
     #[test]
