@@ -13,6 +13,8 @@ pub(crate) mod events;
 mod minio;
 mod reference;
 pub(crate) mod restore;
+mod scan;
+mod set_reference;
 pub(crate) mod share;
 pub(crate) mod sweep;
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Tier references, which track tier chunks independently of their version, since that may be
-//! deleted at any time. There is one system value for each record whose transition has started. All
-//! attempts for a record use the same reference and so send identical bytes.
+//! deleted at any time. All attempts that use the same reference send identical bytes.
+//!
+//! A reference is a cluster record if there is only one erasure set, or while a node of an earlier
+//! release is connected. It is then named after the record whose transition has started. All
+//! others are in [`super::set_reference`].
 
 use basalt_engine::units::{Incarnation, OperationId};
 use basalt_store::format::tier_stub::{Stub, put_text, take_text};

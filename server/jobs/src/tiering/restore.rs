@@ -6,7 +6,7 @@
 //! record gets a restore status only after a [`task`] for it is durable.
 
 mod download;
-mod task;
+pub(super) mod task;
 pub(crate) mod worker;
 
 use basalt_engine::record::Fields;

@@ -1,5 +1,6 @@
-//! Divides the references of a tier among the owners of the erasure sets. The names of references
-//! are random ids, so equal ranges of names hold about equally many.
+//! Divides the references of a tier among the owners of the erasure sets. Each sweeps those on its
+//! set, and a range of those that are cluster records. Their names are random ids, so equal ranges
+//! hold about equally many.
 //!
 //! The division only avoids duplicate work. Any number of sweeps may visit a reference at once.
 
@@ -42,19 +43,24 @@ impl SweepShare {
 }
 
 impl Tiering {
-    /// The share that the owner of `set` sweeps, or with `None` the deployment's owner. The latter
-    /// sweeps everything if there is only one set, or while a node of an earlier release is connected.
-    pub fn sweep_share(&self, set: Option<SetIndex>) -> Option<SweepShare> {
+    /// Whether references are stored and swept per set: not with a single set, nor while a node of an
+    /// earlier release is connected.
+    pub(super) fn is_divided(&self) -> bool {
         let sets = self.store.sets();
-        let count = sets.indexes().count();
-        let is_divided = count > 1
+        sets.indexes().count() > 1
             && sets.supports(Feature::TASKS_PER_SET)
-            && sets.connected_peers_support(VERSION_SWEEP_SHARES);
+            && sets.connected_peers_support(VERSION_SWEEP_SHARES)
+    }
+
+    /// The share that the owner of `set` sweeps, or with `None` the deployment's owner. The latter
+    /// sweeps everything unless the sweep is divided.
+    pub fn sweep_share(&self, set: Option<SetIndex>) -> Option<SweepShare> {
+        let (sets, is_divided) = (self.store.sets(), self.is_divided());
         match set {
             None => (!is_divided).then_some(SweepShare::WHOLE),
             Some(set) => {
                 let index = sets.indexes().position(|other| other == set)?;
-                is_divided.then_some(SweepShare { index, count })
+                is_divided.then(|| SweepShare { index, count: sets.indexes().count() })
             }
         }
     }

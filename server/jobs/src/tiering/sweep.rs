@@ -4,10 +4,7 @@
 //! nor their source record. A transition can only follow that record, so no version will ever need
 //! them.
 
-use std::collections::VecDeque;
-
-use basalt_engine::units::{Key, Keyspace};
-use basalt_store::Values;
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_store::error::{Error, Result};
 use basalt_store::format::tier_stub::Stub;
 use basalt_store::object::get::Object;
@@ -15,14 +12,14 @@ use basalt_store::payload::tier::TierRequest;
 use basalt_store::payload::tier::outages::Outages;
 use basalt_store::register::bucket_record::CachedBucket;
 use basalt_store::register::skipped::SkippedItems;
-use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Tiering;
-use super::minio::MinioTierReference;
 use super::reference::{self, TierReference};
-use super::share::{NameRange, SweepShare};
+use super::scan::{Reference, ReferenceScan};
+use super::set_reference::SetReference;
+use super::share::SweepShare;
 use super::usage::TierUsage;
 
 pub(super) const JOB: &str = "tier sweep";
@@ -31,8 +28,7 @@ const REMOVALS_IN_FLIGHT: usize = 4;
 
 pub struct Sweep {
     tiering: Tiering,
-    /// The ranges that are left, each with the name at which it ends.
-    references: VecDeque<(Values, Option<String>)>,
+    references: ReferenceScan,
     share: SweepShare,
     tier: String,
     usage: TierUsage,
@@ -50,68 +46,30 @@ pub(super) enum ReferenceState {
     None,
 }
 
-enum Reference {
-    Own(TierReference),
-    Minio(MinioTierReference),
-}
-
-impl Reference {
-    fn decode(bytes: Bytes) -> Option<Self> {
-        let of_minio = || MinioTierReference::decode(&bytes).map(Self::Minio);
-        TierReference::decode(bytes.clone()).map(Self::Own).or_else(of_minio)
-    }
-
-    /// The bucket and the key, for messages.
-    fn object(&self) -> (&str, &[u8]) {
-        match self {
-            Self::Own(reference) => (&reference.bucket, &reference.key),
-            Self::Minio(reference) => reference.first_user(),
-        }
-    }
-}
-
 impl Sweep {
     /// Starts a sweep of all of `tier`. Returns `None` if there is nothing to sweep or recount.
     pub async fn begin(tiering: &Tiering, tier: &str) -> Result<Option<Self>> {
         let sweep = || Self::of_share(tiering, tier, SweepShare::WHOLE);
-        let has_references = sweep().next_reference().await?.is_some();
+        let has_references = sweep().references.next(&tiering.store).await?.is_some();
         let is_due = has_references || tiering.tier_usage().await?.contains_key(tier);
         Ok(is_due.then(sweep))
     }
 
     /// A sweep that skips the references that it cannot list.
     pub fn of_share(tiering: &Tiering, tier: &str, share: SweepShare) -> Self {
-        Self::new(tiering, tier, share, Some(&SkippedItems::new(JOB)))
+        let sets = tiering.store.sets().indexes().skip(share.index).step_by(share.count).collect();
+        Self::new(tiering, tier, (share, sets), Some(&SkippedItems::new(JOB)))
     }
 
     fn new(
         tiering: &Tiering,
         tier: &str,
-        share: SweepShare,
+        (share, sets): (SweepShare, Vec<SetIndex>),
         skip_log: Option<&SkippedItems>,
     ) -> Self {
-        let scan = |NameRange { start, end }| {
-            let values = tiering.store.values().scan_after(&reference::folder_of(tier), &start);
-            match skip_log {
-                Some(skip_log) => (values.skipping_failures(skip_log), end),
-                None => (values, end),
-            }
-        };
-        let references = share.ranges().into_iter().map(scan).collect();
+        let references = ReferenceScan::new(&tiering.store, tier, (share, sets), skip_log);
         let (usage, outages) = Default::default();
         Self { tiering: tiering.clone(), tier: tier.to_owned(), references, share, usage, outages }
-    }
-
-    async fn next_reference(&mut self) -> Result<Option<Bytes>> {
-        while let Some((values, end)) = self.references.front_mut() {
-            match values.next(&self.tiering.store.values()).await? {
-                Some((name, bytes)) if end.as_ref().is_none_or(|end| name < *end) => {
-                    return Ok(Some(bytes));
-                }
-                _ => drop(self.references.pop_front()),
-            }
-        }
-        Ok(None)
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -120,14 +78,15 @@ impl Sweep {
         Box::pin(async move {
             let mut page = Vec::new();
             while page.len() < PAGE
-                && let Some(bytes) = self.next_reference().await?
+                && let Some(reference) = self.references.next(&self.tiering.store).await?
             {
-                page.extend(Reference::decode(bytes));
+                page.push(reference);
             }
             let outcomes = join_all(page.iter().map(|reference| self.sweep(reference))).await;
             for (reference, outcome) in page.iter().zip(outcomes) {
                 let (bucket, key) = reference.object();
                 match outcome {
+                    Ok(ReferenceState::Held { .. }) if reference.is_spare() => {}
                     Ok(ReferenceState::Held { bytes, is_head }) => {
                         let version = TierUsage { bytes, versions: 1, objects: is_head.into() };
                         self.usage = self.usage.plus(version);
@@ -165,64 +124,103 @@ impl Sweep {
 
     async fn sweep(&self, reference: &Reference) -> Result<ReferenceState> {
         match reference {
-            Reference::Own(reference) => self.see_to(reference).await,
+            Reference::Cluster(reference) => self.sweep_cluster_reference(reference).await,
+            Reference::Set(set, copy) => self.sweep_set_reference(*set, copy).await,
+            Reference::Unknown => Ok(ReferenceState::Open),
             Reference::Minio(reference) => {
                 self.tiering.sweep_minio_object(reference, self.outages.is_down(&self.tier)).await
             }
         }
     }
 
-    async fn see_to(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
-        let (tiering, stub) = (&self.tiering, &tier_reference.stub);
-        tiering
-            .store
-            .sets()
-            .require_current(
-                tiering.store.registers().place(&tier_reference.bucket, &tier_reference.key).set,
-            )
-            .await?;
-        let mut need = tiering.need_of(tier_reference).await?;
-        if matches!(need, ReferenceState::Open)
-            && !tiering.is_ruled_to(&tier_reference.bucket, &stub.tier).await?
+    async fn sweep_cluster_reference(&self, reference: &TierReference) -> Result<ReferenceState> {
+        let (values, stub) = (self.tiering.store.values(), &reference.stub);
+        let state = self.tiering.settled_state(reference, stub.id).await?;
+        if self.may_remove(&state) {
+            // The reference stays if an attempt writes it again from now on: that may have sent more.
+            let before = values.get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
+            self.remove_chunks(stub).await?;
+            values.update(before, None).await?;
+        }
+        Ok(state)
+    }
+
+    async fn sweep_set_reference(
+        &self,
+        set: SetIndex,
+        copy: &SetReference,
+    ) -> Result<ReferenceState> {
+        let (tiering, reference) = (&self.tiering, &copy.reference);
+        let state = tiering.settled_state(reference, copy.source).await?;
+        if self.may_remove(&state) {
+            let remove = async || self.remove_chunks(&reference.stub).await;
+            Box::pin(tiering.delete_copy_after(set, copy, remove)).await?;
+        } else if matches!(state, ReferenceState::Held { .. })
+            && let Err(error) = Box::pin(tiering.relocate(set, copy)).await
         {
-            tiering.end_transition(tier_reference).await?;
-            need = tiering.need_of(tier_reference).await?;
+            let object = (reference.bucket.as_str(), &reference.key[..]);
+            tiering.store.registers().report_skipped(JOB, object, &error);
         }
-        if matches!(need, ReferenceState::None) && !self.outages.is_down(&stub.tier) {
-            // It stays where an attempt writes it again from now on: that may have sent more.
-            let before = tiering
-                .store
-                .values()
-                .get_for_update(&reference::name_of(&stub.tier, stub.id))
-                .await?;
-            let names = (0..stub.tier_chunks())
-                .map(|number| stub.tier_chunk_name(tiering.store.sets().deployment(), number));
-            let payload_io = tiering.store.payload_io();
-            let removals =
-                names.map(|name| payload_io.request_tier(&stub.tier, TierRequest::Remove { name }));
-            let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
-            removals.try_for_each(async |_| Ok(())).await?;
-            tiering.store.values().update(before, None).await?;
-        }
-        Ok(need)
+        Ok(state)
+    }
+
+    fn may_remove(&self, state: &ReferenceState) -> bool {
+        matches!(state, ReferenceState::None) && !self.outages.is_down(&self.tier)
+    }
+
+    async fn remove_chunks(&self, stub: &Stub) -> Result<()> {
+        let (store, payload_io) = (&self.tiering.store, self.tiering.store.payload_io());
+        let removals = (0..stub.tier_chunks()).map(|number| {
+            let name = stub.tier_chunk_name(store.sets().deployment(), number);
+            payload_io.request_tier(&stub.tier, TierRequest::Remove { name })
+        });
+        let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
+        removals.try_for_each(async |_| Ok(())).await
     }
 }
 
 impl Tiering {
     /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
-    /// first.
+    /// first. A reference that another sweep moves meanwhile may be missed, but not by a second call.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
         if self.store.minio().has_files().await? {
             return Ok(true);
         }
-        let mut sweep = Sweep::new(self, tier, SweepShare::WHOLE, None);
-        while let Some(bytes) = sweep.next_reference().await? {
-            let Some(tier_reference) = Reference::decode(bytes) else { return Ok(true) };
-            if !matches!(sweep.sweep(&tier_reference).await?, ReferenceState::None) {
+        let sets = self.sets_in_order_of_moves().await?;
+        let mut sweep = Sweep::new(self, tier, (SweepShare::WHOLE, sets.concat()), None);
+        while let Some(reference) = sweep.references.next(&self.store).await? {
+            if !matches!(Box::pin(sweep.sweep(&reference)).await?, ReferenceState::None) {
                 return Ok(true);
             }
         }
-        Ok(false)
+        // Otherwise a reference may have moved to a set that the scan had passed.
+        if self.sets_in_order_of_moves().await? == sets { Ok(false) } else { Err(Error::Busy) }
+    }
+
+    /// The sets whose references a decommission is moving away, and then the others.
+    async fn sets_in_order_of_moves(&self) -> Result<[Vec<SetIndex>; 2]> {
+        let assignment = self.store.registers().current_assignment().await?;
+        let sets = self.store.sets().indexes();
+        Ok(sets.partition::<Vec<_>, _>(|set| assignment.is_closed(*set)).into())
+    }
+
+    /// The state of the reference of a transition from the record `source`. Ends an open transition
+    /// that no rule asks for any more.
+    async fn settled_state(
+        &self,
+        reference: &TierReference,
+        source: OperationId,
+    ) -> Result<ReferenceState> {
+        let set = self.store.registers().place(&reference.bucket, &reference.key).set;
+        self.store.sets().require_current(set).await?;
+        let state = self.state_of(reference, source).await?;
+        if matches!(state, ReferenceState::Open)
+            && !self.is_ruled_to(&reference.bucket, &reference.stub.tier).await?
+        {
+            self.end_transition(reference, source).await?;
+            return self.state_of(reference, source).await;
+        }
+        Ok(state)
     }
 
     /// Reads the version that has the reference's name, whether or not its bucket still exists.
@@ -238,7 +236,11 @@ impl Tiering {
         }
     }
 
-    async fn need_of(&self, tier_reference: &TierReference) -> Result<ReferenceState> {
+    async fn state_of(
+        &self,
+        tier_reference: &TierReference,
+        source: OperationId,
+    ) -> Result<ReferenceState> {
         let Some(object) = self.referenced_version(tier_reference).await? else {
             return Ok(ReferenceState::None);
         };
@@ -250,7 +252,7 @@ impl Tiering {
                     is_head: object.key.space() == Keyspace::Objects,
                 }
             }
-            _ if object.record.operation() == stub.id => ReferenceState::Open,
+            _ if object.record.operation() == source => ReferenceState::Open,
             _ => ReferenceState::None,
         })
     }
@@ -263,11 +265,15 @@ impl Tiering {
     }
 
     /// Gives the version another record that says the same, so that no transition that is under way can end.
-    async fn end_transition(&self, tier_reference: &TierReference) -> Result<()> {
-        let TierReference { stub, incarnation, bucket, version, key } = tier_reference;
+    async fn end_transition(
+        &self,
+        tier_reference: &TierReference,
+        source: OperationId,
+    ) -> Result<()> {
+        let TierReference { incarnation, bucket, version, key, .. } = tier_reference;
         let stored = Key::new(Keyspace::Objects, *incarnation, key);
         let objects = self.store.objects();
-        match objects.update_stored_version((bucket, &stored), *version, stub.id, |_| {}).await {
+        match objects.update_stored_version((bucket, &stored), *version, source, |_| {}).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_engine::units::{BlockCount, DriveIndex, Key, Keyspace, SetIndex};
 use basalt_store::Span;
 use basalt_store::Store;
 use basalt_store::VersioningExclusions;
@@ -34,6 +34,8 @@ use super::sweep::Sweep;
 use super::usage::TierUsage;
 use crate::Jobs;
 use crate::rebalance::decommission_tests::{LENGTH, decommission, switch_off};
+
+mod sets;
 
 const BUCKET: &str = "bucket";
 const TIER: &str = "COLD";
@@ -290,6 +292,29 @@ fn a_transition_that_stops_anywhere_loses_nothing_and_leaves_nothing() {
 }
 
 #[test]
+fn a_transition_whose_version_has_changed_does_not_blame_the_tier() {
+    run(1, async |tested| {
+        tested.put(&bytes(100), 0).await;
+        let info = tested.head(None).await;
+        let (tier, store) = (Rc::clone(&tested.tier), tested.store.clone());
+        // The version changes after the upload, and a sweep deletes the chunk.
+        tested.store.payload_io().set_tier_transport(Rc::new(move |_, trip| {
+            let tested = Tested { store: store.clone(), tier: Rc::clone(&tier) };
+            let carry = async move {
+                if matches!(trip, TierRequest::Fetch { .. }) {
+                    assert!(tested.tag(None).await);
+                    tested.sweep().await;
+                }
+                tested.tier.make(trip).ok_or_else(|| "no such chunk".to_owned())
+            };
+            carry.boxed_local()
+        }));
+        assert_eq!(tested.leave(&info).await, Err(Error::PreconditionFailed));
+        assert_eq!(tested.tier_chunks(), 0);
+    });
+}
+
+#[test]
 fn what_a_tier_alters_or_loses_is_an_error_and_nothing_is_removed_for_it() {
     run(1, async |tested| {
         tested.put(&bytes(400_000), 0).await;
@@ -326,10 +351,14 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
 #[test]
 fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left() {
     let mut outcomes = BTreeMap::new();
-    for seed in 0..120 {
+    for seed in 0..180 {
         let left = Rc::new(Cell::new(false));
         let has_left = Rc::clone(&left);
-        run(seed, async move |tested| {
+        let world = match seed {
+            0..120 => TestStore::with_parts(seed, 1_700_000_000_000, 1).upgraded(),
+            _ => TestStore::with_pools(seed, 3, BlockCount(1 << 16)),
+        };
+        run_in(&world, async move |tested| {
             let (store, body) = (&tested.store, bytes(140_000));
             let keeps_versions = seed % 2 == 0;
             if keeps_versions {

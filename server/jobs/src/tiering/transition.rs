@@ -84,7 +84,20 @@ impl Tiering {
         let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
         let tier_reference =
             TierReference { stub, incarnation, bucket: name, version: *version, key: key.clone() };
-        let stub = self.store_reference(&tier_reference).await?;
+        let set = self.store.registers().place(&bucket.name, key).set;
+        let on_set = self.is_divided().then_some((set, *operation));
+        let tier_reference = match on_set {
+            Some(at) => Box::pin(self.choose_set_reference(at, tier_reference)).await?,
+            None => tier_reference,
+        };
+        let store_reference = async || match on_set {
+            Some(at) => {
+                Box::pin(self.store_set_reference(at, &tier_reference)).await?;
+                Ok(tier_reference.stub.clone())
+            }
+            None => self.store_cluster_reference(&tier_reference).await,
+        };
+        let stub = store_reference().await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
         let leave = async |home: WritableKey| {
@@ -106,14 +119,21 @@ impl Tiering {
         let outcome = attempt.await;
         if outcome.is_err() {
             // A sweep may have gone by it while tier chunks were still on their way.
-            self.store_reference(&tier_reference).await?;
+            store_reference().await?;
+        }
+        // Once the version has another record, its payloads and these chunks may have been freed.
+        if matches!(outcome, Err(Error::Tier { .. } | Error::Unreadable { .. }))
+            && let Ok(now) = Box::pin(self.referenced_version(&tier_reference)).await
+            && now.is_none_or(|now| now.record.operation() != *operation)
+        {
+            return Err(Error::PreconditionFailed);
         }
         outcome
     }
 
     /// Rewrites the existing tier reference, or stores this one if there is none. Returns the
     /// stored reference's stub.
-    async fn store_reference(&self, tier_reference: &TierReference) -> Result<Stub> {
+    async fn store_cluster_reference(&self, tier_reference: &TierReference) -> Result<Stub> {
         let name = reference::name_of(&tier_reference.stub.tier, tier_reference.stub.id);
         for _ in 0..RACES_MAX {
             let before = self.store.values().get_for_update(&name).await?;

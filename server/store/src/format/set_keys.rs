@@ -11,6 +11,8 @@ pub(crate) const COMPARISON: &str = "comparison";
 pub(crate) const SWEEP_POSITIONS: &str = "sweep-position/";
 pub const LIFECYCLE_POSITIONS: &str = "lifecycle-position/";
 pub const RESTORES: &str = "tier-restore/";
+/// Starts with [`RESTORES`], so that release 0.2.0 moves these keys in a decommission.
+pub const SET_TIER_REFERENCES: &str = "tier-restore/references/";
 pub const MINIO_PROGRESS: &str = "minio-progress";
 pub(crate) const MINIO_USAGE: &str = "minio-usage/";
 pub(crate) const RECORD_MEMBERS: &str = "record-members";

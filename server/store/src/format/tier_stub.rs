@@ -25,7 +25,7 @@ const RESTORED: u8 = 6;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Stub {
     pub tier: String,
-    /// Of the record whose payloads these were.
+    /// Names the tier chunks. It is random, or that of the record whose payloads these were.
     pub id: OperationId,
     pub key: [u8; KEY_BYTES],
     pub payload_bytes: u64,

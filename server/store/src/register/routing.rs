@@ -16,10 +16,13 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::proposer::ProposalContext;
 use basalt_net::wire::message::VERSION_OVERFLOW;
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::cluster::{Consistency, RecordRead};
+use super::write::Write;
+use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::set_keys::MAPS;
 use crate::format::upload::object_key;
@@ -320,6 +323,24 @@ impl Registers {
                 return Ok(stored);
             }
         }
+    }
+
+    /// As [`Self::store_task`], for a task that is one system key. It replaces any earlier value.
+    pub fn store_task_value(
+        &self,
+        set: SetIndex,
+        key: Key,
+        value: Bytes,
+    ) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let store = async |set| {
+                let before = self.read_key(set, &key).await?;
+                let record = self.system_record(value.clone());
+                let write = Write::staged(key.clone(), record, Condition::None, &before, None);
+                self.write_key(set, write).await
+            };
+            self.store_task(set, store).await
+        })
     }
 
     /// The sets in use, including an added pool of which this core has not learned yet.

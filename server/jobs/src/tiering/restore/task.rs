@@ -5,11 +5,9 @@
 //! finding the due tasks costs the same however many others wait.
 
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
-use basalt_store::api::Condition;
 use basalt_store::error::Result;
 use basalt_store::format::set_keys::RESTORES;
 use basalt_store::register::Registers;
-use basalt_store::register::write::Write;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::tiering::reference::TierReference;
@@ -34,7 +32,7 @@ fn task_key(queue: &str, due_ms: u64, id: OperationId) -> Key {
     Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
 }
 
-pub(super) fn due_ms(key: &Key) -> Option<u64> {
+pub(in crate::tiering) fn due_ms(key: &Key) -> Option<u64> {
     let (_, name) = str::from_utf8(key.name()).ok()?.rsplit_once('/')?;
     u64::from_str_radix(name.split_once('-')?.0, 16).ok()
 }
@@ -54,14 +52,7 @@ impl RestoreTask {
         value.put_u128_le(self.follows.0);
         value.put_u64_le(self.requested_ms);
         value.put_slice(&self.reference.encode());
-        let store = async |set| {
-            let before = registers.read_key(set, &key).await?;
-            let record = registers.system_record(value.clone().into());
-            registers
-                .write_key(set, Write::staged(key.clone(), record, Condition::None, &before, None))
-                .await
-        };
-        registers.store_task(set, store).await
+        registers.store_task_value(set, key, value.into()).await
     }
 
     pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {

@@ -13,6 +13,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use basalt_store::api::RestoreStatus;
 use basalt_store::error::{Error, Result};
+use basalt_store::format::set_keys::SET_TIER_REFERENCES;
 use basalt_store::format::tier_stub::restore_of;
 use basalt_store::payload::admission::Admission;
 use basalt_store::register::range::Range;
@@ -80,7 +81,9 @@ impl Restorer {
                 .skipping_failures(Some(&SkippedItems::new(JOB)));
             while queues.has_more() {
                 for prefix in queues.next_page(&self.tiering.store.registers()).await? {
-                    self.queue(prefix.key()).start_due(prefix.key()).await?;
+                    if prefix.key().name() != SET_TIER_REFERENCES.as_bytes() {
+                        self.queue(prefix.key()).start_due(prefix.key()).await?;
+                    }
                 }
             }
             Ok(())

@@ -290,9 +290,10 @@ fn a_hung_tier_delays_nothing_else() {
 
 const TIERED: usize = 45;
 
-/// Three sets, and [`TIERED`] objects on a tier.
-fn tiered_world() -> (World, Rc<Other>) {
+/// Three sets, and [`TIERED`] objects that moved to a tier while a peer had this message version.
+fn tiered_world(peer_version: Option<u8>) -> (World, Rc<Other>) {
     let world = world_over(TestStore::with_sets(1, 3).upgraded());
+    world.store.sets().watch_peer_versions(move || peer_version);
     let other = Rc::new(Other::default());
     let remote = Rc::clone(&other);
     world.connect_to(move |request| remote.answer(request));
@@ -301,6 +302,7 @@ fn tiered_world() -> (World, Rc<Other>) {
     put(&world, "/bucket?lifecycle", RULE.as_bytes());
     pass(&world);
     assert_eq!(other.objects.borrow().len(), TIERED);
+    world.store.sets().watch_peer_versions(|| None);
     (world, other)
 }
 
@@ -318,8 +320,25 @@ fn counted_versions(world: &World) -> Option<u64> {
 }
 
 #[test]
-fn each_set_sweeps_a_share_of_a_tier() {
-    let (world, other) = tiered_world();
+fn each_set_sweeps_its_own_references() {
+    let (world, other) = tiered_world(None);
+    delete_from(&world, 9);
+    start(&world, Scope::Deployment);
+    let sweep = |set| {
+        assert_eq!(counted_versions(&world), None, "a set is not counted yet");
+        start(&world, Scope::Set(set));
+        run(&world, 5);
+        other.objects.borrow().len()
+    };
+    // Each reference is on two of the three sets.
+    let left = Vec::from_iter(world.store.sets().indexes().map(sweep));
+    assert!((10..30).contains(&left[0]) && left[1..] == [9, 9], "{left:?}");
+    assert_eq!(counted_versions(&world), Some(9));
+}
+
+#[test]
+fn each_set_sweeps_a_share_of_the_references_that_are_on_all_sets() {
+    let (world, other) = tiered_world(Some(10));
     delete_from(&world, 9);
     start(&world, Scope::Deployment);
     let mut left = TIERED;
@@ -341,12 +360,14 @@ fn each_set_sweeps_a_share_of_a_tier() {
 
 #[test]
 fn the_deployments_owner_sweeps_everything_while_an_older_node_is_connected() {
-    let (world, other) = tiered_world();
-    world.store.sets().watch_peer_versions(|| Some(10));
-    delete_from(&world, 9);
-    start(&world, Scope::Deployment);
-    run(&world, 5);
-    assert_eq!((other.objects.borrow().len(), counted_versions(&world)), (9, Some(9)));
+    for peer_version in [None, Some(10)] {
+        let (world, other) = tiered_world(peer_version);
+        world.store.sets().watch_peer_versions(|| Some(10));
+        delete_from(&world, 9);
+        start(&world, Scope::Deployment);
+        run(&world, 5);
+        assert_eq!((other.objects.borrow().len(), counted_versions(&world)), (9, Some(9)));
+    }
 }
 
 #[test]
