@@ -91,7 +91,7 @@ pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use rules::merge::{DeletedState, ReplicaUpdate, Stamps};
-pub use sets::changes::{ChangeFeed, Changed};
+pub use sets::changes::{ChangeFeed, ChangeFeeds, Changed};
 pub use sets::maps::proposer_of_map;
 pub use sets::{ClassParity, Deployment, ErasureSets, Feature, watermark};
 pub use span::Span;

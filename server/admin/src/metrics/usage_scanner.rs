@@ -3,10 +3,11 @@
 //! scanner.
 //!
 //! The scanner only lists. A scan starts when metrics or cycles are requested, so an unmonitored
-//! deployment is not scanned. It sleeps so that all nodes together list for a fiftieth of the time.
+//! deployment is not scanned. It skips the buckets in which no drive has reported a change, and sleeps
+//! so that all nodes together list for a fiftieth of the time.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use std::time::Duration;
 
 use basalt_config::pacing::sleep_unless_changed;
 use basalt_engine::seam::{Clock, Moment, Spawn, WallMs};
+use basalt_engine::units::Incarnation;
 use basalt_store::version::VersionName;
-use basalt_store::{Error, ListVersions, ListedVersion, Result, Store};
+use basalt_store::{ChangeFeeds, DAY_MS, Error, ListVersions, ListedVersion, Result, Store};
 use bytes::Bytes;
 
 use super::Text;
@@ -60,10 +62,19 @@ const VERSIONS: [Range; 7] = [
 ];
 
 /// Keys by the bytes of all their versions, and by how many of these have an id.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Distribution {
     sizes: [u64; SIZES.len()],
     versions: [u64; VERSIONS.len()],
+}
+
+/// The results for buckets that have not changed since they were listed.
+#[derive(Default)]
+struct Unchanged {
+    feeds: ChangeFeeds,
+    /// The results last for this day only, because no drive reports changes of MinIO's files.
+    day: u64,
+    buckets: BTreeMap<Incarnation, Distribution>,
 }
 
 /// Scan counters since the process started.
@@ -127,6 +138,8 @@ pub(super) struct UsageScanner {
     /// Pages since the last rest, and how long they took.
     unrested: Cell<(u32, Duration)>,
     scanned: RefCell<UsageScanResult>,
+    /// Empty while a pass has it.
+    unchanged: Cell<Unchanged>,
 }
 
 impl UsageScanner {
@@ -135,8 +148,16 @@ impl UsageScanner {
         nodes: u32,
         pause: impl Fn() -> Duration + 'static,
     ) -> Rc<Self> {
-        let (is_busy, unrested, scanned) = Default::default();
-        Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, scanned })
+        let (is_busy, unrested, scanned, unchanged) = Default::default();
+        Rc::new(Self {
+            store,
+            nodes,
+            pause: Box::new(pause),
+            is_busy,
+            unrested,
+            scanned,
+            unchanged,
+        })
     }
 
     pub(super) fn scanned(&self) -> UsageScanResult {
@@ -150,7 +171,9 @@ impl UsageScanner {
         self.scanned.borrow_mut().cycles.begin(self.store.runtime().wall());
         let scanner = Rc::clone(self);
         self.store.runtime().spawn(async move {
-            let passed = scanner.pass().await;
+            let mut unchanged = scanner.unchanged.take();
+            let passed = scanner.pass(&mut unchanged).await;
+            scanner.unchanged.set(unchanged);
             let passed =
                 passed.inspect_err(|error| tracing::debug!(%error, "usage scan interrupted"));
             scanner.scanned.borrow_mut().cycles.is_under_way = false;
@@ -162,16 +185,28 @@ impl UsageScanner {
         });
     }
 
-    async fn pass(&self) -> Result<()> {
+    async fn pass(&self, unchanged: &mut Unchanged) -> Result<()> {
         self.unrested.take();
+        let (sets, buckets) = (self.store.sets(), self.store.buckets().list().await?);
+        let existing = BTreeSet::from_iter(buckets.iter().map(|bucket| bucket.incarnation));
+        let changed = unchanged.feeds.poll(sets, &Vec::from_iter(sets.indexes())).await;
+        unchanged.buckets.retain(|id, _| existing.contains(id) && !changed.has_objects_of(*id));
+        let today = self.store.runtime().wall().0 / DAY_MS;
+        if std::mem::replace(&mut unchanged.day, today) != today {
+            unchanged.buckets.clear();
+        }
         let mut found = BTreeMap::new();
-        for bucket in self.store.buckets().list().await? {
+        for bucket in buckets {
             self.scanned.borrow_mut().passed.buckets_begun += 1;
-            match self.walk(&bucket.name).await {
-                Ok(distribution) => found.insert(bucket.name, distribution),
-                Err(Error::NoSuchBucket) => continue,
-                Err(error) => return Err(error),
+            let distribution = match unchanged.buckets.get(&bucket.incarnation) {
+                Some(distribution) => distribution.clone(),
+                None => match self.walk(&bucket.name).await {
+                    Err(Error::NoSuchBucket) => continue,
+                    walked => walked?,
+                },
             };
+            unchanged.buckets.insert(bucket.incarnation, distribution.clone());
+            found.insert(bucket.name, distribution);
             self.scanned.borrow_mut().passed.buckets_ended += 1;
         }
         let (runtime, mut scanned) = (self.store.runtime(), self.scanned.borrow_mut());
@@ -314,8 +349,9 @@ fn age(age: Duration, server: &str, text: &mut Text) {
 
 #[cfg(test)]
 mod tests {
-    use basalt_engine::units::DriveIndex;
+    use basalt_engine::units::{BlockCount, DriveIndex};
     use basalt_store::testing::{DRIVES, TestStore};
+    use basalt_store::{BytesSource, Put};
 
     use super::*;
 
@@ -335,6 +371,44 @@ mod tests {
         assert_eq!(found.sizes, [1, 1, 0, 0, 0, 1, 0, 0, 0, 0, 1]);
         assert_eq!(found.versions, [1, 1, 1, 0, 0, 0, 0]);
         assert_eq!(Count::default().finish().sizes, [0; SIZES.len()]);
+    }
+
+    #[test]
+    fn a_pass_lists_only_the_buckets_that_have_changed() {
+        const BUCKETS: usize = 40;
+        let world = TestStore::with_small_sets(4, BlockCount(1 << 16)).upgraded();
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let put = async |bucket: usize, key: &'static str| {
+                let (bucket, key) = (format!("bucket-{bucket}"), Bytes::from(key));
+                let (class, metadata, tags, condition) = Default::default();
+                let put = Put { bucket, key, size: 1, class, metadata, tags, condition };
+                Box::pin(store.objects().put(put, &mut BytesSource::new("x".into())))
+                    .await
+                    .unwrap();
+            };
+            for bucket in 0..BUCKETS {
+                store.buckets().create(&format!("bucket-{bucket}")).await.unwrap();
+                put(bucket, "first").await;
+            }
+            let scanner = UsageScanner::new(store.clone(), 1, Duration::default);
+            let (mut unchanged, pages) = (Unchanged::default(), &store.test_mailbox().pages);
+            let mut objects_and_pages = async || {
+                store.runtime().sleep(Duration::from_secs(60)).await;
+                pages.take();
+                Box::pin(scanner.pass(&mut unchanged)).await.unwrap();
+                let (_, found) = scanner.scanned().last.unwrap();
+                (found.values().map(|bucket| bucket.sizes[0] as usize).sum::<usize>(), pages.get())
+            };
+            let (objects, all_pages) = objects_and_pages().await;
+            assert_eq!(objects, BUCKETS);
+            put(7, "second").await;
+            for _ in 0..3 {
+                let (objects, pages) = objects_and_pages().await;
+                assert_eq!(objects, BUCKETS + 1);
+                assert!(pages < all_pages / 10, "{pages} of {all_pages} pages");
+            }
+        });
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod admission;
 mod convergence;
 mod faults;
+mod idle;
 mod operations;
 mod recreation;
 mod sharing;

@@ -79,11 +79,11 @@ impl ChangeFeed {
 
 /// The feeds of several sets, which may differ from poll to poll.
 #[derive(Default)]
-pub(crate) struct ChangeFeeds(BTreeMap<SetIndex, ChangeFeed>);
+pub struct ChangeFeeds(BTreeMap<SetIndex, ChangeFeed>);
 
 impl ChangeFeeds {
     /// What may have changed on any of the `watched` sets.
-    pub(crate) async fn poll(&mut self, sets: &ErasureSets, watched: &[SetIndex]) -> Changed {
+    pub async fn poll(&mut self, sets: &ErasureSets, watched: &[SetIndex]) -> Changed {
         self.0.retain(|set, _| watched.contains(set));
         for &set in watched {
             self.0.entry(set).or_insert_with(|| ChangeFeed::new(set));
