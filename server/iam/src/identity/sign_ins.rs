@@ -64,6 +64,16 @@ pub(super) fn abridged(guest: &FederatedUser) -> FederatedUser {
     FederatedUser { name: guest.name.clone(), source, says: BTreeMap::new() }
 }
 
+/// Whether `new` differs from `stored` in more than lacking some groups.
+fn may_grant_more(new: &FederatedUser, stored: &FederatedUser) -> bool {
+    match (&new.source, &stored.source) {
+        (Source::Ldap { groups, .. }, Source::Ldap { groups: stored_groups, .. }) => {
+            new.says != stored.says || groups.iter().any(|group| !stored_groups.contains(group))
+        }
+        _ => new != stored,
+    }
+}
+
 impl Identities {
     /// Stores a sign-in whose token expires at `expires_ms` and returns its ID. `None` if the write
     /// fails: sign-in must work without write quorum.
@@ -117,19 +127,23 @@ impl Identities {
             Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
             Source::OpenId { .. } => name.to_owned(),
         };
-        let (mut visit, mut has_changed) = (new.clone(), false);
+        let (mut visit, mut has_changed, mut is_late) = (new.clone(), false, false);
+        let began = self.store.runtime().now();
         let writing = self.change(name, |before: Option<StoredSignIn>| {
             visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
             has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
+            // The stored groups may be from a later sign-in, or from LDAP sync.
+            is_late = self.store.runtime().now().since(began) >= RECORD_TIMEOUT
+                && before.as_ref().is_some_and(|before| may_grant_more(guest, &before.guest));
             let until_ms = before.map_or(0, |before| before.until_ms);
-            if until_ms >= expires_ms && !has_changed {
+            if is_late || until_ms >= expires_ms && !has_changed {
                 return Err(());
             }
             let until_ms = until_ms.max(expires_ms + SPARE_MS);
             Ok(Some(StoredSignIn { guest: guest.clone(), visit: visit.clone(), until_ms }))
         });
         let is_stored = matches!(writing.await, Ok(()) | Err(IdentityUpdateError::Refused(())));
-        (is_stored.then_some(visit), has_changed)
+        ((is_stored && !is_late).then_some(visit), has_changed && !is_late)
     }
 
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
@@ -237,5 +251,69 @@ impl Identities {
             Err(IdentityUpdateError::Failed(error)) => Err(error),
             Err(IdentityUpdateError::Refused(never)) => match never {},
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use basalt_store::Store;
+    use basalt_store::testing::{TestStore, WALL_START_MS};
+    use basalt_store::wrapping::WrappingKeys;
+    use futures_util::future::join;
+
+    use super::*;
+
+    const EXPIRES_MS: u64 = WALL_START_MS as u64 + 3_600_000;
+
+    fn core(store: Store) -> Identities {
+        let wrapping = WrappingKeys::new([7; 32], Vec::new());
+        Identities::new(store, "root", Rc::default(), wrapping, Arc::default())
+    }
+
+    fn member_of(groups: &[&str]) -> FederatedUser {
+        let (directory, user) = ("directory".into(), "ann".into());
+        let groups = groups.iter().map(|group| group.to_string()).collect();
+        let source = Source::Ldap { directory, user, groups };
+        FederatedUser { name: "uid=ann".into(), source, says: BTreeMap::new() }
+    }
+
+    #[test]
+    fn a_sign_in_that_has_timed_out_does_not_restore_its_older_groups() {
+        let world = TestStore::new(1, WALL_START_MS).upgraded();
+        let near = core(world.store.clone());
+        let slow = core(world.distant_core(Duration::from_secs(3)));
+        let runtime = world.runtime.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let (old, new) = (member_of(&["admins"]), member_of(&["readers"]));
+            let later = async {
+                runtime.sleep(RECORD_TIMEOUT).await;
+                near.record_sign_in(&new, EXPIRES_MS).await.unwrap()
+            };
+            let (first, visit) = Box::pin(join(slow.record_sign_in(&old, EXPIRES_MS), later)).await;
+            assert_eq!(first, None);
+            runtime.sleep(Duration::from_secs(120)).await;
+            assert_eq!(near.signed_in_user(&new, &visit).await.unwrap(), Some(new));
+        });
+    }
+
+    #[test]
+    fn a_sign_in_that_has_timed_out_still_removes_groups_from_existing_sessions() {
+        let world = TestStore::new(1, WALL_START_MS).upgraded();
+        let near = core(world.store.clone());
+        let slow = core(world.distant_core(Duration::from_secs(2)));
+        let runtime = world.runtime.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let (old, new) = (member_of(&["admins", "readers"]), member_of(&["readers"]));
+            let visit = near.record_sign_in(&old, EXPIRES_MS).await.unwrap();
+            assert_eq!(near.signed_in_user(&old, &visit).await.unwrap(), Some(old));
+            assert_eq!(slow.record_sign_in(&new, EXPIRES_MS).await, None);
+            // Less than the minute after which the cache expires anyway.
+            runtime.sleep(Duration::from_secs(45)).await;
+            assert_eq!(near.signed_in_user(&new, &visit).await.unwrap(), Some(new));
+        });
     }
 }
