@@ -175,7 +175,9 @@ impl PoolChange {
                 Some(PoolState::Starting) => "it is starting".to_owned(),
                 Some(PoolState::OtherPools) => "restart it with the new command line".to_owned(),
                 Some(PoolState::Settled) => {
-                    "it takes the pool for a decommissioned one; restart it".to_owned()
+                    "it already uses the pool, or takes it for a decommissioned one; \
+                     restart it only if this lasts for a minute"
+                        .to_owned()
                 }
                 None => rounds.calls.connect_error(*node).unwrap_or("it does not respond".into()),
             };
