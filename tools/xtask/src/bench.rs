@@ -80,6 +80,9 @@ pub(crate) struct Options {
     /// object counts on four drives (with --nodes: on four nodes), then delete and purge all objects
     #[arg(long, value_name = "N", value_delimiter = ',', group = "crowd")]
     objects: Vec<u64>,
+    /// With --objects: two drives (1+1), each with as many keys as one of four, for less CPU time
+    #[arg(long, requires = "objects")]
+    two_drives: bool,
     /// Instead, measure the space that objects of several sizes use on four drives, before and
     /// after deletion
     #[arg(long, group = "crowd", conflicts_with = "nodes")]

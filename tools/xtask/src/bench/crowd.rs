@@ -1,4 +1,4 @@
-//! A four-drive deployment with one bucket of many objects, whose evenly spread names are derived
+//! A deployment of one erasure set with one bucket of many objects, whose evenly spread names are derived
 //! from their numbers. Errors are counted without stopping the work, so a long run still reports
 //! all its figures.
 
@@ -24,9 +24,8 @@ use crate::server::Layout;
 use crate::{proc, random};
 
 pub(super) const CONNECTIONS: usize = 128;
-pub(super) const DRIVES: usize = 4;
 const DELETERS: usize = 4;
-const DELETED_AT_ONCE: u64 = 1000;
+const DELETED_AT_ONCE: usize = 1000;
 const START_LIMIT: Duration = Duration::from_secs(1800);
 const HEAL_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
@@ -65,8 +64,13 @@ pub(super) fn name(number: u64) -> String {
 }
 
 impl Crowd {
-    pub(super) fn start(program: &Path, folder: &Path, nodes: usize, budget: &str) -> Result<Self> {
-        let mut fleet = plan(program, folder, nodes, Layout::FOUR)?;
+    pub(super) fn start(
+        program: &Path,
+        folder: &Path,
+        (nodes, layout): (usize, Layout),
+        budget: &str,
+    ) -> Result<Self> {
+        let mut fleet = plan(program, folder, nodes, layout)?;
         for launch in &mut fleet.launches {
             launch.environment.push(("BASALT_MEMORY", budget.to_owned()));
         }
@@ -220,16 +224,18 @@ impl Crowd {
         server.await_line(mark, &["drive healed"], HEAL_LIMIT)?;
         self.settle()?;
         let missing = keys - self.keys()?;
-        ensure!(missing <= OWN_KEYS * DRIVES as f64, "the healed drive lacks {missing} keys");
+        ensure!(missing <= OWN_KEYS * self.drives(), "the healed drive lacks {missing} keys");
         Ok(())
     }
 
-    /// Deletes the first so many objects.
+    /// Deletes the first `count` objects in the order of their names, as a client that lists them does.
     pub(super) fn delete(&self, count: u64) -> Result<Measured> {
-        self.load(0..count.div_ceil(DELETED_AT_ONCE), DELETERS, |client, batch| {
-            let numbers = batch * DELETED_AT_ONCE..count.min((batch + 1) * DELETED_AT_ONCE);
-            let object = |number| format!("<Object><Key>{}</Key></Object>", name(number));
-            let objects: String = numbers.map(object).collect();
+        let mut numbers = Vec::from_iter(0..count);
+        numbers.sort_by_cached_key(|number| random::mix(number + 1));
+        let batches = Vec::from_iter(numbers.chunks(DELETED_AT_ONCE));
+        self.load(0..batches.len() as u64, DELETERS, |client, batch| {
+            let object = |number: &u64| format!("<Object><Key>{}</Key></Object>", name(*number));
+            let objects: String = batches[batch as usize].iter().map(object).collect();
             let document = format!("<Delete><Quiet>true</Quiet>{objects}</Delete>");
             let checksum = BASE64.encode(Sha256::digest(&document));
             let headers = [("x-amz-checksum-sha256", checksum.as_str())];
@@ -250,8 +256,8 @@ impl Crowd {
         loop {
             thread::sleep(LOOK);
             let (left, seconds) = (self.keys()? - keys_before, begun.elapsed().as_secs());
-            if left <= OWN_KEYS * DRIVES as f64 {
-                let rate = (most - left) / DRIVES as f64 / most_at.elapsed().as_secs_f64();
+            if left <= OWN_KEYS * self.drives() {
+                let rate = (most - left) / self.drives() / most_at.elapsed().as_secs_f64();
                 return Ok(format!("purged after {seconds} s, {rate:.0} keys a second"));
             }
             if left >= most {
@@ -264,6 +270,10 @@ impl Crowd {
                 println!("  {state}");
             }
         }
+    }
+
+    fn drives(&self) -> f64 {
+        self.nodes.fleet.launches[0].layout.drives as f64
     }
 
     pub(super) fn keys(&self) -> Result<f64> {

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::crowd::{CONNECTIONS, Cost, Crowd, DRIVES, name};
+use super::crowd::{CONNECTIONS, Cost, Crowd, name};
 use super::load::Measured;
 use super::work::BUCKET;
 use super::{MIB, Options};
 use crate::s3::{Request, text_of};
+use crate::server::Layout;
 use crate::verdict::Verdict;
 use crate::{proc, random};
 
@@ -21,17 +22,24 @@ const HEAD: &str = "| objects | request | a second | us of CPU | p99.9, ms | lon
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let ascend = options.objects[0] > 0 && options.objects.is_sorted_by(|one, next| one < next);
     ensure!(ascend, "--objects takes numbers above 0, each larger than the one before");
-    let nodes = if options.nodes { DRIVES } else { 1 };
-    let mut crowd = Crowd::start(&options.program()?, folder, nodes, &options.budget)?;
-    println!("{}; {nodes} node(s), each with BASALT_MEMORY={}", proc::machine(), options.budget);
+    let layout = if options.two_drives { Layout { drives: 2, parity: 1 } } else { Layout::FOUR };
+    let (nodes, budget) = (if options.nodes { layout.drives } else { 1 }, &options.budget);
+    let mut crowd = Crowd::start(&options.program()?, folder, (nodes, layout), budget)?;
+    println!("{}; {layout} on {nodes} node(s), each with BASALT_MEMORY={budget}", proc::machine());
     let at_first = when_empty(&crowd, "at the start")?;
     let (keys_before, body) = (crowd.keys()?, random::bytes(1, BYTES));
     let (mut verdict, mut table, mut count) = (Verdict::default(), HEAD.to_owned(), 0);
-    let mut costs = Vec::new();
+    let mut costs = String::new();
+    // A long run shows each figure at once, in case a later step fails.
+    let mut note_cost = |count: u64, step: &str, Cost { per_second, cpu_us }| {
+        println!("{step}: {per_second:.0} objects a second, {cpu_us:.1} us of CPU each");
+        costs += &format!("| {count} | {step} | {per_second:.0} | {cpu_us:.1} |\n");
+    };
     for &next in &options.objects {
         println!("\nup to {next} objects");
         let put = crowd.put(count..next, &body)?;
         count = next;
+        note_cost(count, "write", Cost::of(&put));
         verdict.check(&format!("memory, writing {count}"), memory(&crowd));
         // At once, so that journals are as full as they are under load.
         crowd.kill()?;
@@ -41,29 +49,25 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         print!("{HEAD}{rows}");
         table += &rows;
         verdict.check(&format!("memory, reading {count}"), memory(&crowd));
-        costs.push((count, "write", Cost::of(&put)));
-        costs.push((count, "list", crowd.cost_of(count, || crowd.list_all(count))?));
-        costs.push((count, "heal a drive", crowd.cost_of(count, || crowd.replace_drive())?));
+        note_cost(count, "list", crowd.cost_of(count, || crowd.list_all(count))?);
+        note_cost(count, "heal a drive", crowd.cost_of(count, || crowd.replace_drive())?);
         verdict.check(&format!("memory, healing {count}"), memory(&crowd));
         verdict.check(&format!("answers up to {count}"), crowd.check());
     }
     println!("\ndeleting all of them");
     let delete =
         || crowd.delete(count).map(|deleted| table += &row(count, "DELETE of 1,000", &deleted));
-    costs.push((count, "delete", crowd.cost_of(count, delete)?));
+    note_cost(count, "delete", crowd.cost_of(count, delete)?);
     let (limit, mut purged) = (Duration::from_secs(options.purge_seconds), Ok(String::new()));
     let purge = || {
         purged = crowd.await_purge(keys_before, limit);
         Ok(())
     };
-    costs.push((count, "purge", crowd.cost_of(count, purge)?));
+    note_cost(count, "purge", crowd.cost_of(count, purge)?);
     println!(
         "\n{table}\n| objects | step | objects a second | us of CPU per object |\n|---:|---|---:|---:|"
     );
-    for (count, step, Cost { per_second, cpu_us }) in costs {
-        println!("| {count} | {step} | {per_second:.0} | {cpu_us:.1} |");
-    }
-    println!();
+    println!("{costs}");
     println!(
         "| | keys on drives | used, MiB | resident, MiB | listing, ms |\n|---|---:|---:|---:|---:|"
     );

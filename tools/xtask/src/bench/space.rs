@@ -12,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::Options;
-use super::crowd::{Crowd, DRIVES};
+use super::crowd::Crowd;
+use crate::server::Layout;
 use crate::verdict::Verdict;
 use crate::{command, random, server};
 
@@ -54,7 +55,7 @@ fn measure(
 ) -> Result<(String, Result<String>)> {
     let count = if options.short { count / SHORT_PART } else { count };
     let folder = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-    let mut crowd = Crowd::start(program, folder.path(), 1, &options.budget)?;
+    let mut crowd = Crowd::start(program, folder.path(), (1, Layout::FOUR), &options.budget)?;
     let empty = stop_and_inspect(&mut crowd, program)?;
     let each = |live: f64| (live - empty) / count as f64;
     crowd.start_again()?;
@@ -102,7 +103,7 @@ fn stop_and_inspect(crowd: &mut Crowd, program: &Path) -> Result<f64> {
         Ok(live_bytes(&told).with_context(|| format!("no live bytes of segments in: {told}"))?
             as f64)
     };
-    (0..DRIVES).map(of_drive).sum()
+    (0..Layout::FOUR.drives).map(of_drive).sum()
 }
 
 fn live_bytes(inspected: &str) -> Option<u64> {
