@@ -80,7 +80,7 @@ impl Chains {
                 let stop = &stop;
                 scope.spawn(move || {
                     let random = Random::new(seed, 3000 + way as u64);
-                    self.change_until(stop, &mut launch.client(PATIENCE), random, failures);
+                    self.change_until(stop, (way, &mut launch.client(PATIENCE)), random, failures);
                 });
             }
             let stop_at_end = StopAtEnd(&stop);
@@ -94,7 +94,7 @@ impl Chains {
     fn change_until(
         &self,
         stop: &AtomicBool,
-        client: &mut Client,
+        (way, client): (usize, &mut Client),
         mut random: Random,
         failures: &Failures,
     ) {
@@ -106,8 +106,8 @@ impl Chains {
                 Ok((seen, etag)) => self.write(client, key, seen, &etag, &mut random),
                 Err(why) => Err(why),
             };
-            if changed.is_err() {
-                failures.change_failed();
+            if let Err(why) = changed {
+                failures.change_failed(way, &why);
                 pause();
             }
         }

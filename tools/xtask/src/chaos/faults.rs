@@ -238,12 +238,13 @@ impl Storm<'_> {
         self.field.verify_through(through).with_context(|| format!("after {what}"))?;
         self.ensure_sound()?;
         Ok(format!(
-            "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most",
+            "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most; failed on others: {}",
             whole_after.as_millis(),
             total(&failures.written),
             total(&failures.read),
             total(&failures.writes) + total(&failures.reads) + total(&failures.changes),
-            gap.as_millis()
+            gap.as_millis(),
+            failures.causes(|way| !hit.contains(&way))
         ))
     }
 

@@ -70,7 +70,12 @@ pub(crate) struct Failures {
     slowest: Mutex<Duration>,
     /// By the way that requests took.
     progress: Mutex<BTreeMap<usize, Progress>>,
+    /// By kind of request and node.
+    causes: Mutex<BTreeMap<(&'static str, usize), Cause>>,
 }
+
+/// How many requests failed, and why the last did.
+type Cause = (u64, String);
 
 /// When a request through a node succeeded last, and the longest time without.
 #[derive(Clone, Copy, Debug)]
@@ -105,20 +110,42 @@ impl Failures {
         gaps.max().unwrap_or_default()
     }
 
-    pub(crate) fn change_failed(&self) {
-        count(&self.changes);
+    /// Describes the requests that failed through the nodes that `counts`.
+    pub(crate) fn causes(&self, counts: impl Fn(usize) -> bool) -> String {
+        let causes = self.causes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_kind = BTreeMap::<&str, (u64, &str)>::new();
+        for ((kind, _), (failed, why)) in causes.iter().filter(|((_, way), _)| counts(*way)) {
+            by_kind.entry(kind).or_insert((0, why)).0 += failed;
+        }
+        let describe = |(kind, (failed, why))| format!("{failed} {kind}, such as {why}");
+        let kinds = Vec::from_iter(by_kind.into_iter().map(describe));
+        if kinds.is_empty() { "none".to_owned() } else { kinds.join("; ") }
     }
 
-    fn write_failed(&self, begun: Instant, why: String) {
+    fn note_cause(&self, kind: &'static str, way: usize, why: &str) {
+        let mut causes = self.causes.lock().unwrap_or_else(PoisonError::into_inner);
+        let (failed, last) = causes.entry((kind, way)).or_default();
+        *failed += 1;
+        why.clone_into(last);
+    }
+
+    pub(crate) fn change_failed(&self, way: usize, why: &str) {
+        count(&self.changes);
+        self.note_cause("requests on contended keys", way, why);
+    }
+
+    fn write_failed(&self, way: usize, begun: Instant, why: String) {
         count(&self.writes);
+        self.note_cause("writes", way, &why);
         let mut last = self.last_write.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_ref().is_none_or(|(latest, _)| *latest < begun) {
             *last = Some((begun, why));
         }
     }
 
-    fn read_failed(&self, why: String) {
+    fn read_failed(&self, way: usize, why: String) {
         count(&self.reads);
+        self.note_cause("reads", way, &why);
         *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
     }
 
@@ -235,7 +262,7 @@ impl Field<'_> {
                     failures.succeeded(via.way);
                 }
                 Err(why) => {
-                    failures.write_failed(begun, why);
+                    failures.write_failed(via.way, begun, why);
                     pause();
                 }
             }
@@ -319,7 +346,7 @@ impl Field<'_> {
                     failures.succeeded(*way);
                 }
                 Err(why) => {
-                    failures.read_failed(why);
+                    failures.read_failed(*way, why);
                     pause();
                 }
             }
