@@ -10,6 +10,7 @@ mod decommission;
 mod degraded;
 mod delayed;
 mod durability;
+mod fencing;
 mod generation_changes;
 mod hung_start;
 mod idle;

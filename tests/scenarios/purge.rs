@@ -431,9 +431,7 @@ fn no_request_fails_for_a_new_map() {
             let renewals = async {
                 while is_busy() {
                     // It may lose against the purge.
-                    drop(
-                        store_of(1).membership().fence_writers(SET, &mut Default::default()).await,
-                    );
+                    drop(store_of(1).membership().renew_map(SET).await);
                     story.pass(SECOND / 4).await;
                 }
             };

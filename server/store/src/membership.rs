@@ -6,15 +6,15 @@
 //! then does a further map let it vote. An empty heal queue does not prove that the learner is
 //! complete; the comparison does.
 
+pub mod fence;
 pub mod other_drives;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex,
@@ -240,23 +240,6 @@ impl SetMembership {
         self.registers().write_key(set, write).await?;
         Ok(map)
     }
-
-    /// Must be called before freeing a payload that a writer may still reference.
-    pub fn fence_writers<'a>(
-        &'a self,
-        set: SetIndex,
-        renewal: &'a mut MapRenewal,
-    ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let now = self.runtime().now();
-            if renewal.0.is_none_or(|renewed| now.since(renewed) >= FENCE_LASTS) {
-                self.renew_map(set).await?;
-                // What was asked for since the map was there counts from then on, not from now.
-                renewal.0 = Some(now);
-            }
-            Ok(())
-        })
-    }
 }
 
 /// Whether no drive was exchanged or has lost its vote. Scans carry no epoch: a compare may have taken the word of a blank
@@ -303,14 +286,6 @@ fn decode_map(mut bytes: Bytes) -> Option<SetMap> {
     let generation = if bytes.is_empty() { 0 } else { bytes.try_get_u32_le().ok()? };
     Some(SetMap { epoch, generation, drives })
 }
-
-/// So long after the map was renewed payload may be freed. It is less than drives keep what they were asked to, so
-/// that nothing is freed which was asked for under the new map.
-const FENCE_LASTS: Duration = READ_GRACE_PERIOD.checked_div(2).expect("two is not zero");
-
-/// When orphan collection renewed the set's map.
-#[derive(Default)]
-pub struct MapRenewal(Option<Moment>);
 
 #[cfg(test)]
 mod tests {

@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::api::{Condition, StorageClass};
-    use crate::membership::MapRenewal;
+    use crate::membership::fence::MapRenewal;
     use crate::register::write::Write;
     use crate::staging::stage::{self, BytesSource};
     use crate::testing::TestStore;
