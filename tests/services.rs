@@ -18,6 +18,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Prng;
 use basalt_tests::world::Ran;
+use basalt_tests::world::node::Growth;
 use basalt_tests::world::node_failure::DETECTION;
 use basalt_tests::world::scripted::{Setting, tell};
 use futures_util::future::join;
@@ -50,6 +51,13 @@ pub(crate) fn run_tiers(seed: u64) -> Ran {
     simulate(seed, tiers::run)
 }
 
+pub(crate) fn run_tier_moves(seed: u64) -> Ran {
+    // A deployment of one set stores its tier references as cluster records, which never move.
+    let grow =
+        |setting| Setting { sets: 2, growth: Growth { sets: 1, after: DETECTION }, ..setting };
+    simulate_with(seed, grow, tiers::pools::run)
+}
+
 pub(crate) fn run_sites(seed: u64) -> Ran {
     simulate(seed, sites::run)
 }
@@ -64,12 +72,21 @@ pub(crate) fn run_initial_buckets(seed: u64) -> Ran {
 
 /// Runs one seed. Panics if a check fails.
 fn simulate(seed: u64, script: impl AsyncFnOnce(&Rc<Cluster>) + 'static) -> Ran {
+    simulate_with(seed, |setting| setting, script)
+}
+
+fn simulate_with(
+    seed: u64,
+    change: impl FnOnce(Setting) -> Setting,
+    script: impl AsyncFnOnce(&Rc<Cluster>) + 'static,
+) -> Ran {
     let mut prng = Prng::new(seed);
     let (nodes, drives, parity) = SHAPES[seed as usize % SHAPES.len()];
     let (sets, frames, first_level) = (1 + prng.index(2), prng.coin(), FeatureLevel::NEWEST);
     let setting =
         Setting { nodes, drives, parity, sets, frames, first_level, ..Setting::default() };
-    tracing::debug!(nodes, drives, parity, sets, frames, "the cluster's shape");
+    let setting = change(setting);
+    tracing::debug!(nodes, drives, parity, setting.sets, frames, "the cluster's shape");
     tell(seed, setting, async |stores| {
         let cluster = Cluster::start(stores).await;
         script(&cluster).await;

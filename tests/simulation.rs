@@ -460,6 +460,15 @@ fn transitions_and_restores_continue_without_one_node() {
 }
 
 #[test]
+fn tier_references_follow_their_versions_between_pools() {
+    hold(
+        "tier_references_follow_their_versions_between_pools",
+        SLOW_SERVICES,
+        services::run_tier_moves,
+    );
+}
+
+#[test]
 fn sites_synchronise_without_one_node() {
     hold("sites_synchronise_without_one_node", SLOW_SERVICES, services::run_sites);
 }

@@ -11,6 +11,7 @@ use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_config::pacing::ExpiryPace;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
+use basalt_engine::units::SetIndex;
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::node::{send_to, server_over};
 use basalt_fixture::requests::{content_md5, master};
@@ -19,7 +20,7 @@ use basalt_http::server::Server;
 use basalt_net::node::NodeIndex;
 use basalt_s3::testing::TestRequest;
 use basalt_services::{events, lifecycle};
-use basalt_store::DAY_MS;
+use basalt_store::{DAY_MS, Store};
 use basalt_tests::world::clients::Shared;
 use basalt_tests::world::node::{Machine, Node};
 use basalt_tests::world::node_failure::{self, DETECTION, Failure};
@@ -94,6 +95,18 @@ impl Cluster {
         self.faulty.set(None);
         self.outside.cut_off.set(None);
         self.world.sleep(DETECTION).await;
+    }
+
+    pub(super) async fn restart_with_added_sets(&self) {
+        for node in 0..self.machine.nodes() {
+            processes::kill(&self.machine, &self.shared, node, false);
+        }
+        self.servers.borrow_mut().clear();
+        self.recover().await;
+    }
+
+    pub(super) fn unplug(&self, set: SetIndex) {
+        self.machine.places[usize::from(set.0)].iter().for_each(|drive| drive.unplug());
     }
 
     /// Starts the workers as the server's `node::drives` and `node::services` do.
@@ -221,6 +234,15 @@ impl Cluster {
         self.fail_next(processed).await;
     }
 
+    /// Fails the next node on which `worker` ends a step, and so starts the work that is due.
+    pub(super) async fn fail_stepping_node(&self, worker: &str) {
+        let steps = |node: usize| -> u64 {
+            let statuses = self.servers.borrow()[&node].1.statuses();
+            statuses.iter().filter(|one| one.name == worker).map(|one| one.steps).sum()
+        };
+        self.fail_next(steps).await;
+    }
+
     /// Fails the next node that sends a request with `method` to another host.
     pub(super) async fn fail_next_caller(&self, method: &'static str) {
         self.fail_next(|node| self.outside.requests_from(node, method)).await;
@@ -304,6 +326,16 @@ impl Cluster {
 
     pub(super) fn below(&self, limit: usize) -> usize {
         self.world.draw(|prng| prng.index(limit))
+    }
+
+    /// The store of a random healthy node.
+    pub(super) fn store(&self) -> Store {
+        self.store_of(self.any_node())
+    }
+
+    pub(super) fn store_of(&self, node: usize) -> Store {
+        let serving = self.shared.serving();
+        serving.iter().find(|one| one.number == node).expect("the node runs").stores[0].clone()
     }
 
     pub(super) fn server(&self, node: usize) -> Server {

@@ -1,6 +1,8 @@
 //! Transitions, restores, the expiry of restored copies and the tier sweep. A node fails in the middle of
 //! a request to the tier. Every object must stay readable, and the tier must keep exactly what is needed.
 
+pub(super) mod pools;
+
 use std::future::ready;
 use std::rc::Rc;
 
@@ -75,7 +77,7 @@ impl<'a> Objects<'a> {
         let (cluster, earlier) = (self.cluster, self.live.len());
         self.live.iter_mut().for_each(|object| object.is_to_be_restored = false);
         for _ in 0..KEYS_PER_BATCH {
-            let (path, body) = (format!("/bucket/{}", self.written), cluster.random_body());
+            let (path, body) = (format!("/bucket/key-{}", self.written), cluster.random_body());
             cluster.put(&path, &body).await;
             self.live.push(Object { path, body, is_to_be_restored: false });
             self.written += 1;
