@@ -29,6 +29,8 @@ use crate::store::Store;
 use crate::upload::multipart::PART_BYTES_MIN;
 
 pub const DRIVES: u8 = 4;
+/// For freeing orphans without a fence.
+pub const NO_DEADLINE: Moment = Moment(u64::MAX);
 const DEPLOYMENT: DeploymentId = DeploymentId(7);
 /// The wall clock of a simulation begins here.
 pub const WALL_START_MS: i64 = 1_700_000_000_000;
@@ -368,7 +370,7 @@ pub async fn free_orphans(store: &Store) {
         for orphan in store.repair().orphans(set, drive).await.expect("it tells") {
             store
                 .repair()
-                .free_orphan(set, &[drive], &orphan)
+                .free_orphan(set, &[drive], &orphan, NO_DEADLINE)
                 .await
                 .expect("it is freed or needed");
         }

@@ -103,14 +103,18 @@ impl Worker for OrphanSweep {
             if unneeded.is_empty() {
                 continue;
             }
-            if let Err(error) = store.membership().fence_writers(set, &mut renewal).await {
-                tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
-                reporter.error(&error);
-                break;
-            }
+            let deadline = match store.membership().fence_writers(set, &mut renewal).await {
+                Ok(deadline) => deadline,
+                Err(error) => {
+                    tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
+                    reporter.error(&error);
+                    break;
+                }
+            };
             let repair = store.repair();
-            let frees =
-                unneeded.iter().map(|(orphan, drives)| repair.free_orphan(set, drives, orphan));
+            let frees = unneeded
+                .iter()
+                .map(|(orphan, drives)| repair.free_orphan(set, drives, orphan, deadline));
             for result in join_all(frees).await {
                 match result {
                     Ok(count) => freed += count,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_fixture::world::{World, etag, refused, world};
 use basalt_s3::testing::bytes;
+use basalt_store::testing::NO_DEADLINE;
 
 fn document(tags: &[(&str, &str)]) -> Vec<u8> {
     let tags: String = tags
@@ -179,7 +180,11 @@ fn upkeep(world: &World, key: &str) {
         store.repair().settle_key(set, &key).await.expect("every drive answers");
         for drive in (0..4).map(DriveIndex) {
             for orphan in store.repair().orphans(set, drive).await.expect("it answers") {
-                store.repair().free_orphan(set, &[drive], &orphan).await.expect("it answers");
+                store
+                    .repair()
+                    .free_orphan(set, &[drive], &orphan, NO_DEADLINE)
+                    .await
+                    .expect("it answers");
             }
         }
     });

@@ -9,7 +9,7 @@ use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_fixture::world::{Response, World, crc32, etag, payloads, refused, world};
 use basalt_s3::testing::bytes;
 use basalt_store::repair::settle::SettleOutcome;
-use basalt_store::testing::settle_all;
+use basalt_store::testing::{NO_DEADLINE, settle_all};
 use basalt_store::{Body, ObjectInfo, Span, UploadSweepCounts};
 use bytes::Bytes;
 
@@ -508,8 +508,11 @@ fn free_orphans(world: &World) -> usize {
         let mut freed = 0;
         for drive in (0..4).map(DriveIndex) {
             for orphan in store.repair().orphans(SET, drive).await.expect("it answers") {
-                freed +=
-                    store.repair().free_orphan(SET, &[drive], &orphan).await.expect("all answer");
+                freed += store
+                    .repair()
+                    .free_orphan(SET, &[drive], &orphan, NO_DEADLINE)
+                    .await
+                    .expect("all answer");
             }
         }
         freed

@@ -15,8 +15,12 @@ use super::SetMembership;
 use crate::error::Result;
 
 /// Shards may be freed for this long after a fence began. Drives keep a shard longer than that once
-/// a writer has checked it, so nothing is freed that was checked under the new map.
-const FENCE_LASTS: Duration = READ_GRACE_PERIOD.checked_div(2).expect("two is not zero");
+/// a writer has checked it, so nothing is freed that was checked under the new map. The difference
+/// is for the request to reach the drive.
+const FENCE_LASTS: Duration = READ_GRACE_PERIOD.saturating_sub(Duration::from_secs(10));
+/// An older fence is renewed, because the sweep has yet to read the keys of its orphans.
+const FENCE_REUSED: Duration = Duration::from_secs(15);
+const _: () = assert!(FENCE_REUSED.as_secs() < FENCE_LASTS.as_secs());
 /// How long a node waits for another node's new epoch before it proposes one.
 const SHARING_WAIT: Duration = Duration::from_secs(5);
 
@@ -25,16 +29,17 @@ const SHARING_WAIT: Duration = Duration::from_secs(5);
 pub struct MapRenewal(Option<Moment>);
 
 impl SetMembership {
-    /// Must be called before freeing a payload that a writer may still reference.
+    /// Must be called before freeing a payload that a writer may still reference. Returns the
+    /// deadline for freeing it.
     pub fn fence_writers<'a>(
         &'a self,
         set: SetIndex,
         renewal: &'a mut MapRenewal,
-    ) -> LocalBoxFuture<'a, Result<()>> {
+    ) -> LocalBoxFuture<'a, Result<Moment>> {
         Box::pin(async move {
             let began = self.runtime().now();
-            if renewal.0.is_some_and(|renewed| began.since(renewed) < FENCE_LASTS) {
-                return Ok(());
+            if let Some(renewed) = renewal.0.filter(|at| began.since(*at) < FENCE_REUSED) {
+                return Ok(renewed.plus(FENCE_LASTS));
             }
             let decided = self.decided_map(set).await?.map(|map| map.epoch);
             let before = self.sets().epoch(set).max(decided.unwrap_or_default());
@@ -48,7 +53,7 @@ impl SetMembership {
                 return Err(error);
             }
             renewal.0 = Some(began);
-            Ok(())
+            Ok(began.plus(FENCE_LASTS))
         })
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
@@ -356,15 +357,16 @@ impl Repair {
     }
 
     /// Frees a payload that an abandoned operation staged on `drives`, unless its record turns out
-    /// to be decided. Returns the number of drives that no longer hold it. If the writer is still
-    /// active, its PUT fails, because the acknowledgement checks the shards again.
+    /// to be decided or the fence's `deadline` passes. Returns the number of drives that no longer
+    /// hold it. If the writer is still active, its PUT fails, because it checks the shards again.
     pub async fn free_orphan(
         &self,
         set: SetIndex,
         drives: &[DriveIndex],
         orphan: &Orphan,
+        deadline: Moment,
     ) -> Result<usize> {
-        if self.is_needed(set, orphan).await? {
+        if self.is_needed(set, orphan).await? || self.runtime().now() >= deadline {
             return Ok(0);
         }
         let discard = |&drive| (drive, Request::Discard { payload: orphan.payload });

@@ -69,8 +69,10 @@ impl ErasureSets {
 mod tests {
     use std::time::Duration;
 
+    use basalt_engine::drive::READ_GRACE_PERIOD;
     use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
     use basalt_engine::request::Orphan;
+    use basalt_engine::seam::Clock;
     use basalt_engine::subset::DriveSet;
     use basalt_engine::units::{Keyspace, OperationId, VersionId};
     use bytes::Bytes;
@@ -85,9 +87,9 @@ mod tests {
     const BYTES: usize = 100_000;
     const OPERATION: OperationId = OperationId(7);
 
-    /// What becomes of a write whose writer was stopped before it proposed, while somebody looked for payload that
-    /// nobody names, and `freed` that of the writer. Then whether the key has a version.
-    fn write_late(freed: bool) -> (Result<()>, bool) {
+    /// Resumes a writer that was paused before it proposed. Meanwhile a sweep fenced it and, after
+    /// `delay`, tried to free its shards. Returns the write's result and whether the key has a version.
+    fn write_late(delay: Option<Duration>) -> (Result<()>, bool) {
         let world = TestStore::new(1, 1_700_000_000_000);
         let store = world.store.for_records();
         world.simulation.block_on(&world.runtime, async move {
@@ -109,12 +111,13 @@ mod tests {
                 stage::stage(&store.stager(), &key, OPERATION, layout.clone(), &mut body).await;
             let staged = staged.expect("all is well");
 
-            store
+            let deadline = store
                 .membership()
                 .fence_writers(set, &mut MapRenewal::default())
                 .await
                 .expect("all is well");
-            if freed {
+            if let Some(delay) = delay {
+                store.runtime().sleep(delay).await;
                 let orphan = Orphan {
                     payload: layout.payload,
                     key: key.clone(),
@@ -124,7 +127,8 @@ mod tests {
                     sealed: true,
                 };
                 let drives: Vec<_> = DriveSet::all(4).iter().collect();
-                assert_eq!(store.repair().free_orphan(set, &drives, &orphan).await, Ok(4));
+                let freed = store.repair().free_orphan(set, &drives, &orphan, deadline).await;
+                assert_eq!(freed, Ok(if delay.is_zero() { 4 } else { 0 }));
             }
 
             let record = Record::encode(&Fields {
@@ -152,9 +156,14 @@ mod tests {
 
     #[test]
     fn no_record_is_decided_for_payload_that_was_freed() {
-        assert_eq!(write_late(false), (Ok(()), true));
-        let (written, has_version) = write_late(true);
+        assert_eq!(write_late(None), (Ok(()), true));
+        let (written, has_version) = write_late(Some(Duration::ZERO));
         assert!(matches!(written, Err(Error::Unavailable { .. })), "{written:?}");
         assert!(!has_version);
+    }
+
+    #[test]
+    fn a_sweep_that_outlasts_its_fence_frees_nothing() {
+        assert_eq!(write_late(Some(READ_GRACE_PERIOD)), (Ok(()), true));
     }
 }
