@@ -92,22 +92,27 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         allowed: impl FnOnce(&State) -> bool,
     ) -> Result<Reply> {
         self.load_payload_row(payload).await?;
-        {
-            let mut state = self.state.borrow_mut();
-            let is_here = state.index.held(payload).is_some();
-            if is_here && state.readers.may_want(payload, self.runtime.now()) {
-                return Err(Error::Unavailable { reason: "the payload is being read" });
-            }
+        let is_wanted = |state: &mut State| {
+            state.index.held(payload).is_some()
+                && state.readers.may_want(payload, self.runtime.now())
+        };
+        let in_use = Error::Unavailable { reason: "the payload is being read" };
+        if is_wanted(&mut self.state.borrow_mut()) {
+            return Err(in_use);
         }
+        let mut is_kept = false;
         let free = |state: &mut State, number| {
             let mut mutation = Mutation::default();
-            if !state.index.is_named(payload) && allowed(state) {
+            // A reader or writer may have asked for it while this waited for space in the journal.
+            is_kept = is_wanted(state);
+            if !is_kept && !state.index.is_named(payload) && allowed(state) {
                 let freed = state.index.free(payload).map(|held| (payload, held));
                 state.release(freed, &mut mutation, number);
             }
             mutation
         };
-        self.change(&RequiredRows::payload(&payload), |_| (1, 0), free).await
+        let reply = self.change(&RequiredRows::payload(&payload), |_| (1, 0), free).await?;
+        if is_kept { Err(in_use) } else { Ok(reply) }
     }
 
     /// Which of `payloads` are stored and intact, and the mutation that must be durable before
