@@ -87,8 +87,17 @@ impl Server {
         let found =
             self.log.wait(limit, |output| output.find(mark, parts).is_some()).find(mark, parts);
         found.with_context(|| {
-            format!("no log line with {parts:?} within {limit:?}: {}", self.last_lines())
+            let lines = self.last_lines() + &self.lines_about(mark, parts);
+            format!("no log line with {parts:?} within {limit:?}: {lines}")
         })
+    }
+
+    /// The last lines since `mark` that have some of `parts`. They tell how far the awaited work came.
+    fn lines_about(&self, mark: usize, parts: &[&str]) -> String {
+        let lines = &self.log.output().lines;
+        let lines = lines.iter().skip(mark).map(|line| line.text.as_str()).rev();
+        let related = lines.filter(|line| parts.iter().any(|part| line.contains(part))).take(10);
+        related.fold(String::new(), |later, line| format!("; related: {line}{later}"))
     }
 
     pub fn has_line(&self, mark: usize, parts: &[&str]) -> bool {

@@ -85,14 +85,49 @@ impl Repair {
                 compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
                 lacking.truncate(LACKING_MAX);
             }
+            let heads = self.head_slots(set, &lacking).await;
             let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
             while !lacking.is_empty() && self.runtime().now() < give_up {
                 self.runtime().clone().sleep(LOOK_AGAIN).await;
                 lacking = self.bring(set, learner, lacking).await;
+                lacking = self.without_overwritten(set, learner, lacking, &heads).await;
             }
             compared.lacking += lacking.len() as u64;
             Ok(compared)
         })
+    }
+
+    /// The slots of the keys' heads, as far as they can be read.
+    async fn head_slots(&self, set: SetIndex, keys: &[Key]) -> BTreeMap<Key, Slot> {
+        let read = async |key: &Key| {
+            let (slot, _) = self.registers().decide_head(set, key).await.ok()??;
+            Some((key.clone(), slot))
+        };
+        let heads = stream::iter(keys).map(read).buffer_unordered(RECORDS_IN_FLIGHT);
+        heads.filter_map(std::future::ready).collect().await
+    }
+
+    /// Drops the keys of which the learner holds a certified slot after that in `heads`. It needs only what was
+    /// decided before the comparison, and may never catch up with a key that is overwritten all the time.
+    async fn without_overwritten(
+        &self,
+        set: SetIndex,
+        learner: DriveIndex,
+        keys: Vec<Key>,
+        heads: &BTreeMap<Key, Slot>,
+    ) -> Vec<Key> {
+        let check = async |key: Key| {
+            let Some(head) = heads.get(&key) else { return Some(key) };
+            let digest = Request::Digest { key: key.clone(), payload: false };
+            let is_overwritten = matches!(
+                self.ask_one(set, learner, digest).await,
+                Some(Reply::Digest(digest))
+                    if digest.slots.iter().any(|held| held.slot > *head && held.certified)
+            );
+            (!is_overwritten).then_some(key)
+        };
+        let checked = stream::iter(keys).map(check).buffer_unordered(RECORDS_IN_FLIGHT);
+        checked.filter_map(std::future::ready).collect().await
     }
 
     /// Gives the learner the keys that are at rest on all others. Returns the keys for which that was not
@@ -258,7 +293,11 @@ impl Repair {
         };
         let digests = self.sets().digests(set, key).await;
         let held = digests.get(&drive).and_then(|digest| {
-            digest.slots.iter().find(|held| held.slot >= slot && held.certified)
+            digest
+                .slots
+                .iter()
+                .filter(|held| held.slot >= slot && held.certified)
+                .max_by_key(|held| held.slot)
         });
         let Some(held) = held else { return Ok(false) };
         if held.slot > slot || held.has_shards {
@@ -271,5 +310,48 @@ impl Repair {
             self.registers().report_skipped_key("drive healing", key, &error).await;
         }
         Ok(is_unrecoverable)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::Keyspace;
+
+    use super::*;
+    use crate::api::{Condition, Put, StorageClass};
+    use crate::staging::stage::BytesSource;
+    use crate::testing::{TestStore, WALL_START_MS};
+
+    #[test]
+    fn a_learner_stops_waiting_for_a_key_only_once_it_holds_a_later_write() {
+        let (world, set, learner) = (TestStore::new(1, WALL_START_MS), SetIndex(0), DriveIndex(0));
+        let (store, off) = (world.store.clone(), world.mailbox.off.clone());
+        world.simulation.block_on(&world.runtime, async move {
+            let bucket = store.buckets().create("bucket").await.unwrap().incarnation;
+            let put = async |key: &'static str| {
+                let put = Put {
+                    bucket: "bucket".into(),
+                    key: key.into(),
+                    size: 3,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.objects().put(put, &mut BytesSource::new("new".into())).await.unwrap();
+                store.runtime().sleep(Duration::from_secs(1)).await;
+                Key::new(Keyspace::Objects, bucket, key.as_bytes())
+            };
+            let keys = [put("idle").await, put("missed").await, put("received").await];
+            let repair = store.for_records().repair();
+            let heads = repair.head_slots(set, &keys).await;
+            put("received").await;
+            off.borrow_mut().push(learner);
+            put("missed").await;
+            off.borrow_mut().clear();
+            let mut lacking = repair.without_overwritten(set, learner, keys.to_vec(), &heads).await;
+            lacking.sort();
+            assert_eq!(lacking, keys[..2]);
+        });
     }
 }
