@@ -144,7 +144,10 @@ impl Objects {
         change: impl Fn(&mut Fields) -> Attribute,
     ) -> Result<()> {
         let found = self.registers().read_bucket(bucket).await?;
-        if name == VersionName::Null && found.lock.is_none() {
+        // A writer that would replace the null version must be sure to learn of the lock.
+        if name == VersionName::Null
+            && (found.lock.is_none() || !Box::pin(self.registers().is_lock_decided(&found)).await?)
+        {
             return Err(NEEDS_AN_ID);
         }
         let object = Key::new(Keyspace::Objects, found.incarnation, key);

@@ -177,6 +177,13 @@ impl Registers {
         Ok((read, value))
     }
 
+    /// Whether the bucket has object lock, so that every later read sees it, whichever sets it reaches.
+    pub(crate) async fn is_lock_decided(&self, bucket: &Bucket) -> Result<bool> {
+        let (records, key) = (self.cluster_records(), bucket_key(&bucket.name));
+        let value = records.read(&key, Consistency::Linearizable).await?.live().and_then(Value::of);
+        Ok(value.is_some_and(|it| it.incarnation == bucket.incarnation && it.lock.is_some()))
+    }
+
     /// Fails with [`Error::Conflict`] if the record has changed since `before`.
     pub(crate) async fn write_bucket(
         &self,

@@ -6,9 +6,13 @@ use std::rc::Rc;
 use basalt_net::cross_set::{Change, CopyState, Expected};
 
 use super::*;
+use crate::api::bucket_config::Lock;
+use crate::api::{Condition, Put, StorageClass};
 use crate::bucket_key;
 use crate::format::bucket::Value;
 use crate::register::cluster::copy::change_id;
+use crate::staging::stage::BytesSource;
+use crate::version::VersionName;
 
 /// Leaves the second set offline.
 async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
@@ -79,4 +83,37 @@ fn an_acknowledged_return_to_the_old_versioning_holds() {
         });
     }
     assert!(acknowledged.get() > 0);
+}
+
+/// A slow writer that reaches only the other set would not learn of the lock, and replace the version.
+#[test]
+fn a_null_version_is_not_protected_under_a_lock_that_only_one_set_has() {
+    run(&TestStore::with_sets(1, 2).upgraded(), async |store, _| {
+        let (buckets, objects) = (store.buckets(), store.objects());
+        buckets.create("bucket").await.unwrap();
+        let mut keys = (0..).map(|number| Bytes::from(format!("{number}")));
+        let key =
+            keys.find(|key| store.registers().place("bucket", key).set == SetIndex(0)).unwrap();
+        let put = Put {
+            bucket: "bucket".into(),
+            key: key.clone(),
+            size: 3,
+            class: StorageClass::Standard,
+            metadata: Vec::new(),
+            tags: Vec::new(),
+            condition: Condition::None,
+        };
+        objects.put(put, &mut BytesSource::new("old".into())).await.unwrap();
+        buckets.set_versioning("bucket", Versioning::Enabled, Default::default()).await.unwrap();
+        let (_, value) = store.registers().bucket_value("bucket").await.unwrap();
+        let locked = Value { lock: Some(Lock::default()), ..value.unwrap() };
+        interrupt_change(&store, &bucket_key("bucket"), locked.encode()).await;
+
+        let hold = async || objects.set_legal_hold("bucket", &key, VersionName::Null, true).await;
+        assert!(matches!(hold().await, Err(Error::Unavailable { .. })));
+        take_offline(&store, &[]);
+        hold().await.unwrap();
+        take_offline(&store, &[0]);
+        assert!(store.registers().read_bucket("bucket").await.unwrap().lock.is_some());
+    });
 }
