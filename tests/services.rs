@@ -6,6 +6,7 @@
 mod cluster;
 mod events;
 mod initial_buckets;
+mod keys;
 mod ldap;
 mod objects;
 mod outside;
@@ -56,6 +57,10 @@ pub(crate) fn run_tier_moves(seed: u64) -> Ran {
     let grow =
         |setting| Setting { sets: 2, growth: Growth { sets: 1, after: DETECTION }, ..setting };
     simulate_with(seed, grow, tiers::pools::run)
+}
+
+pub(crate) fn run_keys(seed: u64) -> Ran {
+    simulate(seed, keys::run)
 }
 
 pub(crate) fn run_sites(seed: u64) -> Ran {

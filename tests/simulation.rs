@@ -469,6 +469,11 @@ fn tier_references_follow_their_versions_between_pools() {
 }
 
 #[test]
+fn keys_move_between_services_and_rotate_under_load() {
+    hold("keys_move_between_services_and_rotate_under_load", SLOW_SERVICES, services::run_keys);
+}
+
+#[test]
 fn sites_synchronise_without_one_node() {
     hold("sites_synchronise_without_one_node", SLOW_SERVICES, services::run_sites);
 }

@@ -294,6 +294,7 @@ mod tests {
             topology,
             users: Vec::new(),
             minio: Default::default(),
+            kms: Default::default(),
             wrapping: WrappingKeys::new([7; 32], Vec::new()),
             credentials: Credentials { user: "root-a".into(), secret: "the secret".into(), origin },
             listen: (Ipv4Addr::LOCALHOST, 9000).into(),

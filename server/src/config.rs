@@ -21,6 +21,7 @@ use basalt_config::topology::{DriveEndpoint, Topology, capacity};
 use basalt_config::{memory, minio_variables};
 use basalt_http::console_endpoint::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
+use basalt_kms::KmsConfig;
 use basalt_s3::protocol::virtual_hosts::Domains;
 use basalt_settings::DynamicConfig;
 use basalt_store::ClassParity;
@@ -58,6 +59,7 @@ pub struct Settings {
     /// `None`: the first start makes some. Given where there are several nodes.
     pub credentials: Option<Credentials>,
     pub sealing: WrappingKeyConfig,
+    pub kms: KmsConfig,
     /// Those beside root.
     pub users: Vec<User>,
     pub allow_buffered: bool,
@@ -95,6 +97,7 @@ pub struct ServerConfig {
     pub environment: Environment,
     pub credentials: Credentials,
     pub wrapping: WrappingKeys,
+    pub kms: KmsConfig,
     pub minio: MinioSetup,
     pub users: Vec<User>,
     pub listen: SocketAddr,
@@ -179,6 +182,7 @@ impl Settings {
             return Err(no_credentials());
         }
         warnings.extend(found.warnings);
+        let kms = KmsConfig::from_environment(environment, &authorities, &mut warnings)?;
         let sealing = WrappingKeyConfig::from_environment(environment, &mut warnings)?;
         // Taken when the node starts, and refused before that.
         memory::given(environment)?;
@@ -198,6 +202,7 @@ impl Settings {
             users: other_users(environment, found.credentials.as_ref())?,
             credentials: found.credentials,
             sealing,
+            kms,
             takes_version_2: switch(environment, "SIGNATURE_V2", true)?,
             skips_md5: server.no_compat,
             allow_buffered: switch(environment, "ALLOW_BUFFERED", false)? || server.allow_buffered,

@@ -135,6 +135,7 @@ pub struct NodeConfig {
     /// What can be changed while the node runs, as its environment has it.
     pub adjustable: DynamicConfig,
     pub minio: MinioSetup,
+    pub kms: basalt_kms::KmsConfig,
 }
 
 impl NodeConfig {
@@ -427,7 +428,10 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         gathering.clone(),
         listeners,
         shared.config.memory_bytes,
-        shared.config.settings.wrapping.master_key().is_some(),
+        (
+            shared.config.settings.wrapping.master_key().is_some(),
+            shared.config.kms.has_service().then(|| shared.config.kms.counters()),
+        ),
     );
     let admin = (&witness, &freeze, pages.activity_reporter());
     let for_peers =
@@ -442,7 +446,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());
-    takeover::follow(&shared, &server, minio);
+    takeover::follow(&runtime, &shared, &server, minio);
     initial_buckets::start(&runtime, &shared, &server);
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());
     drives::start_services(&runner, &server, &shared, &adjusted);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use basalt_bench::s3::{Access, Answer, Client, Credentials, Trust};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
-use basalt_transport::certificates::insecure_client_config;
+use basalt_transport::certificates::TrustRoots;
 use clap::Args;
 
 use crate::bench;
@@ -105,7 +105,8 @@ impl Ready {
         global: &GlobalFlags,
         environment: &Environment,
     ) -> Result<Target, CommandError> {
-        let unverified = || Trust(insecure_client_config().expect("the provider supports TLS"));
+        let unverified =
+            || Trust(TrustRoots::default().client_config(true).expect("it reads no file").into());
         let Some(url) = &self.url else {
             let (name, address) = ("local".to_owned(), local::address(environment)?);
             return Ok(Target { name, address, transports: vec![None, Some(unverified())] });

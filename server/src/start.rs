@@ -122,6 +122,7 @@ pub(crate) fn server_config(
         topology: settings.topology,
         credentials,
         wrapping,
+        kms: settings.kms,
         users: settings.users,
         listen: settings.listen,
         console: settings.console,
@@ -230,6 +231,7 @@ pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> Node
         public_metrics: config.public_metrics,
         adjustable: config.adjustable.clone(),
         minio: config.minio.clone(),
+        kms: config.kms.clone(),
     }
 }
 

@@ -154,7 +154,7 @@ fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
         ("--sftp=address=:8022", ("", ""), "rclone serve sftp"),
         ("--ftp=address=:8021", ("", ""), "rclone serve ftp"),
         ("--interface=lo", ("", ""), "ip vrf exec"),
-        ("--quiet", ("MINIO_KMS_KES_ENDPOINT", "https://127.0.0.1"), "MINIO_KMS_SECRET_KEY"),
+        ("--quiet", ("MINIO_KMS_SERVER", "https://127.0.0.1"), "MINIO_KMS_SECRET_KEY"),
         ("--quiet", ("MINIO_KMS_AUTO_ENCRYPTION", "on"), "MINIO_KMS_SECRET_KEY"),
         ("--quiet", ("MINIO_AUDIT_KAFKA_ENABLE", "on"), "MINIO_AUDIT_WEBHOOK_ENDPOINT"),
         ("--quiet", ("BASALT_SCHEME", "https"), "public.crt"),

@@ -20,6 +20,7 @@ use basalt_http::server::Server;
 use basalt_net::node::NodeIndex;
 use basalt_s3::testing::TestRequest;
 use basalt_services::{events, lifecycle};
+use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{DAY_MS, Store};
 use basalt_tests::world::clients::Shared;
 use basalt_tests::world::node::{Machine, Node};
@@ -44,6 +45,9 @@ const FAULT_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The error describes a failed request.
 pub(super) type Outcome<T> = Result<T, String>;
 
+/// Connects a starting node to its key services, and returns its master keys.
+type KeySetup = Box<dyn Fn(&Store) -> WrappingKeys>;
+
 pub(super) struct Cluster {
     pub world: SimRuntime,
     pub outside: Rc<Outside>,
@@ -56,6 +60,7 @@ pub(super) struct Cluster {
     faulty: Cell<Option<usize>>,
     skew: Cell<WallSkew>,
     settings: Cell<&'static [(&'static str, &'static str)]>,
+    keys: RefCell<KeySetup>,
 }
 
 impl Cluster {
@@ -65,6 +70,7 @@ impl Cluster {
             outside: Outside::new(&stores.world),
             faults: Cell::default(),
             settings: Cell::default(),
+            keys: RefCell::new(Box::new(|_| master(1, &[]))),
             requests: Cell::default(),
             machine: stores.machine.clone(),
             shared: stores.shared.clone(),
@@ -114,7 +120,7 @@ impl Cluster {
         let (core, store, here) = (&node.cores[0], &node.stores[0], NodeIndex(node.number as u16));
         let (transport, directory) =
             (self.outside.transport(Some(node.number)), &self.outside.directory);
-        let server = server_over(store, transport, directory, ROOT, master(1, &[]));
+        let server = server_over(store, transport, directory, ROOT, self.keys.borrow()(store));
         adjust(&server, self.settings.get());
         core.spawn(store.keyring().rewrap_at_start());
         core.spawn(server.identities().clone().renew_keys_at_start());
@@ -147,6 +153,11 @@ impl Cluster {
     pub(super) fn set_environment(&self, settings: &'static [(&'static str, &'static str)]) {
         self.settings.set(settings);
         self.servers.borrow().values().for_each(|(server, _)| adjust(server, settings));
+    }
+
+    /// Takes effect at each node's next start.
+    pub(super) fn set_keys(&self, setup: impl Fn(&Store) -> WrappingKeys + 'static) {
+        *self.keys.borrow_mut() = Box::new(setup);
     }
 
     fn sign(&self, by: Signer, request: RequestSpec<'_>) -> TestRequest {

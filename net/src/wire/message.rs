@@ -59,6 +59,8 @@ pub const VERSION_SWEEP_SHARES: u8 = 11;
 pub const VERSION_ANY_BUCKET: u8 = 11;
 /// From this version on, nodes change their list of pools one at a time.
 pub const VERSION_POOL_CHANGES: u8 = 11;
+/// Nodes read keys that a key service has wrapped.
+pub const VERSION_KEY_SERVICES: u8 = 11;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

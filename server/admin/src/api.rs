@@ -247,8 +247,9 @@ impl AdminApi {
                 keep_alive.during(work, head).await
             }
             AdminRoute::OfMasterKeys(call) => {
-                let (identities, parameters) = (&self.identities, parameters(&target.query));
-                Ok(response::json(call.run(identities, &asking, &parameters).await?))
+                let (keyring, parameters) = (self.store.keyring(), parameters(&target.query));
+                let run = call.run((&self.identities, &keyring), &asking, &parameters);
+                Ok(response::json(Box::pin(run).await?))
             }
             AdminRoute::OfAccount => {
                 let mut account = self.account((&asking, secret), arrival.now_ms).await?;

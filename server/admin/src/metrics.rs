@@ -3,6 +3,7 @@
 
 mod background;
 pub mod gather;
+mod kms;
 mod process;
 mod replication;
 mod usage;
@@ -14,6 +15,7 @@ use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_cluster::health::progress::DriveProgress;
 use basalt_cluster::health::{Overview, SetState, State};
@@ -27,6 +29,7 @@ use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 use basalt_store::Bucket;
+use basalt_store::key_service::KeyServiceCounters;
 
 use crate::status::activity::ActivityReporter;
 use gather::CoreCollector;
@@ -45,8 +48,9 @@ pub struct MetricPages {
     collector: CoreCollector,
     listeners: [ConnectionBalancer; 2],
     memory_bytes: u64,
-    /// Since when the node has a master key, if it has one.
-    master_key: Option<Moment>,
+    /// Since when the node has a master key or a key service, if it has one.
+    kms_since: Option<Moment>,
+    key_service: Option<Arc<KeyServiceCounters>>,
 }
 
 impl MetricPages {
@@ -55,10 +59,11 @@ impl MetricPages {
         collector: CoreCollector,
         listeners: [ConnectionBalancer; 2],
         memory_bytes: u64,
-        has_master_key: bool,
+        (has_master_key, key_service): (bool, Option<Arc<KeyServiceCounters>>),
     ) -> Self {
-        let master_key = has_master_key.then(|| collector.runtime().now());
-        Self { places, collector, listeners, memory_bytes, master_key }
+        let kms_since =
+            (has_master_key || key_service.is_some()).then(|| collector.runtime().now());
+        Self { places, collector, listeners, memory_bytes, kms_since, key_service }
     }
 
     /// Renders a metrics page. `used` is the bucket usage, if known.
@@ -88,8 +93,10 @@ impl MetricPages {
                     if let Some(counts) = self.collector.sum().await {
                         replication::replication_of_cluster(writer.server, &counts, &mut text);
                     }
-                    if let Some(since) = self.master_key {
-                        replication::master_key(writer.server, self.now().since(since), &mut text);
+                    if let Some(since) = self.kms_since {
+                        let (uptime, service) =
+                            (self.now().since(since), self.key_service.as_deref());
+                        kms::write(writer.server, uptime, service, &mut text);
                     }
                 }
                 MetricsPage::Node => {

@@ -48,6 +48,7 @@ pub struct Setup {
     pub file_users: Vec<String>,
     /// The name of the master key.
     pub master_key: Option<String>,
+    pub has_key_service: bool,
     pub base_config: Arc<BaseConfig>,
     pub accepted: Accepted,
     /// Each pool as the command line names it.

@@ -1,6 +1,7 @@
 //! All drives of a MinIO deployment as one read-only store, and the lookup of a key in it.
 
 mod buckets;
+pub(crate) mod kes;
 mod key_files;
 mod list;
 mod read;
@@ -38,11 +39,13 @@ struct Inner {
     layout: Layout,
     drives: Rc<dyn Drives>,
     keys: Keys,
+    kes: Option<kes::KesDecrypt>,
 }
 
 impl Deployment {
     pub fn new(layout: Layout, drives: Rc<dyn Drives>, keys: Keys) -> Self {
-        Self(Rc::new(Inner { sets: (0..layout.set_count()).collect(), layout, drives, keys }))
+        let sets = (0..layout.set_count()).collect();
+        Self(Rc::new(Inner { sets, layout, drives, keys, kes: None }))
     }
 
     /// Treats these pools as empty. All erasure sets keep their numbers.
@@ -98,6 +101,7 @@ impl Deployment {
             let Some(version) = object.versions.first().filter(|it| !it.is_marker) else {
                 return Ok(None);
             };
+            this.unlock(std::slice::from_ref(version)).await?;
             let key = version.object_key(this.keys())?;
             let (stored, mut decoder) = version.encoding.decoder(key.as_ref(), 0..version.size)?;
             let (mut reader, mut whole) = (this.read(version, stored), Vec::new());

@@ -14,6 +14,15 @@ pub enum Error {
     /// An encryption key is missing or wrong.
     #[error("cannot decrypt MinIO data: {0}")]
     Key(String),
+    /// A retry may succeed when KES returns.
+    #[error("MinIO's data cannot be decrypted now: {0}")]
+    KeyService(String),
+}
+
+impl Error {
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::KeyService(_))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! MinIO's key hierarchy: a master key opens a data key, and that or a customer's key opens an
+//! MinIO's key hierarchy: a master key or KES opens a data key, and that or a customer's key opens an
 //! object key.
 
 use std::collections::BTreeMap;
@@ -23,6 +23,16 @@ pub struct Keys {
     root_user: Arc<str>,
     root_password: Arc<str>,
     pub(crate) master_keys: Arc<[(String, [u8; 32])]>,
+    /// What KES has answered for the one data key that these keys are about to open.
+    pub(crate) from_kes: Option<Result<[u8; 32]>>,
+}
+
+/// A data key as MinIO stores it.
+pub(crate) struct SealedDataKey {
+    pub key_id: String,
+    pub ciphertext: Vec<u8>,
+    /// It is bound to one of these.
+    pub contexts: Vec<Context>,
 }
 
 impl Keys {
@@ -35,6 +45,7 @@ impl Keys {
             root_user: root_user.as_ref().into(),
             root_password: root_password.as_ref().into(),
             master_keys: master_keys.into(),
+            from_kes: None,
         }
     }
 
@@ -47,20 +58,20 @@ impl Keys {
     }
 
     /// Tries every master key, since a key may have been renamed and only the right one verifies.
-    pub(crate) fn open_data_key(
-        &self,
-        key_id: &str,
-        sealed: &[u8],
-        context: &Context,
-    ) -> Result<[u8; 32]> {
-        let context = context_json(context);
-        let open = |(_, master): &(_, _)| open_data_key(master, sealed, &context);
-        self.master_keys.iter().find_map(open).ok_or_else(|| {
+    pub(crate) fn open_data_key(&self, sealed: &SealedDataKey) -> Result<[u8; 32]> {
+        if let Some(answer) = &self.from_kes {
+            return answer.clone();
+        }
+        let SealedDataKey { key_id, ciphertext, contexts } = sealed;
+        let open = |context: String| {
+            self.master_keys.iter().find_map(|(_, key)| open_data_key(key, ciphertext, &context))
+        };
+        contexts.iter().map(context_json).find_map(open).ok_or_else(|| {
             let is_known = self.master_keys.iter().any(|(name, _)| name == key_id);
             let cause = if is_known { "does not open the data key" } else { "is not configured" };
             Error::Key(format!(
-                "the master key `{key_id}` {cause}; set MINIO_KMS_SECRET_KEY as it was for MinIO \
-                 (keys from an external key service are not supported)"
+                "the master key `{key_id}` {cause}; set MINIO_KMS_SECRET_KEY or the \
+                 MINIO_KMS_KES_ variables as they were for MinIO"
             ))
         })
     }
@@ -169,16 +180,22 @@ impl Envelope {
         Ok(Some(Self { sse, sealed, key_id, data_key }))
     }
 
-    /// The object key for SSE-S3 and SSE-KMS. A stored context overrides members of `context`.
-    pub(crate) fn open(&self, keys: &Keys, path: &[u8], context: Context) -> Result<[u8; 32]> {
-        let open = |context| keys.open_data_key(&self.key_id, &self.data_key, context);
+    /// A stored context overrides members of `context`.
+    pub(crate) fn data_key(&self, context: Context) -> SealedDataKey {
         let mut extended = context.clone();
         if let Sse::Kms { context: stored, .. } = &self.sse {
             let stored = from_base64(stored).and_then(|json| serde_json::from_slice(&json).ok());
             extended.extend::<Context>(stored.unwrap_or_default());
         }
         // A copy without a context of its own inherits that of its source, to which its key is not bound.
-        let outer = open(&extended).or_else(|_| open(&context))?;
+        let mut contexts = vec![extended, context];
+        contexts.dedup();
+        SealedDataKey { key_id: self.key_id.clone(), ciphertext: self.data_key.clone(), contexts }
+    }
+
+    /// The object key for SSE-S3 and SSE-KMS.
+    pub(crate) fn open(&self, keys: &Keys, path: &[u8], context: Context) -> Result<[u8; 32]> {
+        let outer = keys.open_data_key(&self.data_key(context))?;
         let domain = if self.sse == Sse::S3 { "SSE-S3" } else { "SSE-KMS" };
         let key = self.sealed.unseal(&outer, domain, path);
         key.ok_or_else(|| damaged("the data key does not open the object key"))

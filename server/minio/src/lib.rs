@@ -30,6 +30,7 @@ mod tests;
 mod text;
 mod version;
 
+pub use deployment::kes::{KesDecrypt, KesRequest};
 pub use deployment::{Deployment, Entry, ListQuery, Page, StoredReader, Upload};
 pub use drive::Drive;
 pub use encoding::{Checksum, ChecksumKind, Decoder, Encoding, Part, Sse};

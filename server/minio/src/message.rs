@@ -155,6 +155,7 @@ binary!(enum Error {
     1 => Damaged(cause),
     2 => Unsupported(cause),
     3 => Key(cause),
+    4 => KeyService(cause),
 });
 binary!(struct DirectoryEntry { name, is_file, size, time_ns, content });
 

@@ -1,12 +1,12 @@
 //! A version as clients see it, derived from the record that the drives agree on.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use basalt_wire::{date, percent};
 use bytes::Bytes;
 
-use crate::keys::{Context, Envelope, hmac};
+use crate::keys::{Context, Envelope, SealedDataKey, hmac};
 use crate::metadata::{Attributes, Record};
 use crate::quorum::SetVotes;
 use crate::text::from_hex;
@@ -57,6 +57,8 @@ pub struct Version {
     pub(crate) name: Arc<Name>,
     pub(crate) record: Arc<Record>,
     pub(crate) location: Location,
+    /// The object key, once KES has been asked for it.
+    unlocked: OnceLock<Result<Option<[u8; 32]>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,6 +164,7 @@ impl Version {
             name,
             record,
             location,
+            unlocked: OnceLock::new(),
         })
     }
 
@@ -258,14 +261,38 @@ impl Version {
 
     /// `None` if the version is not encrypted, or with SSE-C.
     pub fn object_key(&self, keys: &Keys) -> Result<Option<[u8; 32]>> {
+        if let Some(unlocked) = self.unlocked.get() {
+            return unlocked.clone();
+        }
+        let Some((envelope, path, context)) = self.server_envelope()? else { return Ok(None) };
+        envelope.open(keys, &path, context).map(Some)
+    }
+
+    /// The envelope of SSE-S3 or SSE-KMS, with the path and the context to which it is bound.
+    fn server_envelope(&self) -> Result<Option<(Envelope, Bytes, Context)>> {
         if matches!(self.encoding.encryption, None | Some(Sse::Customer(_))) {
             return Ok(None);
         }
         let Name { bucket, key } = &*self.name;
         let path = path::join(bucket, path::without_slash(key));
         let context = Context::from([(bucket.clone(), String::from_utf8_lossy(&path).into())]);
-        let envelope = Envelope::parse(&self.record.attributes)?;
-        envelope.map(|envelope| envelope.open(keys, &path, context)).transpose()
+        Ok(Envelope::parse(&self.record.attributes)?.map(|envelope| (envelope, path, context)))
+    }
+
+    /// Whether the version has a data key that no master key opens.
+    pub fn needs_kes(&self, keys: &Keys) -> bool {
+        let Ok(Some((envelope, _, context))) = self.server_envelope() else { return false };
+        keys.open_data_key(&envelope.data_key(context)).is_err()
+    }
+
+    pub(crate) fn locked_data_key(&self) -> Option<SealedDataKey> {
+        let (envelope, _, context) = self.server_envelope().ok()??;
+        self.unlocked.get().is_none().then(|| envelope.data_key(context))
+    }
+
+    pub(crate) fn unlock_with(&self, keys: &Keys) {
+        let key = self.object_key(keys);
+        self.unlocked.get_or_init(|| key);
     }
 }
 

@@ -173,6 +173,7 @@ codes! {
     InvalidToken = 400 "InvalidToken",
     InvalidUri = 400 "InvalidURI",
     KeyTooLong = 400 "KeyTooLongError",
+    KmsKeyDisabled = 400 "KMS.DisabledException",
     KmsKeyNotFound = 400 "KMS.NotFoundException",
     MalformedPolicy = 400 "MalformedPolicy",
     MalformedPost = 400 "MalformedPOSTRequest",
@@ -346,7 +347,18 @@ impl From<basalt_store::EncryptionError> for S3Error {
             F::WrongKey => (Code::AccessDenied, "Access Denied."),
             F::OtherMasterKey { .. } => return Self::new(Code::KmsKeyNotFound, reason),
             F::Blocked => return Self::new(Code::AccessDenied, reason),
-            F::WrappedOtherwise => return Self::new(Code::ServiceUnavailable, reason),
+            F::WrappedOtherwise | F::NeedsService { .. } | F::OtherDefaultKey { .. } => {
+                return Self::new(Code::ServiceUnavailable, reason);
+            }
+            F::Service(error) => {
+                use basalt_store::key_service::KeyServiceErrorKind as K;
+                let code = match error.kind {
+                    K::NoSuchKey => Code::KmsKeyNotFound,
+                    K::Refused | K::Mismatch | K::KeyExists => Code::KmsKeyDisabled,
+                    K::Unavailable => Code::ServiceUnavailable,
+                };
+                return Self::new(code, reason);
+            }
             F::Altered => return Self::new(Code::InternalError, reason),
         };
         Self::with_reason(code, text, reason)

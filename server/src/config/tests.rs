@@ -295,6 +295,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         environment: Environment::of(&[]),
         users: Vec::new(),
         minio: Default::default(),
+        kms: Default::default(),
         wrapping: WrappingKeys::new([7; 32], Vec::new()),
         credentials: Credentials {
             user: "root".into(),

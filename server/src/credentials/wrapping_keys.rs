@@ -72,7 +72,9 @@ impl WrappingKeyConfig {
                 None
             }
         };
-        let encrypts_all = encrypts_all(environment, key.is_some())?;
+        let has_service =
+            environment.first_of(&["KMS_KES_ENDPOINT", "KMS_VAULT_ENDPOINT"]).is_some();
+        let encrypts_all = encrypts_all(environment, key.is_some() || has_service)?;
         Ok(Self { key, former_key, former, encrypts_all })
     }
 
@@ -88,22 +90,24 @@ impl WrappingKeyConfig {
         let mut others: Vec<_> =
             former.map(|(user, secret)| WrappingKeys::derive(user, secret)).into_iter().collect();
         others.extend(self.former_key.iter().map(|(_, key)| *key));
-        match &self.key {
+        let keys = match &self.key {
             None => WrappingKeys::new(of_root, others),
             Some((name, key)) => {
                 others.insert(0, of_root);
-                WrappingKeys::new(*key, others).named(name).encrypting_all(self.encrypts_all)
+                WrappingKeys::new(*key, others).named(name)
             }
-        }
+        };
+        keys.encrypting_all(self.encrypts_all)
     }
 }
 
 fn encrypts_all(environment: &Environment, has_key: bool) -> Result<bool, CommandError> {
     let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return Ok(false) };
     let (cause, remedy) = match is_on(variable.value) {
-        Ok(true) if !has_key => {
-            ("there is no master key", "set MINIO_KMS_SECRET_KEY, or remove the variable")
-        }
+        Ok(true) if !has_key => (
+            "there is no master key",
+            "set MINIO_KMS_SECRET_KEY or a key service, or remove the variable",
+        ),
         Ok(is_on) => return Ok(is_on),
         Err(_) => ("it is neither on nor off", "set it to on or off"),
     };

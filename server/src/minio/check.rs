@@ -177,7 +177,8 @@ async fn examine(
         Err(Obstacle::Refused(refusal)) => return Err(refusal),
         Err(Obstacle::Unavailable(cause)) => return Err(interrupted(cause)),
     };
-    let (minio, runtime) = (takeover::preview(config, router, &survey), runtime.clone().into());
+    let (minio, runtime) =
+        (takeover::preview(runtime, config, router, &survey), runtime.clone().into());
     let setup = config.minio.for_import(&config.settings.base_config);
     let progress = |progress: &Progress| {
         if shows_progress {

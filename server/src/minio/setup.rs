@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_admin::minio_import::{Accepted, Setup};
@@ -11,13 +12,19 @@ use basalt_cluster::takeover::fence::{self, SYSTEM_DIRECTORY};
 use basalt_cluster::takeover::survey::refused;
 use basalt_config::confirmation::StartupCheck;
 use basalt_config::error::CommandError;
-use basalt_minio::Keys;
+use basalt_engine::runtime::CoreRuntime;
+use basalt_kms::KmsConfig;
+use basalt_minio::{Deployment, Drives, Keys, Layout};
 use basalt_settings::BaseConfig;
+use basalt_transport::http_transport;
 use basalt_wire::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 use crate::config::Settings;
 use crate::credentials::Credentials;
+
+/// The name of the fingerprint, without a digest, that records the use of KES.
+const KES: &str = "KES";
 
 /// The secrets that open MinIO's files, and the names that the import must respect.
 #[derive(Clone, Default)]
@@ -26,6 +33,7 @@ pub struct MinioSetup {
     root_password: String,
     /// The current one and the former one.
     master_keys: [Option<(String, [u8; 32])>; 2],
+    kms: KmsConfig,
     file_users: Vec<String>,
     accepted: Accepted,
     pool_arguments: Vec<String>,
@@ -43,6 +51,7 @@ impl MinioSetup {
             root_user: root.user.clone(),
             root_password: root.secret.clone(),
             master_keys: settings.sealing.master_keys(),
+            kms: settings.kms.clone(),
             file_users: settings.users.iter().map(|user| user.name.clone()).collect(),
             accepted: settings.accepted.clone(),
             pool_arguments: settings
@@ -54,9 +63,17 @@ impl MinioSetup {
         }
     }
 
-    pub(crate) fn keys(&self) -> Keys {
+    pub(crate) fn deployment(
+        &self,
+        runtime: &CoreRuntime,
+        layout: Layout,
+        drives: Rc<dyn Drives>,
+    ) -> Deployment {
         let master_keys = self.master_keys.iter().flatten().cloned().collect();
-        Keys::new(&self.root_user, &self.root_password, master_keys)
+        let keys = Keys::new(&self.root_user, &self.root_password, master_keys);
+        let connect = |trust| http_transport::transport(runtime, trust);
+        Deployment::new(layout, drives, keys)
+            .with_kes(self.kms.for_takeover(&runtime.clone().into(), &connect))
     }
 
     pub(crate) fn for_import(&self, base_config: &Arc<BaseConfig>) -> Setup {
@@ -64,6 +81,7 @@ impl MinioSetup {
             root_user: self.root_user.clone(),
             file_users: self.file_users.clone(),
             master_key: self.master_keys[0].as_ref().map(|(name, _)| name.clone()),
+            has_key_service: self.kms.has_service(),
             base_config: Arc::clone(base_config),
             accepted: self.accepted.clone(),
             pool_arguments: self.pool_arguments.clone(),
@@ -77,7 +95,11 @@ impl MinioSetup {
             hex_into(&hash.finalize()[..8], &mut digest);
             KeyFingerprint { name: name.clone(), digest }
         };
-        self.master_keys.iter().flatten().map(fingerprint).collect()
+        let kes = self
+            .kms
+            .has_kes()
+            .then(|| KeyFingerprint { name: KES.to_owned(), digest: String::new() });
+        self.master_keys.iter().flatten().map(fingerprint).chain(kes).collect()
     }
 
     /// Unconverted objects are encrypted under the keys of the takeover, whatever is current now.
@@ -85,6 +107,11 @@ impl MinioSetup {
         let own = self.fingerprints();
         match minio.master_keys.iter().find(|key| !own.contains(key)) {
             None => Ok(()),
+            Some(missing) if missing.digest.is_empty() => Err(CommandError::usage(
+                "KES is not configured",
+                "objects in MinIO's files need it until conversion has finished",
+                "set the MINIO_KMS_KES_ variables as they were for MinIO",
+            )),
             Some(missing) => Err(CommandError::usage(
                 format!("MinIO's master key {} is missing or has another value", missing.name),
                 "objects in MinIO's files need it until conversion has finished",

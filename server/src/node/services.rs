@@ -192,6 +192,8 @@ pub(super) fn serve_s3(
         transport: http_transport::transport(runtime, config.authorities.clone()),
         lines: tcp_dialer::dialer(runtime, config.authorities.clone()),
     };
+    let connect = |trust| http_transport::transport(runtime, trust);
+    store.keyring().use_services(config.kms.clients(store.runtime(), &connect));
     let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
         runtime.spawn(store.keyring().rewrap_at_start());

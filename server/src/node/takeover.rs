@@ -110,11 +110,12 @@ pub(super) fn attach(
     let owners = distributed::nodes(&shared.config, this);
     let router = Router::new(local, this, peers, owners, Some(mailbox.clone()));
     let (shared, minio, used) = (Arc::clone(shared), store.minio(), Rc::clone(&router));
+    let runtime = runtime.clone();
     when(
         store,
         move || node.takeover.get().is_some(),
         move || {
-            let (deployment, drives) = deployment(&shared, &used);
+            let (deployment, drives) = deployment(&runtime, &shared, &used);
             minio.attach(deployment, drives);
             takeover.attached_cores.fetch_add(1, SeqCst);
         },
@@ -122,7 +123,11 @@ pub(super) fn attach(
     Some(router)
 }
 
-fn deployment(shared: &Shared, router: &Rc<Router>) -> (Deployment, Rc<MinioDrives>) {
+fn deployment(
+    runtime: &CoreRuntime,
+    shared: &Shared,
+    router: &Rc<Router>,
+) -> (Deployment, Rc<MinioDrives>) {
     let minio = &router.local.node.takeover.get().expect("the layout is known").minio;
     let drives = MinioDrives::new(Rc::clone(router), minio.clone());
     let (mut decommissioned, mut first_set) = (Vec::new(), 0);
@@ -132,7 +137,7 @@ fn deployment(shared: &Shared, router: &Rc<Router>) -> (Deployment, Rc<MinioDriv
         }
         first_set += pool.sets;
     }
-    let all = Deployment::new(minio.layout.clone(), drives.clone(), shared.config.minio.keys());
+    let all = shared.config.minio.deployment(runtime, minio.layout.clone(), drives.clone());
     (all.without_pools(&decommissioned), drives)
 }
 
@@ -175,18 +180,23 @@ async fn until(clock: &impl Clock, holds: impl Fn() -> bool) {
 }
 
 /// Puts the node's gate before this core's requests. The first core opens and closes it.
-pub(super) fn follow(shared: &Arc<Shared>, server: &Server, router: Option<Rc<Router>>) {
+pub(super) fn follow(
+    runtime: &CoreRuntime,
+    shared: &Arc<Shared>,
+    server: &Server,
+    router: Option<Rc<Router>>,
+) {
     let Some((takeover, router)) = shared.takeover.clone().zip(router) else { return };
     server.set_takeover_gate(Arc::clone(&takeover.node.gate));
-    let runtime = server.store().runtime();
-    if runtime.core() == CoreId(0) {
-        let follower =
-            Follower { shared: Arc::clone(shared), takeover, router, server: server.clone() };
-        runtime.spawn(follower.run());
+    if server.store().runtime().core() == CoreId(0) {
+        let (runtime, shared) = (runtime.clone(), Arc::clone(shared));
+        let follower = Follower { runtime, shared, takeover, router, server: server.clone() };
+        server.store().runtime().spawn(follower.run());
     }
 }
 
 struct Follower {
+    runtime: CoreRuntime,
     shared: Arc<Shared>,
     takeover: Arc<NodeTakeover>,
     router: Rc<Router>,
@@ -268,7 +278,7 @@ impl Follower {
                 set.drive_bytes * (set.positions.len() as u64 - u64::from(parity.standard))
             });
             store.rebalancer().assign_by_capacity(&usable.collect::<Vec<_>>()).await?;
-            let (minio, _) = deployment(&self.shared, &self.router);
+            let (minio, _) = deployment(&self.runtime, &self.shared, &self.router);
             let setup = config.minio.for_import(&config.settings.base_config);
             if let Err(error) =
                 minio_import::run(store, self.server.identities(), &minio, &setup, true).await

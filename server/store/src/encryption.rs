@@ -8,16 +8,25 @@ use crate::wrapping::KEY_BYTES;
 pub mod chunks;
 pub mod envelope;
 
+/// The prefix of a key's name: optional in requests, always present in responses.
+pub const KEY_ARN: &str = "arn:aws:kms:";
+
+pub fn key_name_in(key_id: &str) -> &str {
+    key_id.strip_prefix(KEY_ARN).unwrap_or(key_id)
+}
+
 /// The encryption that a request specifies.
 #[derive(Clone, Debug)]
 pub enum RequestedEncryption {
     /// S3's `AES256`.
     Server,
-    /// S3's `aws:kms`, which may name the master key.
+    /// S3's `aws:kms`, which may name the master key or a key of the key service.
     Master {
         name: Option<String>,
         context: String,
     },
+    /// `aws:kms` with the key that a bucket's default encryption names.
+    BucketKey(String),
     Customer(CustomerKey),
 }
 

@@ -4,6 +4,7 @@
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
 
+use crate::keyring::service::KeyServiceError;
 use crate::version::VersionName;
 
 use crate::set_name;
@@ -132,10 +133,16 @@ pub enum Error {
     Moved,
 }
 
+impl From<KeyServiceError> for Error {
+    fn from(error: KeyServiceError) -> Self {
+        Self::Encryption(EncryptionError::Service(error))
+    }
+}
+
 impl Error {
     /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
     pub fn is_of_minio_data(&self) -> bool {
-        matches!(self, Self::Minio(error) if !matches!(error, basalt_minio::Error::Unavailable(_)))
+        matches!(self, Self::Minio(error) if !error.is_transient())
     }
 
     /// Whether a write failed because too few drives could take it.
@@ -186,8 +193,21 @@ pub enum SourceError {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncryptionError {
-    #[error("the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY")]
+    #[error(
+        "the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY, or with a key service"
+    )]
     NoMasterKey,
+    #[error(transparent)]
+    Service(KeyServiceError),
+    #[error(
+        "the key is protected by {service}, which this node does not use; restart the node with its MINIO_KMS_{}_ variables",
+        service.to_uppercase()
+    )]
+    NeedsService { service: String },
+    #[error(
+        "SSE-S3 objects are under the key '{stored}', but the default key is '{default}'; correct the name, or set BASALT_KMS_KEY_NAME_OLD={stored} to move them"
+    )]
+    OtherDefaultKey { stored: String, default: String },
     #[error("there is no master key '{named}'; the server's master key is '{present}'")]
     OtherMasterKey { named: String, present: String },
     #[error(

@@ -1,16 +1,25 @@
 //! Server-side encryption: selects which objects are encrypted and with which key. Each object has
-//! its own key, stored in an envelope in its record and wrapped with either the SSE-C key or the
-//! deployment's key-encryption key. Payloads are encrypted in chunks. See
+//! its own key, stored in an envelope in its record and wrapped with either the SSE-C key or a
+//! key-encryption key. Payloads are encrypted in chunks. See
 //! `docs/operating/encryption.md` for the threat model.
 //!
 //! Invariants: if the request, the bucket or the operator requires encryption, the object is stored
 //! encrypted or not at all. No byte is returned before its chunk's tag is verified.
 
+mod cache;
 mod key_encryption_key;
+mod rewrap;
+pub mod service;
+mod wrapped;
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
 
 use crate::encryption::RequestedEncryption;
@@ -19,8 +28,15 @@ use crate::error::{EncryptionError, Result};
 use crate::handle::Handle;
 use crate::sets::{ErasureSets, Feature};
 use crate::value::{SystemValues, ValuesState};
+use crate::wrapping::{KEY_BYTES, WrappingKeys};
+use cache::{KekCache, Purpose};
+use service::{KeyService, KeyServiceCounters, KeyServiceError, KeyServices};
+use wrapped::{KekName, ServiceWrapped};
 
-pub(super) use key_encryption_key::KeyEncryptionKey;
+pub use rewrap::KeyTest;
+
+/// For how long a core relies on having found no named key.
+const ABSENCE_LASTS: Duration = Duration::from_secs(10);
 
 /// Creates and unwraps the keys of encrypted objects.
 pub type Keyring = Handle<KeyringState>;
@@ -30,7 +46,15 @@ pub struct KeyringState {
     sets: ErasureSets,
     values: Rc<ValuesState>,
 
-    key_encryption_key: KeyEncryptionKey,
+    wrapping: RefCell<Option<Rc<WrappingKeys>>>,
+    /// The deployment's key-encryption key, once the master key has unwrapped it.
+    under_master_key: Cell<Option<[u8; KEY_BYTES]>>,
+    services: RefCell<KeyServices>,
+    cache: RefCell<KekCache>,
+    /// Whether the task runs that removes expired keys from `cache`.
+    is_expiring: Cell<bool>,
+    /// Names in bucket defaults that belong to no named key, and when that was read.
+    former_names: RefCell<BTreeMap<String, Moment>>,
 }
 
 impl KeyringState {
@@ -38,7 +62,12 @@ impl KeyringState {
         Rc::new(Self {
             sets: sets.clone(),
             values: values.clone(),
-            key_encryption_key: KeyEncryptionKey::default(),
+            wrapping: RefCell::default(),
+            under_master_key: Cell::default(),
+            services: RefCell::default(),
+            cache: RefCell::default(),
+            is_expiring: Cell::default(),
+            former_names: RefCell::default(),
         })
     }
 }
@@ -56,6 +85,32 @@ impl Keyring {
         self.layer(&self.state.values)
     }
 
+    fn wrapping(&self) -> Option<Rc<WrappingKeys>> {
+        self.state.wrapping.borrow().clone()
+    }
+
+    /// Gives this core the operator's keys.
+    pub fn wrap_with(&self, wrapping: WrappingKeys) {
+        self.state.wrapping.replace(Some(Rc::new(wrapping)));
+        self.state.under_master_key.set(None);
+    }
+
+    /// Gives this core its clients of the key services.
+    pub fn use_services(&self, services: KeyServices) {
+        self.state.services.replace(services);
+        self.state.under_master_key.set(None);
+        self.state.cache.take();
+    }
+
+    /// The service that holds the named keys.
+    pub fn service(&self) -> Option<Rc<dyn KeyService>> {
+        self.state.services.borrow().clients.first().cloned()
+    }
+
+    pub fn service_counters(&self) -> Arc<KeyServiceCounters> {
+        Arc::clone(&self.state.services.borrow().counters)
+    }
+
     /// Fails unless the request's encryption parameters match the envelope of the object or upload.
     pub fn check_key(&self, envelope: Option<&Envelope>) -> Result<()> {
         match (envelope.filter(|envelope| envelope.is_of_customer()), self.requested_encryption()) {
@@ -69,16 +124,8 @@ impl Keyring {
         }
     }
 
-    /// The name of the master key, if that is the one that is `named`.
-    pub(crate) fn master_key(&self, named: Option<&str>) -> Result<String> {
-        let wrapping = self.state.key_encryption_key.wrapping();
-        let present = wrapping.as_ref().and_then(|wrapping| wrapping.master_key());
-        match (present.ok_or(EncryptionError::NoMasterKey)?.to_owned(), named) {
-            (present, Some(named)) if named != present => {
-                Err(EncryptionError::OtherMasterKey { named: named.to_owned(), present }.into())
-            }
-            (present, _) => Ok(present),
-        }
+    fn master_key(&self) -> Option<String> {
+        Some(self.wrapping()?.master_key()?.to_owned())
     }
 
     /// How an object is to be encrypted that is written to a bucket with that `default`.
@@ -87,8 +134,72 @@ impl Keyring {
         default: Option<RequestedEncryption>,
     ) -> Option<RequestedEncryption> {
         let of_all = || RequestedEncryption::Master { name: None, context: String::new() };
-        let asked = self.requested_encryption().cloned().or(default);
-        asked.or_else(|| self.state.key_encryption_key.encrypts_all().then(of_all))
+        let encrypts_all =
+            || self.state.wrapping.borrow().as_ref().is_some_and(|it| it.encrypts_all());
+        match (self.requested_encryption().cloned(), default) {
+            // Replicas name no key, and must not escape that of their bucket.
+            (
+                Some(RequestedEncryption::Master { name: None, context }),
+                Some(RequestedEncryption::BucketKey(name)),
+            ) if self.service().is_some() => {
+                Some(RequestedEncryption::Master { name: Some(name), context })
+            }
+            (requested, default) => requested.or(default).or_else(|| encrypts_all().then(of_all)),
+        }
+    }
+
+    /// The encryption that a request gets, and the key that wraps its object key unless it is SSE-C.
+    fn resolve(&self, requested: &RequestedEncryption) -> Result<(Encryption, KekName)> {
+        let (master_key, service) = (self.master_key(), self.service());
+        let default = || {
+            let of_service = || Some(service.as_ref()?.default_key().to_owned());
+            master_key.clone().or_else(of_service).ok_or(EncryptionError::NoMasterKey)
+        };
+        let (name, context) = match requested {
+            RequestedEncryption::Customer(_) => {
+                return Ok((Encryption::Customer, KekName::Deployment));
+            }
+            RequestedEncryption::Server => {
+                return Ok(default().map(|_| (Encryption::Server, KekName::Deployment))?);
+            }
+            RequestedEncryption::Master { name, context } => {
+                (name.clone().map_or_else(default, Ok)?, context.clone())
+            }
+            // Without a service, a bucket's default stays in force when the master key is renamed.
+            RequestedEncryption::BucketKey(_) if service.is_none() => (default()?, String::new()),
+            RequestedEncryption::BucketKey(name) => (name.clone(), String::new()),
+        };
+        let kek = match (&master_key, &service) {
+            (Some(master_key), _) if *master_key == name => KekName::Deployment,
+            (_, Some(_)) => {
+                KeyServiceError::check_name(&name).map(|()| KekName::Named(name.clone()))?
+            }
+            (_, None) => {
+                return Err(
+                    EncryptionError::OtherMasterKey { named: name, present: default()? }.into()
+                );
+            }
+        };
+        Ok((Encryption::Master { name, context }, kek))
+    }
+
+    /// Whether a new object with this encryption would get an envelope like `envelope`.
+    pub(crate) fn is_encrypted_as(
+        &self,
+        requested: &RequestedEncryption,
+        envelope: &Envelope,
+    ) -> bool {
+        self.resolve(requested).is_ok_and(|(encryption, kek)| {
+            encryption == *envelope.encryption()
+                && envelope.has_named_key() == (kek != KekName::Deployment)
+        })
+    }
+
+    /// Creates the key-encryption key that writes with this encryption will need.
+    pub(crate) async fn prepare_for(&self, requested: &RequestedEncryption) -> Result<()> {
+        let (_, kek) = self.resolve(requested)?;
+        self.sets().require(Feature::DEFAULT_ENCRYPTION).await?;
+        self.kek(&kek, Purpose::Write).await.map(drop)
     }
 
     /// The key of an object that is about to be written to `set`.
@@ -97,36 +208,80 @@ impl Keyring {
         set: SetIndex,
         wanted: Option<RequestedEncryption>,
     ) -> Result<Option<ObjectKey>> {
-        let encryption = match &wanted {
-            None => return Ok(None),
-            Some(RequestedEncryption::Server) => {
-                self.master_key(None).map(|_| Encryption::Server)?
-            }
-            Some(RequestedEncryption::Master { name, context }) => {
-                let name = self.master_key(name.as_deref())?;
-                Encryption::Master { name, context: context.clone() }
-            }
-            Some(RequestedEncryption::Customer(_)) => Encryption::Customer,
-        };
+        let Some(wanted) = wanted else { return Ok(None) };
+        let (encryption, kek) = self.resolve(&wanted)?;
         self.sets().require_on(set, Feature::ENCRYPTION).await?;
+        if let (RequestedEncryption::BucketKey(name), KekName::Deployment) = (&wanted, &kek)
+            && self.master_key().as_ref() != Some(name)
+        {
+            Box::pin(self.require_no_named_key(name)).await?;
+        }
         let wrapping = match wanted {
-            Some(RequestedEncryption::Customer(key)) => key.0,
-            _ => Box::pin(self.kek_for_write()).await?,
+            RequestedEncryption::Customer(key) => key.0,
+            _ => Box::pin(self.kek(&kek, Purpose::Write)).await?,
         };
-        Ok(Some(ObjectKey::new(&encryption, &wrapping)))
+        Ok(Some(match kek {
+            KekName::Deployment => ObjectKey::new(&encryption, &wrapping),
+            KekName::Named(_) => {
+                self.require_upgraded_peers()?;
+                ObjectKey::wrap_under_named_key(crate::wrapping::random(), &encryption, &wrapping)
+            }
+        }))
+    }
+
+    /// Keeps a node without the service from using its master key in place of a named key.
+    async fn require_no_named_key(&self, name: &str) -> Result<()> {
+        let (now, former_names) = (self.runtime().now(), &self.state.former_names);
+        if former_names.borrow().get(name).is_some_and(|read| now.since(*read) < ABSENCE_LASTS) {
+            return Ok(());
+        }
+        let stored = self.values().get(&KekName::Named(name.to_owned()).value()).await?;
+        if let Some(wrapped) = stored.and_then(|stored| ServiceWrapped::decode(&stored)) {
+            return Err(EncryptionError::NeedsService { service: wrapped.service }.into());
+        }
+        former_names.borrow_mut().insert(name.to_owned(), now);
+        Ok(())
+    }
+
+    /// Wraps the object key of a version that MinIO encrypted, under the named key `name` or the
+    /// deployment's. The envelope omits the name, which the version's stub has.
+    pub async fn wrap_converted(
+        &self,
+        key: [u8; KEY_BYTES],
+        name: Option<&str>,
+    ) -> Result<Envelope> {
+        let Some(name) = name else {
+            let wrapping = self.kek(&KekName::Deployment, Purpose::Write).await?;
+            return Ok(ObjectKey::wrap(key, &Encryption::Server, &wrapping).envelope);
+        };
+        KeyServiceError::check_name(name)?;
+        let wrapping = self.kek(&KekName::Named(name.to_owned()), Purpose::Write).await?;
+        let unnamed = Encryption::Master { name: String::new(), context: String::new() };
+        Ok(ObjectKey::wrap_under_named_key(key, &unnamed, &wrapping).envelope)
     }
 
     /// The key of an object or upload that is there.
     pub(crate) async fn unwrap_key(&self, envelope: &Envelope) -> Result<ObjectKey> {
-        match (envelope.is_of_customer(), self.requested_encryption()) {
-            (true, Some(RequestedEncryption::Customer(key))) => {
-                envelope.open(&key.0).ok_or(EncryptionError::WrongKey.into())
+        self.unwrap_key_of(envelope, envelope.encryption()).await
+    }
+
+    /// As [`Self::unwrap_key`], with the name of the key from `encryption`.
+    pub(crate) async fn unwrap_key_of(
+        &self,
+        envelope: &Envelope,
+        encryption: &Encryption,
+    ) -> Result<ObjectKey> {
+        let kek = match (encryption, self.requested_encryption()) {
+            (Encryption::Customer, Some(RequestedEncryption::Customer(key))) => {
+                return envelope.open(&key.0).ok_or(EncryptionError::WrongKey.into());
             }
-            (true, _) => Err(EncryptionError::KeyLacks.into()),
-            (false, _) => {
-                let wrapping = Box::pin(self.kek_for_read()).await?;
-                envelope.open(&wrapping).ok_or(EncryptionError::Altered.into())
+            (Encryption::Customer, _) => return Err(EncryptionError::KeyLacks.into()),
+            (Encryption::Master { name, .. }, _) if envelope.has_named_key() => {
+                KekName::Named(name.clone())
             }
-        }
+            _ => KekName::Deployment,
+        };
+        let wrapping = Box::pin(self.kek(&kek, Purpose::Read)).await?;
+        envelope.open(&wrapping).ok_or(EncryptionError::Altered.into())
     }
 }

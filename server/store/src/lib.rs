@@ -71,7 +71,7 @@ pub use event_queue::{EventBatch, EventQueue, EventScan};
 pub use format::metadata::HOLD_OFF;
 pub use format::restriction::{Edit, Restriction};
 pub use handle::Handle;
-pub use keyring::Keyring;
+pub use keyring::{KeyTest, Keyring, service as key_service};
 pub use last_error::LastError;
 pub use list::Lister;
 pub use membership::SetMembership;

@@ -8,6 +8,8 @@ mod cluster;
 mod format;
 mod generated;
 mod images;
+mod kes;
+mod kes_server;
 mod refusals;
 mod repaired;
 mod steps;

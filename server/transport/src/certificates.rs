@@ -6,6 +6,7 @@
 //! error and keeps the previous certificates.
 
 mod ca_flag;
+mod client;
 mod pair;
 
 use std::borrow::Cow;
@@ -22,8 +23,12 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, ServerConfig,
+    SignatureScheme, WantsVerifier,
+};
 
+pub use client::ClientCertificate;
 use pair::Pair;
 
 /// The ALPN protocol name of peer connections.
@@ -142,19 +147,41 @@ impl Certificates {
 pub struct TrustRoots {
     /// That of the certificates.
     directory: Option<PathBuf>,
+    /// A file or directory with more CAs, for one service.
+    further: Option<PathBuf>,
+    client: Option<ClientCertificate>,
 }
 
 impl TrustRoots {
     pub fn of(directory: &Path) -> Self {
-        Self { directory: Some(directory.to_owned()) }
+        Self { directory: Some(directory.to_owned()), ..Self::default() }
+    }
+
+    /// Also trusts the certificates in this file or directory.
+    pub fn with_ca(self, path: &Path) -> Result<Self, CertificateLoadError> {
+        let remedy = "name a readable file, or a directory of files, with CA certificates in PEM";
+        let error =
+            |cause: &dyn fmt::Display| CertificateLoadError::new(path, cause).with_remedy(remedy);
+        let mut count = 0;
+        for file in files_at(path) {
+            let pem = read_pem(&file).map_err(|error| error.with_remedy(remedy))?;
+            count += CertificateDer::pem_slice_iter(&pem).count();
+        }
+        let this = Self { further: Some(path.to_owned()), ..self };
+        if count == 0 { Err(error(&"it holds no certificate in PEM")) } else { Ok(this) }
+    }
+
+    /// Authenticates with this certificate to servers that ask for one.
+    pub fn with_client(self, client: ClientCertificate) -> Self {
+        Self { client: Some(client), ..self }
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        let Some(directory) = &self.directory else { return Vec::new() };
-        let entries = fs::read_dir(directory.join(AUTHORITIES)).into_iter().flatten();
-        let files = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let mut found: Vec<PathBuf> = files.filter(|path| path.is_file()).collect();
-        found.extend(Some(directory.join(CERTIFICATE)).filter(|path| path.is_file()));
+        let mut found = self.further.as_deref().map(files_at).unwrap_or_default();
+        if let Some(directory) = &self.directory {
+            let own = [directory.join(AUTHORITIES), directory.join(CERTIFICATE)];
+            found.extend(own.iter().flat_map(|path| files_at(path)).filter(|file| file.is_file()));
+        }
         found.sort_unstable();
         found
     }
@@ -186,25 +213,46 @@ impl TrustRoots {
         let versions = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?;
-        let mut config = versions
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
+        let mut config = self.finish(versions, Arc::new(verifier));
         config.alpn_protocols = vec![protocol.to_vec()];
         Ok(Arc::new(config))
     }
+
+    /// For protocols without ALPN. If the operator `skips_verification`, an on-path attacker can
+    /// read and alter the traffic.
+    pub fn client_config(
+        &self,
+        skips_verification: bool,
+    ) -> Result<ClientConfig, CertificateLoadError> {
+        if !skips_verification {
+            let mut config = Arc::unwrap_or_clone(self.load(b"")?);
+            config.alpn_protocols.clear();
+            return Ok(config);
+        }
+        let provider = Arc::new(provider());
+        let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has cipher suites for the default versions");
+        Ok(self.finish(versions, Arc::new(AcceptAnyCertificate(provider))))
+    }
+
+    fn finish(
+        &self,
+        versions: ConfigBuilder<ClientConfig, WantsVerifier>,
+        verifier: Arc<dyn ServerCertVerifier>,
+    ) -> ClientConfig {
+        let builder = versions.dangerous().with_custom_certificate_verifier(verifier);
+        match &self.client {
+            Some(client) => builder.with_client_cert_resolver(Arc::new(client.clone())),
+            None => builder.with_no_client_auth(),
+        }
+    }
 }
 
-/// A configuration that skips certificate verification, if the operator asks for it. An on-path
-/// attacker can read and alter the traffic.
-pub fn insecure_client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(provider());
-    let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()?;
-    let verifier = Arc::new(AcceptAnyCertificate(provider));
-    Ok(Arc::new(
-        versions.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth(),
-    ))
+/// The files in a directory, or else the path itself.
+fn files_at(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };
+    entries.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| path.is_file()).collect()
 }
 
 /// Accepts any certificate, even one that webpki cannot parse or whose key is too short for it. The

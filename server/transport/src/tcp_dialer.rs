@@ -14,7 +14,7 @@ use futures_util::future::LocalBoxFuture;
 use hyper::rt::{Read, ReadBuf, Write};
 use rustls::ClientConfig;
 
-use crate::certificates::{TrustRoots, insecure_client_config};
+use crate::certificates::TrustRoots;
 use crate::http_transport::connect;
 use crate::outbound::{Destination, Dialer, RawConnection};
 use crate::resolver::Resolver;
@@ -48,14 +48,8 @@ struct Plain {
 
 impl Plain {
     fn trust(&self) -> io::Result<Arc<ClientConfig>> {
-        if self.to.trusts_anybody {
-            return insecure_client_config().map_err(io::Error::other);
-        }
-        let trust = self.authorities.load(b"").map_err(io::Error::other)?;
-        // Directories know nothing of ALPN.
-        let mut trust = ClientConfig::clone(&trust);
-        trust.alpn_protocols.clear();
-        Ok(Arc::new(trust))
+        let trust = self.authorities.client_config(self.to.trusts_anybody);
+        trust.map(Arc::new).map_err(io::Error::other)
     }
 }
 

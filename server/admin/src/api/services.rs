@@ -34,8 +34,11 @@ impl AdminApi {
             "logger": statuses("logger_webhook", |name| name),
             "audit": statuses("audit_webhook", |name| name),
         });
-        if self.identities.master_key().is_some() {
-            services["kmsStatus"] = json!([{ "status": "online", "endpoint": "127.0.0.1" }]);
+        let key_service = self.store.keyring().service();
+        if self.identities.master_key().is_some() || key_service.is_some() {
+            let endpoints = crate::calls::kms::endpoints(key_service.as_deref()).await.into_iter();
+            let status = |(endpoint, status)| json!({ "status": status, "endpoint": endpoint });
+            services["kmsStatus"] = endpoints.map(status).collect();
         }
         if self.events.targets.is_active() {
             services["notifications"] =

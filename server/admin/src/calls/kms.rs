@@ -1,12 +1,18 @@
-//! The KMS admin calls. There is at most one master key, the operator's `MINIO_KMS_SECRET_KEY`,
-//! which also protects users' secrets; no other can be created. Responses and their texts match
-//! those of MinIO with a static key, which operators know.
+//! The KMS admin calls, for the keys of a key service and for the operator's `MINIO_KMS_SECRET_KEY`.
+//! Without a service, responses and their texts match those of MinIO with a static key.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{self, Identities};
 use basalt_iam::policy::Action;
+use basalt_store::Keyring;
+use basalt_store::key_service::{
+    KeyService, KeyServiceCounters, KeyServiceError, KeyServiceErrorKind, LATENCY_BOUNDS_MS,
+};
 use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::Reason;
+use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::{Value, json};
 
 use super::iam::Error;
@@ -48,9 +54,6 @@ const OLDER_CALLS: [KmsRoute; 3] = [
     ("POST", "kms/key/create", KmsOperation::CreateKey, Action::KmsCreateKey),
 ];
 
-/// Milliseconds below which requests to a master key are counted together.
-const SLOWER_THAN_MS: [u64; 10] = [10, 50, 100, 250, 500, 1000, 1500, 3000, 5000, 10_000];
-
 impl Call {
     pub(crate) fn of(method: &str, path: &str) -> Option<Self> {
         Self::among(&CALLS, method, path)
@@ -68,57 +71,124 @@ impl Call {
     /// Runs the call and returns its JSON response.
     pub async fn run(
         self,
-        identities: &Identities,
+        (identities, keyring): (&Identities, &Keyring),
         asking: &AdminCaller<'_>,
         parameters: &Parameters,
     ) -> Result<String, Error> {
         asking.check(&[self.action])?;
-        let key = identities.master_key().ok_or(Reason::MasterKeyMissing)?;
+        let (master_key, service) = (identities.master_key(), keyring.service());
+        let service = service.as_deref();
+        let default =
+            master_key.or(service.map(|it| it.default_key())).ok_or(Reason::MasterKeyMissing)?;
         let named = parameters.one("key-id");
         let told = match self.what {
-            KmsOperation::Status => json!({
-                "name": "MinIO builtin",
-                "default-key-id": key,
-                "endpoints": { "127.0.0.1": "online" },
-            }),
-            KmsOperation::Version => json!({ "version": "v1" }),
-            KmsOperation::Apis => return Err(Reason::MasterKeyOnly.into()),
-            KmsOperation::Metrics => no_requests(),
+            KmsOperation::Status => {
+                let endpoints = endpoints(service).await.into_iter();
+                json!({
+                    "name": service.map_or("MinIO builtin", |service| service.name()),
+                    "default-key-id": default,
+                    "endpoints": Value::from_iter(endpoints),
+                })
+            }
+            KmsOperation::Version => json!({ "version": version(service).await? }),
+            KmsOperation::Apis if service.is_none() => return Err(Reason::MasterKeyOnly.into()),
+            KmsOperation::Apis => {
+                let api = |(method, path, ..): &KmsRoute| json!({ "Method": method, "Path": format!("/v1{path}") });
+                CALLS.iter().map(api).collect()
+            }
+            KmsOperation::Metrics => metrics(&keyring.service_counters()),
             KmsOperation::KeyStatus => {
-                let named = if named.is_empty() { key } else { named };
+                let named = if named.is_empty() { default } else { named };
                 asking.check_with(self.action, named)?;
-                match named == key {
-                    true => status(identities, key).await?,
-                    false => json!({
+                match service {
+                    _ if Some(named) == master_key => status(identities, named).await?,
+                    Some(service) => test_key(keyring, service, named).await?,
+                    None => json!({
                         "key-id": named,
                         "encryption-error": "key with given key ID does not exist",
                     }),
                 }
             }
             KmsOperation::ListKeys => {
+                let mut names = match service {
+                    Some(service) => service.list_keys().await.map_err(refusal)?,
+                    None => Vec::new(),
+                };
+                names.extend(master_key.map(str::to_owned));
+                names.sort_unstable();
+                names.dedup();
                 let begins = parameters.one("pattern").trim_end_matches('*');
-                let is_told = key.starts_with(begins) && asking.may_with(self.action, key);
+                names.retain(|name| name.starts_with(begins) && asking.may_with(self.action, name));
                 let never = "0001-01-01T00:00:00Z";
-                let told =
-                    is_told.then(|| json!({ "name": key, "createdAt": never, "createdBy": "" }));
-                told.into_iter().collect()
+                names
+                    .iter()
+                    .map(|name| json!({ "name": name, "createdAt": never, "createdBy": "" }))
+                    .collect()
             }
             KmsOperation::CreateKey => {
                 asking.check_with(self.action, named)?;
-                let is_there = named == key;
-                let why = if is_there { Reason::MasterKeyExists } else { Reason::MasterKeyOnly };
-                return Err(why.into());
+                if Some(named) == master_key {
+                    return Err(Reason::MasterKeyExists.into());
+                }
+                service.ok_or(Reason::MasterKeyOnly)?.create_key(named).await.map_err(refusal)?;
+                json!({})
             }
         };
         Ok(told.to_string())
     }
 }
 
-/// Nothing is asked of the key over a network: all counts are zero. Times are in nanoseconds.
-fn no_requests() -> Value {
-    let times = SLOWER_THAN_MS.map(|limit| ((limit * 1_000_000).to_string(), Value::from(0)));
-    let times: serde_json::Map<String, Value> = times.into_iter().collect();
-    json!({ "kms_req_success": 0, "kms_req_error": 0, "kms_req_failure": 0, "kms_resp_time": times })
+fn refusal(error: KeyServiceError) -> AdminError {
+    let reason = match error.kind {
+        KeyServiceErrorKind::KeyExists => return Reason::MasterKeyExists.into(),
+        KeyServiceErrorKind::NoSuchKey => Reason::InvalidArgument,
+        KeyServiceErrorKind::Refused | KeyServiceErrorKind::Mismatch => Reason::KeyServiceRefused,
+        KeyServiceErrorKind::Unavailable => Reason::KeyServiceUnanswered,
+    };
+    AdminError::because(reason, error)
+}
+
+/// Each endpoint with `online` or `offline`. MinIO shows a master key as a local endpoint.
+pub(crate) async fn endpoints(service: Option<&dyn KeyService>) -> Vec<(String, &'static str)> {
+    let Some(service) = service else { return vec![("127.0.0.1".to_owned(), "online")] };
+    let statuses = service.probe().await.into_iter();
+    statuses
+        .map(|it| (it.endpoint, if it.version.is_ok() { "online" } else { "offline" }))
+        .collect()
+}
+
+async fn version(service: Option<&dyn KeyService>) -> Result<String, AdminError> {
+    let Some(service) = service else { return Ok("v1".to_owned()) };
+    let best = service.probe().await.into_iter().map(|status| status.version).reduce(Result::or);
+    best.expect("a service has an endpoint")
+        .map_err(|reason| AdminError::because(Reason::KeyServiceUnanswered, reason))
+}
+
+/// This node's requests. Times are in nanoseconds.
+fn metrics(counters: &KeyServiceCounters) -> Value {
+    let bucket = |(bound_ms, count): (&u64, &AtomicU64)| {
+        ((bound_ms * 1_000_000).to_string(), count.load(Relaxed))
+    };
+    json!({
+        "kms_req_success": counters.succeeded.load(Relaxed),
+        "kms_req_error": counters.rejected.load(Relaxed),
+        "kms_req_failure": counters.failed.load(Relaxed),
+        "kms_resp_time": Value::from_iter(LATENCY_BOUNDS_MS.iter().zip(&counters.faster_than).map(bucket)),
+    })
+}
+
+async fn test_key(
+    keyring: &Keyring,
+    service: &dyn KeyService,
+    key: &str,
+) -> Result<Value, identity::Error> {
+    let test = Box::pin(keyring.test_key(service, key)).await?;
+    let members = [
+        ("key-id", Some(key.to_owned())),
+        ("encryption-error", test.encryption_error),
+        ("decryption-error", test.decryption_error),
+    ];
+    Ok(members.into_iter().filter_map(|(name, text)| Some((name, text?))).collect())
 }
 
 /// Whether what is sealed under the key can be opened.

@@ -1,8 +1,7 @@
-//! Replication and KMS metrics that MinIO's dashboards query. Each node reports the erasure sets
+//! Replication metrics that MinIO's dashboards query. Each node reports the erasure sets
 //! for which it sends.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use basalt_s3::stats::replication::{TargetMetrics, TargetStatistics};
 use basalt_s3::stats::{Amount, Counts};
@@ -171,21 +170,5 @@ pub(super) fn replication_of_buckets(server: &str, counts: &Counts, text: &mut T
         for (kind, (figure, help, read)) in AMOUNTS {
             emit(&format!("{figure}_{unit}"), help, kind, &|target| value(&read(target)));
         }
-    }
-}
-
-/// Writes the KMS metrics of a node that has had a master key for `held`.
-pub(super) fn master_key(server: &str, held: Duration, text: &mut Text) {
-    text.single("minio_cluster_kms_online", "1 if the node has a master key.", "gauge", server, 1);
-    text.single(
-        "minio_cluster_kms_uptime",
-        "Seconds since the master key was loaded.",
-        "gauge",
-        server,
-        held.as_secs(),
-    );
-    for outcome in ["success", "error", "failure"] {
-        let name = format!("minio_cluster_kms_request_{outcome}");
-        text.single(&name, "Always 0: the master key is held in memory.", "counter", server, 0);
     }
 }

@@ -90,7 +90,8 @@ impl Context<'_> {
             }
             Document::Tagging => settings.add_tags(document)?,
             Document::Encryption => {
-                settings.add_encryption(document, self.setup.master_key.as_deref())?
+                let keys = (self.setup.master_key.as_deref(), self.setup.has_key_service);
+                settings.add_encryption(document, keys)?
             }
             Document::Lifecycle => {
                 settings.add_lifecycle(document, &|tier| self.tiers.contains_key(tier))?

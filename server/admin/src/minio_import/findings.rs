@@ -122,14 +122,18 @@ impl Findings {
         item: impl Display,
         read: basalt_minio::Result<T>,
     ) -> Result<Option<T>, Error> {
-        use basalt_minio::Error::{Damaged, Key, Unavailable, Unsupported};
+        use basalt_minio::Error::{Damaged, Key, KeyService, Unavailable, Unsupported};
         match read {
             Ok(value) => return Ok(Some(value)),
-            Err(Unavailable(reason)) => {
+            Err(Unavailable(reason) | KeyService(reason)) => {
                 return Err(Error::Unavailable(format!("cannot read MinIO's {item}: {reason}")));
             }
             Err(Key(reason)) => {
-                self.refuse(item, reason, "use MinIO's root credentials and MINIO_KMS_SECRET_KEY");
+                self.refuse(
+                    item,
+                    reason,
+                    "use MinIO's root credentials and MINIO_KMS_SECRET_KEY, or its KES variables",
+                );
             }
             Err(Damaged(reason)) => self.refuse(item, reason, "heal it or set it again in MinIO"),
             Err(Unsupported(reason)) => self.unsupported(item, reason),

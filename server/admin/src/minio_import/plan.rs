@@ -156,7 +156,8 @@ impl Source<'_> {
     ) -> basalt_minio::Result<Option<T>> {
         let Some(stored) = system::read(self.minio, name).await? else { return Ok(None) };
         let is_slow = encryption::needs_key_derivation(&stored);
-        let (keys, name) = (self.minio.keys().clone(), name.to_owned());
+        let (keys, name) =
+            (encryption::keys_for(self.minio, name, &stored).await?, name.to_owned());
         let decrypt = move || encryption::decrypt(&keys, &name, &stored);
         let no_thread =
             |error| basalt_minio::Error::Unavailable(format!("cannot start a thread: {error}"));
@@ -260,7 +261,10 @@ impl Source<'_> {
             let add = |json: Vec<u8>| documents.add_session(name, &json, self.minio.keys());
             match read.and_then(|json| json.map_or(Ok(()), add)) {
                 Ok(()) => {}
-                Err(basalt_minio::Error::Unavailable(reason)) => {
+                Err(
+                    basalt_minio::Error::Unavailable(reason)
+                    | basalt_minio::Error::KeyService(reason),
+                ) => {
                     return Err(Error::Unavailable(format!(
                         "cannot read MinIO's {name}: {reason}"
                     )));

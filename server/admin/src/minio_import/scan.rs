@@ -197,6 +197,9 @@ impl Scanner<'_> {
             self.problem(Finding { remedy, ..Finding::new(&path, reason) });
         }
         self.found.borrow_mut().counts.stale_keys += u64::from(object.has_stale_files);
+        if let Err(error) = self.minio.unlock(&object.versions).await {
+            return self.problem(Finding::new(path, error));
+        }
         for version in &object.versions {
             if let Err(reason) = self.check(version) {
                 let remedy = "delete this version, and restore it from a backup if you need it";

@@ -84,6 +84,8 @@ fn report_subsystem(source: &EffectiveSection, findings: &mut Findings) {
     let (name, variable) = (source.name(), source.enabling_variable());
     let item = with_origin(&format!("setting {name}"), variable);
     let reason = match source.subsystem() {
+        // Basalt reads the same variables, but no stored setting of KES.
+        "kms_kes" if variable.is_some() => return,
         "etcd" | "kms_kes" | "kms_vault" | "policy_opa" | "policy_plugin" => {
             return findings.unsupported(item, NEEDS_SERVICE);
         }

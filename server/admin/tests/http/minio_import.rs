@@ -127,6 +127,7 @@ fn setup() -> Setup {
         root_user: ACCESS.to_owned(),
         file_users: vec!["alice".to_owned()],
         master_key: None,
+        has_key_service: false,
         base_config,
         accepted: Accepted::default(),
         pool_arguments: vec!["/data".to_owned()],

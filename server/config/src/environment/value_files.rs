@@ -15,7 +15,7 @@ use crate::error::CommandError;
 pub(super) const SECRETS_DIRECTORY: &str = "/run/secrets";
 
 /// The variables that have a `_FILE` form, in order of precedence.
-pub const WITH_FILE: [&str; 13] = [
+pub const WITH_FILE: [&str; 14] = [
     "ROOT_USER",
     "ROOT_PASSWORD",
     "KMS_SECRET_KEY",
@@ -29,10 +29,18 @@ pub const WITH_FILE: [&str; 13] = [
     "DISTRIBUTED_MODE_ENABLED",
     "SCHEME",
     "SERVER_URL",
+    "KMS_VAULT_APPROLE_SECRET",
 ];
 
 /// An unusable file for one of these stops the start. For the others it causes a warning.
-const REQUIRED: [&str; 5] = ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY", "BROWSER", "SCHEME"];
+const REQUIRED: [&str; 6] = [
+    "ROOT_USER",
+    "ROOT_PASSWORD",
+    "KMS_SECRET_KEY",
+    "KMS_VAULT_APPROLE_SECRET",
+    "BROWSER",
+    "SCHEME",
+];
 
 const SECRETS: [&str; 5] =
     ["ROOT_USER", "ROOT_PASSWORD", "KMS_SECRET_KEY", "ACCESS_KEY", "SECRET_KEY"];

@@ -34,10 +34,10 @@ impl Rule {
 
 pub const RULES: &[Rule] = &[
     stops(
-        &["KMS_KES_ENDPOINT", "KMS_SERVER", "KMS_VAULT_ENDPOINT", "SSE_VAULT_ENDPOINT"],
+        &["KMS_SERVER", "SSE_VAULT_ENDPOINT"],
         Set,
-        "Basalt cannot use an external key service",
-        "remove the service's variables, and set a master key in MINIO_KMS_SECRET_KEY. Objects \
+        "Basalt cannot use this key service",
+        "remove the service's variables, and use MINIO_KMS_SECRET_KEY, KES or Vault instead. Objects \
          that are encrypted under the service's keys must be copied",
     ),
     stops(
@@ -149,7 +149,6 @@ pub const RULES: &[Rule] = &[
             "IDENTITY_TLS_…",
             "KMS_API_KEY",
             "KMS_ENCLAVE",
-            "KMS_KES_…",
             "KMS_REPLICATE_KEYID",
             "KMS_SSE_KEY",
             "POLICY_OPA_…",
@@ -188,6 +187,7 @@ pub const RULES: &[Rule] = &[
     ignored(&["API_OBJECT_MAX_VERSIONS"], "the number of versions is not limited"),
     ignored(&["API_SECURE_CIPHERS"], "Basalt offers only secure ciphers"),
     ignored(&["CERT_PASSWD"], "private.key must not be encrypted"),
+    ignored(&["KMS_KES_KEY_PASSWORD"], "the key for KES must not be encrypted"),
     ignored(&["CROSSDOMAIN_XML"], "crossdomain.xml is not served"),
     ignored(&["DNS_WEBHOOK_ENDPOINT", "PUBLIC_IPS"], "buckets get no DNS records"),
     ignored(&["NTP_SERVER"], "object lock uses the system's clock"),

@@ -31,7 +31,6 @@ fn every_pattern_matches_a_variable_that_is_not_implemented() {
 #[test]
 fn variables_that_security_depends_on_stop_the_start() {
     for variables in [
-        "MINIO_KMS_KES_ENDPOINT=https://kes",
         "BASALT_KMS_SERVER=https://kms",
         "MINIO_POLICY_PLUGIN_URL=http://opa",
         "MINIO_IAM_OPA_URL=http://opa",
@@ -69,7 +68,7 @@ fn values_that_ask_for_nothing_are_named_in_a_warning() {
         "MINIO_POLICY_PLUGIN_ENABLE_HTTP2=off MINIO_POLICY_PLUGIN_URL= MINIO_KMS_KES_ENDPOINT=",
         "MINIO_IDENTITY_PLUGIN_URL=http://plugin",
         "MINIO_IDENTITY_TLS_ENABLE=on",
-        "MINIO_KMS_KES_KEY_NAME=a MINIO_KMS_API_KEY=a MINIO_KMS_ENCLAVE=a MINIO_KMS_SSE_KEY=a",
+        "MINIO_KMS_KES_KEY_PASSWORD=a MINIO_KMS_API_KEY=a MINIO_KMS_ENCLAVE=a MINIO_KMS_SSE_KEY=a",
         "MINIO_KMS_MASTER_KEY=old MINIO_KMS_SECRET_KEY=new",
         "MINIO_SSE_AUTO_ENCRYPTION=off",
         "MINIO_AUDIT_WEBHOOK_CLIENT_CERT_a=a.crt MINIO_AUDIT_WEBHOOK_ENDPOINT=https://audit",

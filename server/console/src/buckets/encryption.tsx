@@ -52,14 +52,14 @@ function EncryptionFields(before: buckets.Encryption) {
           label="Key"
           name="key"
           defaultValue={before.keyId}
-          hint="The name of the server's master key. Empty for the current one."
+          hint="The name of the master key, or of a key in Vault or KES. Empty for the default."
         />
       )}
       <Check label="Block SSE-C uploads" name="block" initial={before.blocked === "SSE-C"} />
       <p class="muted">Existing objects do not change.</p>
       {algorithm && (
         <p class="note warn">
-          Keep a copy of the server's master key. Encrypted objects cannot be recovered without it.
+          Keep a backup of the key. Encrypted objects cannot be recovered without it.
         </p>
       )}
     </>

@@ -186,7 +186,7 @@ export function EncryptionForm(of: Of) {
         ]}
       />
       <p class="muted">
-        SSE-S3 and SSE-KMS use the server's master key. For your own key (SSE-C), use{" "}
+        SSE-S3 and SSE-KMS use the server's default key. For your own key (SSE-C), use{" "}
         <code>mc cp --enc-c</code>.
       </p>
     </CopyDialog>

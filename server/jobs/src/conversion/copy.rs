@@ -7,7 +7,7 @@ use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, OperationId, VersionId};
 use basalt_minio::Version;
 use basalt_store::api::{Condition, Source};
-use basalt_store::encryption::envelope::{Encryption, ObjectKey};
+use basalt_store::encryption::envelope::Encryption;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::manifest;
 use basalt_store::format::metadata::encode_checksums_and_parts;
@@ -114,14 +114,19 @@ impl<'a> VersionCopy<'a> {
         if records::is_plain(self.version) {
             return Ok(None);
         }
-        let mut object_key = None;
+        let (stub, mut object_key) = (records::stub_of(&self.of.bucket.name, self.version), None);
         if let Some(key) = self.version.object_key(self.of.deployment.keys())? {
-            let wrapping = Box::pin(self.of.converter.store.keyring().kek_for_write()).await?;
-            object_key = Some(ObjectKey::wrap(key, &Encryption::Server, &wrapping).envelope);
+            let name = match &stub.encryption {
+                Some(Encryption::Master { name, .. }) => Some(name.as_str()),
+                _ => None,
+            };
+            let name = name.filter(|_| self.version.needs_kes(self.of.deployment.keys()));
+            let keyring = self.of.converter.store.keyring();
+            object_key = Some(Box::pin(keyring.wrap_converted(key, name)).await?);
         }
         let descriptor_bytes = self.pieces[0].descriptor.len() as u64;
         let converted = Some(ConvertedData { descriptor_bytes, object_key });
-        Ok(Some(MinioStub { converted, ..records::stub_of(&self.of.bucket.name, self.version) }))
+        Ok(Some(MinioStub { converted, ..stub }))
     }
 
     /// Puts the payloads and the part table into the record, or into a manifest.

@@ -125,6 +125,7 @@ impl Converter {
         }
         let (at, minio) = ((source.name.as_str(), &key[..]), self.store.minio());
         let deployment = minio.deployment()?;
+        deployment.unlock(&found.versions).await?;
 
         let has_deleted_versions = match &source.now {
             Some(bucket) => {

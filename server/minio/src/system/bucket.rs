@@ -74,7 +74,10 @@ impl BucketMetadata {
     pub async fn read(minio: &Deployment, bucket: &str) -> Result<Self> {
         let read = async |file: &str| super::read(minio, &format!("buckets/{bucket}/{file}")).await;
         if let Some(bytes) = read(".metadata.bin").await? {
-            return Self::decode(&bytes, bucket, minio.keys());
+            let root = versioned_map(&bytes, 1)?;
+            let envelope = root.member(TARGETS_ENCRYPTION).bytes().and_then(|it| envelope(it).ok());
+            let sealed = envelope.map(|envelope| envelope.data_key(targets_context(bucket)));
+            return Self::decode(&bytes, bucket, &minio.keys_for(sealed).await?);
         }
         let mut metadata = Self::default();
         for (kind, _, file) in DOCUMENTS {
@@ -145,16 +148,21 @@ fn targets(
     Ok(list.and_then(|list| list.targets).into_iter().flatten().map(by_arn).collect())
 }
 
-fn decrypt_targets(stored: &[u8], encryption: &[u8], bucket: &str, keys: &Keys) -> Result<Vec<u8>> {
+fn envelope(encryption: &[u8]) -> Result<Envelope> {
     let mut attributes = Attributes::default();
     for (name, value) in json::<BTreeMap<String, String>>(encryption)? {
         attributes.insert(&name, value.as_bytes());
     }
-    let envelope = Envelope::parse(&attributes)?
-        .ok_or_else(|| damaged("the replication targets have no sealed key"))?;
-    let context =
-        Context::from([bucket, "bucket-targets.json"].map(|name| (name.into(), name.into())));
-    let key = envelope.open(keys, bucket.as_bytes(), context)?;
+    Envelope::parse(&attributes)?
+        .ok_or_else(|| damaged("the replication targets have no sealed key"))
+}
+
+fn targets_context(bucket: &str) -> Context {
+    Context::from([bucket, "bucket-targets.json"].map(|name| (name.into(), name.into())))
+}
+
+fn decrypt_targets(stored: &[u8], encryption: &[u8], bucket: &str, keys: &Keys) -> Result<Vec<u8>> {
+    let key = envelope(encryption)?.open(keys, bucket.as_bytes(), targets_context(bucket))?;
     dare::decrypt(&key, stored)
         .ok_or_else(|| damaged("the replication targets failed authentication"))
 }

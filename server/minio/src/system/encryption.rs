@@ -6,9 +6,9 @@ use basalt_wire::admin::encryption::{decrypt_admin_body, decrypt_fragments};
 use serde::Deserialize;
 
 use crate::error::damaged;
-use crate::keys::Context;
+use crate::keys::{Context, SealedDataKey};
 use crate::text::from_base64;
-use crate::{Error, Keys, Result, SYSTEM_BUCKET};
+use crate::{Deployment, Error, Keys, Result, SYSTEM_BUCKET};
 
 #[derive(Deserialize)]
 struct KmsHeader {
@@ -29,6 +29,19 @@ pub fn needs_key_derivation(stored: &[u8]) -> bool {
     split_header(stored).is_none() && str::from_utf8(stored).is_err()
 }
 
+fn data_key(header: &KmsHeader, name: &str) -> Option<SealedDataKey> {
+    // Some releases bound the key to the name alone.
+    let paths = [format!("{SYSTEM_BUCKET}/{name}"), name.to_owned()];
+    let contexts = paths.map(|path| Context::from([(SYSTEM_BUCKET.to_owned(), path)])).into();
+    let ciphertext = from_base64(&header.kmskey)?;
+    Some(SealedDataKey { key_id: header.keyid.clone(), ciphertext, contexts })
+}
+
+/// The keys with which to [`decrypt`] this document.
+pub async fn keys_for(minio: &Deployment, name: &str, stored: &[u8]) -> Result<Keys> {
+    minio.keys_for(split_header(stored).and_then(|(header, _)| data_key(&header, name))).await
+}
+
 /// `name` is the document's key in `.minio.sys`.
 pub fn decrypt(keys: &Keys, name: &str, stored: &[u8]) -> Result<Vec<u8>> {
     if needs_key_derivation(stored) {
@@ -43,18 +56,10 @@ pub fn decrypt(keys: &Keys, name: &str, stored: &[u8]) -> Result<Vec<u8>> {
         other => return Err(Error::Unsupported(format!("the cipher `{other}` is unknown"))),
     };
     let nonce = from_base64(&header.nonce).and_then(|nonce| nonce.try_into().ok());
-    let (sealed, nonce) = from_base64(&header.kmskey)
+    let (sealed, nonce) = data_key(&header, name)
         .zip(nonce)
         .ok_or_else(|| damaged("the encryption header is malformed"))?;
-    let open = |path| {
-        keys.open_data_key(
-            &header.keyid,
-            &sealed,
-            &Context::from([(SYSTEM_BUCKET.to_owned(), path)]),
-        )
-    };
-    // Some releases bound the key to the name alone.
-    let key = open(format!("{SYSTEM_BUCKET}/{name}")).or_else(|_| open(name.to_owned()))?;
+    let key = keys.open_data_key(&sealed)?;
     decrypt_fragments(algorithm, &key, nonce, fragments.to_vec())
         .map_err(|_| damaged("the encrypted content failed authentication"))
 }

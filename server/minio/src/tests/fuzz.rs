@@ -216,7 +216,11 @@ fn minio_data_keys() {
     let json = |aead| format!(r#"{{"aead":"{aead}","bytes":"{text}","iv":"","nonce":""}}"#).into();
     let seeds = [from_base64(text).unwrap(), json("AES"), json("ChaCha20Poly1305")];
     let context = Context::from([(BUCKET.into(), format!("{BUCKET}/{KEY}"))]);
-    let open = |sealed: &[u8]| fixture.deployment.keys().open_data_key("", sealed, &context).ok();
+    let open = |sealed: &[u8]| {
+        let (ciphertext, contexts) = (sealed.to_vec(), vec![context.clone()]);
+        let sealed = crate::keys::SealedDataKey { key_id: String::new(), ciphertext, contexts };
+        fixture.deployment.keys().open_data_key(&sealed).ok()
+    };
     let key = open(&seeds[0]).unwrap();
     mutate("minio_data_keys", &seeds, |bytes| assert!(open(&bytes).is_none_or(|it| it == key)));
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use basalt_engine::record::ObjectLockState;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::{Action, ConditionValues, Name};
+use basalt_store::encryption::KEY_ARN;
 use basalt_store::{
     Deletion, Encryption, Envelope, Error, StorageClass, Tags, VersionName, Versioning,
 };
@@ -21,7 +22,7 @@ use super::decision::{Requester, is_absence};
 use super::permissions::{DELETE, RequiredPermission, write_permissions};
 use crate::error::S3Error;
 use crate::protocol::attributes::storage_class_name;
-use crate::protocol::encryption::{AES, KEY_ARN, KMS};
+use crate::protocol::encryption::{AES, KMS};
 use crate::protocol::lock::RequestedLock;
 use crate::protocol::multipart::upload_id;
 use crate::protocol::operation::Operation;

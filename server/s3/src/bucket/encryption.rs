@@ -1,12 +1,12 @@
 //! Handles requests for a bucket's default encryption.
 
-use basalt_store::{Bucket, DefaultEncryption};
+use basalt_store::Bucket;
 use http::StatusCode;
 
 use super::BucketApi;
 use crate::auth::decision::Authorized;
 use crate::error::{Code, S3Error};
-use crate::protocol::encryption::{name_in, parse, write};
+use crate::protocol::encryption::{parse, write};
 use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
 
@@ -33,7 +33,7 @@ impl BucketApi {
     /// Replaces the default encryption and the blocked types.
     pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), S3Error> {
         let (default, blocks) = parse(document)?;
-        self.set_default(bucket, default).await?;
+        self.store.buckets().set_encryption(bucket, default).await?;
         Ok(self.store.buckets().block_customer_keys(bucket, blocks).await?)
     }
 
@@ -43,17 +43,7 @@ impl BucketApi {
         bucket: &str,
         document: &[u8],
     ) -> Result<(), S3Error> {
-        self.set_default(bucket, parse(document)?.0).await
-    }
-
-    async fn set_default(
-        &self,
-        bucket: &str,
-        default: Option<DefaultEncryption>,
-    ) -> Result<(), S3Error> {
-        let named = default.as_ref().and_then(|default| default.master_key.clone());
-        let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
-        Ok(self.store.buckets().set_encryption(bucket, default, named).await?)
+        Ok(self.store.buckets().import_encryption(bucket, parse(document)?.0).await?)
     }
 
     pub(crate) async fn delete_encryption(
@@ -61,7 +51,7 @@ impl BucketApi {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
-        self.store.buckets().set_encryption(request.bucket(), None, None).await?;
+        self.store.buckets().set_encryption(request.bucket(), None).await?;
         self.store.buckets().block_customer_keys(request.bucket(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }

@@ -3,6 +3,7 @@
 
 use basalt_engine::seam::Random;
 use basalt_iam::policy::without_empty_lists;
+use basalt_store::encryption::key_name_in;
 use basalt_store::rules::lifecycle::{self, Presentation};
 use basalt_store::rules::replication;
 use basalt_store::{
@@ -88,15 +89,16 @@ impl ImportedBucket {
         Ok(())
     }
 
-    /// `master_key` is the name of the server's master key.
+    /// `master_key` is the name of the server's master key. A key service may have any key.
     pub fn add_encryption(
         &mut self,
         document: &[u8],
-        master_key: Option<&str>,
+        (master_key, has_service): (Option<&str>, bool),
     ) -> Result<(), S3Error> {
         let Some(default) = encryption::parse(document)?.0 else { return Ok(()) };
-        let present = master_key.ok_or(Error::from(EncryptionError::NoMasterKey))?;
-        let named = encryption::name_in(default.master_key.as_deref().unwrap_or_default());
+        let named = key_name_in(default.master_key.as_deref().unwrap_or_default());
+        let present = if has_service { Some(named) } else { master_key };
+        let present = present.ok_or(Error::from(EncryptionError::NoMasterKey))?;
         if !named.is_empty() && named != present {
             let (named, present) = (named.to_owned(), present.to_owned());
             return Err(Error::from(EncryptionError::OtherMasterKey { named, present }).into());
@@ -161,7 +163,7 @@ impl ImportedBucket {
                 .import_from_minio(name, created_ms, self.versioning, exclusions, self.lock)
                 .await?;
             if self.encryption.is_some() {
-                buckets.set_encryption(name, self.encryption.clone(), None).await?;
+                buckets.import_encryption(name, self.encryption.clone()).await?;
             }
             for (setting, stored) in &self.settings {
                 buckets.set_setting(name, setting, Some(stored.clone())).await?;

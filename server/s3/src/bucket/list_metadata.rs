@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_store::encryption::KEY_ARN;
 use basalt_store::{Encryption, ListedObject, Metadata, StorageClass, Tags};
 use basalt_wire::date;
 use basalt_wire::percent::encode_into;
@@ -12,7 +13,7 @@ use basalt_wire::xml::Writer;
 use super::BucketApi;
 use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};
 use crate::protocol::attributes::{MINIO_USER_PREFIX, storage_class_name};
-use crate::protocol::encryption::{AES, ALGORITHM, CONTEXT, CUSTOMER, KEY_ARN, KEY_ID, KMS};
+use crate::protocol::encryption::{AES, ALGORITHM, CONTEXT, CUSTOMER, KEY_ID, KMS};
 use crate::protocol::lock;
 use crate::protocol::request::Request;
 

@@ -1,6 +1,7 @@
 //! Parses and writes server-side encryption headers and a bucket's encryption configuration.
 //! An SSE-C key never appears in a response.
 
+use basalt_store::encryption::{KEY_ARN, key_name_in};
 use basalt_store::{DefaultEncryption, Encryption, Envelope, RequestedEncryption};
 use basalt_wire::xml::Writer;
 use base64::Engine;
@@ -31,8 +32,6 @@ pub const CUSTOMER_OF_SOURCE: [&str; 3] = [
 
 pub const AES: &str = "AES256";
 pub const KMS: &str = "aws:kms";
-/// The prefix of a master key's name: optional in requests, always present in responses.
-pub(crate) const KEY_ARN: &str = "arn:aws:kms:";
 /// In base64; it rests in the object's envelope.
 const CONTEXT_BYTES_MAX: usize = 512;
 pub const ROOT: &str = "ServerSideEncryptionConfiguration";
@@ -72,7 +71,7 @@ pub(crate) fn of_server(headers: &HeaderMap) -> Result<Option<RequestedEncryptio
         (Some(AES), None, None) => Ok(Some(RequestedEncryption::Server)),
         (Some(KMS), named, context) => {
             let name =
-                named.filter(|named| !named.is_empty()).map(|named| name_in(named).to_owned());
+                named.filter(|named| !named.is_empty()).map(|named| key_name_in(named).to_owned());
             let context = context.map(checked_context).transpose()?.unwrap_or_default();
             Ok(Some(RequestedEncryption::Master { name, context }))
         }
@@ -91,10 +90,6 @@ pub(crate) fn of_server(headers: &HeaderMap) -> Result<Option<RequestedEncryptio
 
 fn is_flag(text: &str) -> bool {
     text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false")
-}
-
-pub(crate) fn name_in(named: &str) -> &str {
-    named.strip_prefix(KEY_ARN).unwrap_or(named)
 }
 
 fn checked_context(text: &str) -> Result<String, S3Error> {

@@ -11,6 +11,7 @@ mod drive_requests;
 mod encryption;
 mod etags;
 mod events;
+mod key_services;
 mod leading_slash;
 mod lifecycle;
 mod lock;

@@ -235,7 +235,7 @@ impl SiteGroup<'_> {
         if must_set(ENCRYPTION).await? {
             match wanted.get(ENCRYPTION) {
                 Some(document) => api.set_shared_encryption(name, document.as_bytes()).await?,
-                None => buckets.set_encryption(name, None, None).await?,
+                None => buckets.set_encryption(name, None).await?,
             }
         }
         Ok(())

@@ -123,7 +123,7 @@ async fn check(
 ) -> Result<Option<Survey>, Obstacle> {
     let Some(survey) = survey(config, router).await? else { return Ok(None) };
     systemd::notify_status("taking over MinIO's drives");
-    let (minio, runtime) = (preview(config, router, &survey), runtime.clone().into());
+    let (minio, runtime) = (preview(runtime, config, router, &survey), runtime.clone().into());
     let setup = config.minio.for_import(&config.settings.base_config);
     match minio_import::preflight(&runtime, &minio, &setup).await {
         Ok(_) => Ok(Some(survey)),
@@ -160,8 +160,13 @@ pub(crate) async fn survey(
 }
 
 /// Reads drives that are not taken over yet.
-pub(crate) fn preview(config: &NodeConfig, router: &Rc<Router>, survey: &Survey) -> Deployment {
+pub(crate) fn preview(
+    runtime: &CoreRuntime,
+    config: &NodeConfig,
+    router: &Rc<Router>,
+    survey: &Survey,
+) -> Deployment {
     let drives =
         MinioDrives::preview(Rc::clone(router), survey.minio.clone(), survey.blank.clone());
-    Deployment::new(survey.minio.layout.clone(), drives, config.minio.keys())
+    config.minio.deployment(runtime, survey.minio.layout.clone(), drives)
 }

@@ -5,7 +5,7 @@ use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::DAY_MS;
-use crate::encryption::RequestedEncryption;
+use crate::encryption::{RequestedEncryption, key_name_in};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DefaultEncryption {
@@ -17,11 +17,11 @@ pub struct DefaultEncryption {
 }
 
 impl DefaultEncryption {
-    /// It goes on when the master key gets another name.
     pub(crate) fn asked(&self) -> RequestedEncryption {
-        match self.master_key {
+        match self.master_key.as_deref().map(key_name_in) {
             None => RequestedEncryption::Server,
-            Some(_) => RequestedEncryption::Master { name: None, context: String::new() },
+            Some("") => RequestedEncryption::Master { name: None, context: String::new() },
+            Some(name) => RequestedEncryption::BucketKey(name.to_owned()),
         }
     }
 

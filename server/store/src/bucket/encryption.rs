@@ -7,9 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use super::Buckets;
 use crate::api::bucket_config::DefaultEncryption;
 use crate::encryption::RequestedEncryption;
-use crate::error::{EncryptionError, Result};
+use crate::error::{EncryptionError, Error, Result};
 use crate::format::bucket::Value;
-use crate::sets::Feature;
 
 /// Holds `SSE-C` or `NONE`. Nodes of earlier releases could not read a bucket record with another bit.
 const BLOCKED: &str = "blocked-encryption";
@@ -45,23 +44,48 @@ impl Buckets {
     }
 
     /// Sets the default encryption for writes that start after this returns. Existing objects do
-    /// not change. `named` is the expected name of the master key.
+    /// not change.
     pub fn set_encryption<'a>(
         &'a self,
         bucket: &'a str,
         encryption: Option<DefaultEncryption>,
-        named: Option<&'a str>,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            if encryption.is_some() {
+            if let Some(encryption) = &encryption {
                 self.get(bucket).await?;
-                self.keyring().master_key(named)?;
-                self.sets().require(Feature::DEFAULT_ENCRYPTION).await?;
-                // Nothing is set by which no write could go.
-                self.keyring().kek_for_write().await?;
+                // Unlike a later write, this must name a key that exists now.
+                let requested = match encryption.asked() {
+                    RequestedEncryption::BucketKey(name) => {
+                        RequestedEncryption::Master { name: Some(name), context: String::new() }
+                    }
+                    requested => requested,
+                };
+                self.keyring().prepare_for(&requested).await?;
             }
-            let change = |value| Value { encryption: encryption.clone(), ..value };
-            self.change_bucket(bucket, &change).await.map(drop)
+            self.store_encryption(bucket, encryption).await
         })
+    }
+
+    /// As [`Self::set_encryption`], but a key that the key service lacks only makes writes fail.
+    pub async fn import_encryption(
+        &self,
+        bucket: &str,
+        encryption: Option<DefaultEncryption>,
+    ) -> Result<()> {
+        match self.set_encryption(bucket, encryption.clone()).await {
+            Err(Error::Encryption(EncryptionError::Service(_))) => {
+                Box::pin(self.store_encryption(bucket, encryption)).await
+            }
+            set => set,
+        }
+    }
+
+    async fn store_encryption(
+        &self,
+        bucket: &str,
+        encryption: Option<DefaultEncryption>,
+    ) -> Result<()> {
+        let change = |value| Value { encryption: encryption.clone(), ..value };
+        self.change_bucket(bucket, &change).await.map(drop)
     }
 }

@@ -1,5 +1,5 @@
 //! Per-object keys and the envelopes that store them. The encoding (`docs/internals/format.md`,
-//! "Encryption") is: kind (u8), master key name and context (each with a u16 length), a 32-byte
+//! "Encryption") is: kind (u8), key name and context (each with a u16 length), a 32-byte
 //! salt, and the key encrypted with AES-256-GCM.
 //!
 //! Invariant: each envelope is encrypted with its own key, whose derivation covers the salt and all
@@ -17,12 +17,15 @@ const SALT_BYTES: usize = 32;
 const CLOSED_BYTES: usize = KEY_BYTES + TAG_BYTES;
 /// Derives the key of the checksums. It is shorter than an MD5, so no ETag is a part of that key.
 const CHECKSUMS: &[u8] = b"checksums";
+/// The kind of an SSE-KMS envelope that is wrapped with a named key, and not with the deployment's.
+/// Kinds 4 to 7 are the stubs that share the record's field with the envelope.
+const NAMED_KEY: u8 = 8;
 
 /// An object's encryption type: SSE-S3, SSE-KMS or SSE-C.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Encryption {
     Server,
-    /// The server's too, by the name that its master key had then, and with what the writer wanted said of it.
+    /// With the name that the master key or the service's key had then, and the writer's context.
     Master {
         name: String,
         context: String,
@@ -56,10 +59,32 @@ impl ObjectKey {
     }
 
     pub fn wrap(key: [u8; KEY_BYTES], encryption: &Encryption, wrapping: &[u8; KEY_BYTES]) -> Self {
-        let (kind, name, context) = match encryption {
-            Encryption::Server => (1, "", ""),
-            Encryption::Master { name, context } => (2, name.as_str(), context.as_str()),
-            Encryption::Customer => (3, "", ""),
+        let kind = match encryption {
+            Encryption::Server => 1,
+            Encryption::Master { .. } => 2,
+            Encryption::Customer => 3,
+        };
+        Self::wrap_as(kind, key, encryption, wrapping)
+    }
+
+    pub(crate) fn wrap_under_named_key(
+        key: [u8; KEY_BYTES],
+        encryption: &Encryption,
+        wrapping: &[u8; KEY_BYTES],
+    ) -> Self {
+        assert!(matches!(encryption, Encryption::Master { .. }), "only SSE-KMS names a key");
+        Self::wrap_as(NAMED_KEY, key, encryption, wrapping)
+    }
+
+    fn wrap_as(
+        kind: u8,
+        key: [u8; KEY_BYTES],
+        encryption: &Encryption,
+        wrapping: &[u8; KEY_BYTES],
+    ) -> Self {
+        let (name, context) = match encryption {
+            Encryption::Master { name, context } => (name.as_str(), context.as_str()),
+            Encryption::Server | Encryption::Customer => ("", ""),
         };
         let mut bytes = vec![kind];
         for text in [name, context] {
@@ -133,6 +158,10 @@ impl Envelope {
         self.has_bare_key_id
     }
 
+    pub fn has_named_key(&self) -> bool {
+        self.bytes.first() == Some(&NAMED_KEY)
+    }
+
     pub(crate) fn is_of_customer(&self) -> bool {
         self.encryption == Encryption::Customer
     }
@@ -150,9 +179,9 @@ impl Envelope {
             rest = behind;
             String::from_utf8(text.to_vec()).ok()
         };
-        let encryption = match (kind, text()?, text()?) {
+        let encryption = match (*kind, text()?, text()?) {
             (1, ..) => Encryption::Server,
-            (2, name, context) => Encryption::Master { name, context },
+            (2 | NAMED_KEY, name, context) => Encryption::Master { name, context },
             (3, ..) => Encryption::Customer,
             _ => return None,
         };
@@ -197,8 +226,11 @@ mod tests {
     #[test]
     fn an_envelope_opens_with_its_key_and_as_it_was_written() {
         let named = Encryption::Master { name: "key".to_owned(), context: "e30=".to_owned() };
-        for encryption in [Encryption::Server, named, Encryption::Customer] {
-            let envelope = ObjectKey::new(&encryption, &[7; 32]).envelope;
+        let under_named_key = ObjectKey::wrap_under_named_key([1; 32], &named, &[7; 32]);
+        let keys = [Encryption::Server, named, Encryption::Customer]
+            .map(|encryption| ObjectKey::new(&encryption, &[7; 32]));
+        assert!(under_named_key.envelope.has_named_key() && !keys[1].envelope.has_named_key());
+        for ObjectKey { envelope, .. } in keys.into_iter().chain([under_named_key]) {
             assert_eq!(Envelope::decode(envelope.bytes()).as_ref(), Some(&envelope));
             assert!(envelope.open(&[7; 32]).is_some() && envelope.open(&[8; 32]).is_none());
             for at in 0..envelope.bytes.len() {

@@ -1,134 +1,166 @@
-//! The deployment's key-encryption key, which wraps the object keys of SSE-S3 and SSE-KMS. It is
-//! stored as a system value wrapped with the master key, so master key rotation rewraps one value
-//! and no objects.
+//! Loads and creates the key-encryption keys, which wrap the object keys of SSE-S3 and SSE-KMS. Each
+//! is a system value, wrapped with the master key or by a key service, so a rotation rewraps one
+//! value and no objects.
 //!
-//! Invariant: the first write that needs the key creates it, and it is never replaced or removed.
-//! By then drives store it under their drive keys, so they retain no copy that a previous master
-//! key can decrypt.
+//! Invariant: the first write that needs such a key creates it, and it is never replaced or removed.
+//! By then drives store the deployment's key under their drive keys, so they retain no copy that a
+//! previous master key can decrypt.
 
-use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive_key::KEY_OF_OBJECTS as NAME;
-use basalt_engine::seam::Clock;
+use basalt_engine::drive_key::KEY_OF_OBJECTS;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_net::wire::message::VERSION_KEY_SERVICES;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 
 use super::Keyring;
+use super::cache::{Load, Lookup, Purpose};
+use super::service::KeyService;
+use super::wrapped::{KekName, ServiceWrapped};
 use crate::error::{EncryptionError, Error, Result};
 use crate::sets::Feature;
-use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
+use crate::wrapping::{KEY_BYTES, random};
 
-/// Between two attempts at a start, while drives are missing or another node is at it.
-const WRAP_INTERVAL: Duration = Duration::from_secs(5);
-
-/// One core's state for the key-encryption key.
-#[derive(Default)]
-pub(crate) struct KeyEncryptionKey {
-    wrapping: RefCell<Option<Rc<WrappingKeys>>>,
-    opened: Cell<Option<[u8; KEY_BYTES]>>,
-}
-
-impl KeyEncryptionKey {
-    pub(super) fn wrapping(&self) -> Option<Rc<WrappingKeys>> {
-        self.wrapping.borrow().clone()
-    }
-
-    pub(super) fn encrypts_all(&self) -> bool {
-        self.wrapping.borrow().as_ref().is_some_and(|wrapping| wrapping.encrypts_all())
-    }
-
-    /// The key, and whether it is wrapped with a former one.
-    fn open(&self, wrapped: &[u8]) -> Result<([u8; KEY_BYTES], bool)> {
-        let wrapping = self.wrapping().ok_or(EncryptionError::NoMasterKey)?;
-        let opened = wrapping.unwrap(NAME, &String::from_utf8_lossy(wrapped));
-        let (key, is_former) = opened.ok_or(EncryptionError::WrappedOtherwise)?;
-        self.opened.set(Some(key));
-        Ok((key, is_former))
-    }
-
-    fn wrap(&self, key: &[u8; KEY_BYTES]) -> Result<Bytes> {
-        Ok(self.wrapping().ok_or(EncryptionError::NoMasterKey)?.wrap(NAME, key).into())
-    }
-}
+/// How long a request waits for a load after the previous one has failed. Otherwise requests for
+/// encrypted objects would fill the node while the service hangs.
+const WAIT_AFTER_FAILURE: Duration = Duration::from_millis(500);
+/// Between two removals of expired keys from memory.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Keyring {
-    /// Gives this core the operator's keys.
-    pub fn wrap_with(&self, wrapping: WrappingKeys) {
-        self.state.key_encryption_key.wrapping.replace(Some(Rc::new(wrapping)));
-        self.state.key_encryption_key.opened.set(None);
-    }
-
-    pub(super) async fn kek_for_read(&self) -> Result<[u8; KEY_BYTES]> {
-        let known = &self.state.key_encryption_key;
-        match known.opened.get() {
-            Some(key) => Ok(key),
-            None => {
-                Ok(known.open(&self.values().get(NAME).await?.ok_or(EncryptionError::Altered)?)?.0)
+    pub(super) async fn kek(&self, name: &KekName, purpose: Purpose) -> Result<[u8; KEY_BYTES]> {
+        if let (KekName::Deployment, Some(key)) = (name, self.state.under_master_key.get()) {
+            return Ok(key);
+        }
+        let cache_time = {
+            let services = self.state.services.borrow();
+            (!services.clients.is_empty()).then_some(services.cache_time)
+        };
+        let Some(cache_time) = cache_time else {
+            return Box::pin(self.load(name, purpose)).await;
+        };
+        let (now, start) = (self.runtime().now(), || self.start_load(name.clone(), purpose));
+        let found =
+            self.state.cache.borrow_mut().look_up((name, purpose), (now, cache_time), start);
+        match found {
+            Lookup::Cached(key) => Ok(key),
+            Lookup::Failed(error) => Err(error),
+            Lookup::Loading(load, None) => load.await,
+            Lookup::Loading(load, Some(error)) => {
+                match select(load, pin!(self.runtime().sleep(WAIT_AFTER_FAILURE))).await {
+                    Either::Left((loaded, _)) => loaded,
+                    Either::Right(_) => Err(error),
+                }
             }
         }
     }
 
-    /// It is made where there is none yet.
-    pub async fn kek_for_write(&self) -> Result<[u8; KEY_BYTES]> {
-        let known = &self.state.key_encryption_key;
+    /// The load runs in its own task, so it also ends if no request waits for it.
+    fn start_load(&self, name: KekName, purpose: Purpose) -> Load {
+        let this = self.detached();
+        let load = async move {
+            let began = this.runtime().now();
+            let loaded = this.load(&name, purpose).await;
+            let times = (began, this.runtime().now());
+            this.state.cache.borrow_mut().finish((name, purpose), &loaded, times);
+            loaded
+        };
+        let load = load.boxed_local().shared();
+        self.runtime().spawn(load.clone().map(drop));
+        if !self.state.is_expiring.replace(true) {
+            self.runtime().spawn(self.detached().expire_until_empty());
+        }
+        load
+    }
+
+    async fn expire_until_empty(self) {
         loop {
-            if let Some(key) = known.opened.get() {
-                return Ok(key);
+            self.runtime().sleep(EXPIRY_INTERVAL).await;
+            let cache_time = self.state.services.borrow().cache_time;
+            if !self.state.cache.borrow_mut().expire(self.runtime().now(), cache_time) {
+                return self.state.is_expiring.set(false);
             }
-            let before = self.values().get_for_update(NAME).await?;
-            if let Some(wrapped) = &before.bytes {
-                return Ok(known.open(wrapped)?.0);
+        }
+    }
+
+    async fn load(&self, name: &KekName, purpose: Purpose) -> Result<[u8; KEY_BYTES]> {
+        loop {
+            let before = self.values().get_for_update(&name.value()).await?;
+            if let Some(stored) = &before.bytes {
+                return Ok(self.unwrap_kek(name, stored).await?.0);
+            }
+            if purpose == Purpose::Read {
+                return Err(EncryptionError::Altered.into());
             }
             self.sets().require(Feature::ENCRYPTION).await?;
-            match self.values().update(before, Some(known.wrap(&random())?)).await {
+            let stored = self.wrap_kek(name, &random()).await?;
+            match self.values().update(before, Some(stored)).await {
                 Ok(()) | Err(Error::Conflict) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Once the drives respond, rewraps the key-encryption key with the current master key if it is
-    /// wrapped with a previous one. Logs any action that the operator must take.
-    pub async fn rewrap_at_start(self) {
-        let mut reminder = self
-            .state
-            .key_encryption_key
-            .wrapping()
-            .map(|keys| keys.reminder())
-            .unwrap_or_default();
-        loop {
-            match self.rewrap().await {
-                Ok(()) => return,
-                Err(Error::Encryption(fault)) => {
-                    return tracing::error!("encrypted objects need their master key: {fault}");
-                }
-                Err(error) => {
-                    if reminder.is_due(&error) {
-                        tracing::warn!(%error, "the key-encryption key cannot be checked or rewrapped yet; if the master key changed, keep BASALT_KMS_SECRET_KEY_OLD until the log says that it was rewrapped");
-                    }
-                    self.runtime().sleep(WRAP_INTERVAL).await;
-                }
-            }
+    /// The key, and whether it is wrapped with a former master key.
+    pub(super) async fn unwrap_kek(
+        &self,
+        name: &KekName,
+        stored: &[u8],
+    ) -> Result<([u8; KEY_BYTES], bool)> {
+        if let Some(wrapped) = ServiceWrapped::decode(stored) {
+            return Ok((wrapped.unwrap(&*self.service_of(&wrapped)?, name).await?, false));
         }
+        if *name != KekName::Deployment {
+            return Err(EncryptionError::Altered.into());
+        }
+        let wrapping = self.wrapping().ok_or(EncryptionError::NoMasterKey)?;
+        let opened = wrapping.unwrap(KEY_OF_OBJECTS, &String::from_utf8_lossy(stored));
+        let (key, is_former) = opened.ok_or(EncryptionError::WrappedOtherwise)?;
+        // A key that is about to move to a service must not outlast the cache time.
+        if self.protector_of(name).is_none() {
+            self.state.under_master_key.set(Some(key));
+        }
+        Ok((key, is_former))
     }
 
-    async fn rewrap(&self) -> Result<()> {
-        let before = self.values().get_for_update(NAME).await?;
-        let Some(wrapped) = &before.bytes else {
-            // Every write will need the key, also while it cannot be created for lack of a set.
-            return match self.state.key_encryption_key.encrypts_all() {
-                true => self.kek_for_write().await.map(drop),
-                false => Ok(()),
-            };
-        };
-        if let (key, true) = self.state.key_encryption_key.open(wrapped)? {
-            self.master_key(None)?;
-            self.values().update(before, Some(self.state.key_encryption_key.wrap(&key)?)).await?;
-            tracing::info!(
-                "key-encryption key rewrapped; objects no longer need the previous master key"
-            );
+    pub(super) fn service_of(&self, wrapped: &ServiceWrapped) -> Result<Rc<dyn KeyService>> {
+        let services = self.state.services.borrow();
+        let service = services.clients.iter().find(|one| one.name() == wrapped.service).cloned();
+        Ok(service
+            .ok_or_else(|| EncryptionError::NeedsService { service: wrapped.service.clone() })?)
+    }
+
+    /// The stored form of a key, under the master key or service that should protect it now.
+    pub(super) async fn wrap_kek(&self, name: &KekName, kek: &[u8; KEY_BYTES]) -> Result<Bytes> {
+        if let Some((service, key)) = self.protector_of(name) {
+            self.require_upgraded_peers()?;
+            let data_key = service.generate(&key, &name.context()).await?;
+            return ServiceWrapped::wrap((&*service, &key), data_key, (name, kek)).await;
         }
-        Ok(())
+        let has_master_key = *name == KekName::Deployment && self.master_key().is_some();
+        let wrapping = self.wrapping().filter(|_| has_master_key);
+        Ok(wrapping.ok_or(EncryptionError::NoMasterKey)?.wrap(KEY_OF_OBJECTS, kek).into())
+    }
+
+    /// The service and its key that should protect a key-encryption key, unless the master key should.
+    pub(super) fn protector_of(&self, name: &KekName) -> Option<(Rc<dyn KeyService>, String)> {
+        let service = self.service()?;
+        let key = match name {
+            KekName::Named(name) => name.clone(),
+            KekName::Deployment if self.master_key().is_some() => return None,
+            KekName::Deployment => service.default_key().to_owned(),
+        };
+        Some((service, key))
+    }
+
+    pub(super) fn require_upgraded_peers(&self) -> Result<()> {
+        match self.sets().connected_peers_support(VERSION_KEY_SERVICES) {
+            true => Ok(()),
+            false => Err(Error::NotUpgraded { what: "a key service" }),
+        }
     }
 }

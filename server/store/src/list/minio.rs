@@ -322,7 +322,7 @@ impl<'a> Merge<'a> {
         key: &Bytes,
         found: basalt_minio::Result<Object>,
     ) -> Result<Vec<ListedVersion>> {
-        match found.map_err(Error::from).and_then(|found| self.entries_of(key, &found)) {
+        match async { self.entries_of(key, &found?).await }.await {
             Err(error) if error.is_of_minio_data() => {
                 let skip_log =
                     self.skip_log.clone().unwrap_or_else(|| SkippedItems::new("listing"));
@@ -335,6 +335,7 @@ impl<'a> Merge<'a> {
                     .await;
                 Ok(Vec::new())
             }
+            Err(error @ Error::Minio(basalt_minio::Error::KeyService(_))) => Err(error),
             // Leaving the key out would turn a passing fault into a wrong listing.
             Err(error) => Err(Error::TakeoverDelayed(format!(
                 "{} cannot be listed: {error}; check the drives, and that the server's user owns the key's files",
@@ -344,7 +345,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    fn entries_of(
+    async fn entries_of(
         &self,
         key: &Bytes,
         Object { versions, .. }: &Object,
@@ -360,6 +361,8 @@ impl<'a> Merge<'a> {
             _ => 0..versions.len(),
         };
         let minio = self.lister.minio();
+        let listed = listed.start..listed.end.min(listed.start + self.list.limit as usize + 1);
+        minio.deployment()?.unlock(&versions[listed.clone()]).await?;
         let keys = minio.deployment()?.keys();
         let entry = |index: usize| {
             let fields = records::fields_of((&self.list.bucket, key), &versions[index], keys)?;
@@ -370,7 +373,7 @@ impl<'a> Merge<'a> {
                 is_marker: versions[index].is_marker,
             })
         };
-        listed.take(self.list.limit as usize + 1).map(entry).collect()
+        listed.map(entry).collect()
     }
 
     /// The common prefix under which `key` is listed.

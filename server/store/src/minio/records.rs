@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::derived_id;
 use crate::api::{Algorithm, Checksum, Metadata, RestoreStatus, StorageClass, Tags};
+use crate::encryption::KEY_ARN;
 use crate::encryption::envelope::Encryption;
 use crate::error::{Error, Result};
 use crate::format::metadata::{
@@ -27,7 +28,6 @@ use crate::version::VersionName;
 
 /// Room that a stub leaves for its bucket's name, the wrapped object key and a later tier stub.
 const STUB_RESERVE_BYTES: usize = 320;
-const KMS_ARN_PREFIX: &str = "arn:aws:kms:";
 
 /// Says what is lost or changed when a version is carried over, or why it cannot be.
 pub fn check_version(version: &Version, keys: &Keys) -> std::result::Result<(), String> {
@@ -52,7 +52,7 @@ pub fn losses_of(version: &Version, keys: &Keys) -> Result<Vec<String>> {
 
 fn fits_stub(version: &Version, context: &str) -> bool {
     let name = match &version.encoding.encryption {
-        Some(Sse::Kms { key_id, .. }) => key_id.trim_start_matches(KMS_ARN_PREFIX),
+        Some(Sse::Kms { key_id, .. }) => key_id.trim_start_matches(KEY_ARN),
         _ => "",
     };
     let tier = version.tier.as_ref().map_or(0, |object| object.tier.len());
@@ -155,7 +155,7 @@ pub fn stub_of(bucket: &str, version: &Version) -> MinioStub {
         Some(Sse::S3) => (Some(Encryption::Server), None),
         Some(Sse::Kms { key_id, context }) => (
             Some(Encryption::Master {
-                name: key_id.trim_start_matches(KMS_ARN_PREFIX).to_owned(),
+                name: key_id.trim_start_matches(KEY_ARN).to_owned(),
                 context: if fits_stub(version, &context) { context } else { String::new() },
             }),
             None,

@@ -13,8 +13,7 @@ use super::Objects;
 use super::routed::WritableKey;
 use crate::api::bucket_config::DefaultEncryption;
 use crate::api::{Bucket, ObjectInfo, Put, Versioning, Written};
-use crate::encryption::RequestedEncryption;
-use crate::encryption::envelope::{Encryption, Envelope};
+use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, encode_metadata};
@@ -58,20 +57,10 @@ impl Objects {
     fn keeps_encryption(&self, bucket: &Bucket, envelope: Option<&Envelope>) -> bool {
         let keyring = self.keyring();
         let default = bucket.encryption.as_ref().map(DefaultEncryption::asked);
-        match (keyring.effective_encryption(default), envelope.map(Envelope::encryption)) {
+        match (keyring.effective_encryption(default), envelope) {
             (None, None) => true,
-            (Some(RequestedEncryption::Server), Some(Encryption::Server)) => {
-                keyring.master_key(None).is_ok()
-            }
-            (
-                Some(RequestedEncryption::Master { name, context }),
-                Some(Encryption::Master { name: stored_name, context: stored_context }),
-            ) => {
-                context == *stored_context
-                    && keyring.master_key(name.as_deref()).is_ok_and(|name| name == *stored_name)
-            }
-            (Some(RequestedEncryption::Customer(_)), Some(Encryption::Customer)) => {
-                keyring.check_key(envelope).is_ok()
+            (Some(requested), Some(stored)) if keyring.is_encrypted_as(&requested, stored) => {
+                !stored.is_of_customer() || keyring.check_key(envelope).is_ok()
             }
             _ => false,
         }

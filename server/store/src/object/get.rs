@@ -436,7 +436,9 @@ impl Object {
         let is_held = extension.protection.is_held;
         let checksums = read_checksums(record.checksums(), || match asked? {
             RequestedEncryption::Customer(key) => envelope.as_ref()?.open(&key.0),
-            RequestedEncryption::Server | RequestedEncryption::Master { .. } => None,
+            RequestedEncryption::Server
+            | RequestedEncryption::Master { .. }
+            | RequestedEncryption::BucketKey(_) => None,
         });
         let (mut checksums, mut checksum_parts) =
             (checksums.unwrap_or_default(), record.etag().parts);

@@ -155,6 +155,7 @@ impl RoutedKey {
         self.sets().require_on(self.place.set, Feature::MINIO_OBJECT_CHANGES).await?;
         let rules = self.replication_queue().rules_for_key(bucket, key.name()).await?;
         let minio = self.objects().minio();
+        minio.deployment()?.unlock(versions).await?;
         let keys = minio.deployment()?.keys();
         let translate = |(index, (position, version)): (usize, (u64, &Version))| {
             let mut fields = records::fields_of((&bucket.name, key.name()), version, keys)?;

@@ -80,6 +80,7 @@ impl Objects {
                     None => Error::Deleted { marker },
                 });
             }
+            minio.deployment()?.unlock(std::slice::from_ref(&version)).await?;
             let keys = minio.deployment()?.keys();
             let name = (known.keeps_versions || version.id.is_some()).then_some(own_name);
             let record = Record::encode(&records::fields_of((bucket, key.name()), &version, keys)?);
@@ -242,14 +243,17 @@ impl Objects {
         let envelope = match location {
             _ if stub.sealed_key.is_some() => stub.envelope(&object.name_bytes()),
             Location::Files(version) => {
-                return Ok(version.object_key(self.minio().deployment()?.keys())?);
+                let minio = self.minio();
+                minio.deployment()?.unlock(std::slice::from_ref(&**version)).await?;
+                return Ok(version.object_key(minio.deployment()?.keys())?);
             }
             Location::Converted(now) => {
                 MinioStub::of(&now.record.extension()).and_then(|stub| stub.converted?.object_key)
             }
         };
         let Some(envelope) = envelope else { return Ok(None) };
-        Ok(Some(*self.keyring().unwrap_key(&envelope).await?.bytes()))
+        let encryption = stub.encryption.as_ref().unwrap_or(envelope.encryption());
+        Ok(Some(*self.keyring().unwrap_key_of(&envelope, encryption).await?.bytes()))
     }
 
     /// The object key with which a GET decrypts a converted SSE-S3 or SSE-KMS version.

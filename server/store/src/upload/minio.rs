@@ -14,7 +14,7 @@ use crate::api::{
     BodyDigests, Checksum, ListUploads, ListedPart, ListedUpload, PartName, Source, UploadChecksum,
     UploadListing, UploadsFrom,
 };
-use crate::encryption::RequestedEncryption;
+use crate::encryption::{RequestedEncryption, key_name_in};
 use crate::error::{Error, Result, SourceError};
 use crate::format::upload::{State, Upload};
 use crate::minio::{derived_id, records};
@@ -137,8 +137,11 @@ impl Uploads {
         let wanted = match found.version.encoding.encryption.clone() {
             None => None,
             Some(Sse::S3) => Some(RequestedEncryption::Server),
-            Some(Sse::Kms { context, .. }) => {
-                Some(RequestedEncryption::Master { name: None, context })
+            Some(Sse::Kms { key_id, context }) => {
+                // The master key may have been renamed.
+                let needs_kes = found.version.needs_kes(self.minio().deployment()?.keys());
+                let name = needs_kes.then(|| key_name_in(&key_id).to_owned());
+                Some(RequestedEncryption::Master { name, context })
             }
             // A completion does not carry the key that the parts need. Clients start again.
             Some(Sse::Customer(_)) => return Err(Error::NoSuchUpload),
@@ -184,7 +187,10 @@ impl Uploads {
                 Ok((listed, part))
             };
             let found = deployment.upload(bucket, key, id).await?;
-            found.into_iter().flat_map(|upload| upload.parts).map(describe).collect()
+            let (numbers, parts): (Vec<u32>, Vec<Version>) =
+                found.into_iter().flat_map(|upload| upload.parts).unzip();
+            deployment.unlock(&parts).await?;
+            numbers.into_iter().zip(parts).map(describe).collect()
         })
     }
 

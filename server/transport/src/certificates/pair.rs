@@ -21,12 +21,19 @@ impl Pair {
         directory: &Path,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateLoadError> {
-        let (certificate, key) = (directory.join(CERTIFICATE), directory.join(KEY));
-        let chain = read_chain(&certificate)?;
-        let key = read_key(&key, provider)?;
+        Self::of_files(&directory.join(CERTIFICATE), &directory.join(KEY), provider)
+    }
+
+    pub(super) fn of_files(
+        certificate: &Path,
+        key: &Path,
+        provider: &CryptoProvider,
+    ) -> Result<Self, CertificateLoadError> {
+        let chain = read_chain(certificate)?;
+        let key = read_key(key, provider)?;
         let chain = match key.public_key() {
             Some(public) => in_order(chain, &public).map_err(|(cause, remedy)| {
-                CertificateLoadError::new(&certificate, cause).with_remedy(remedy)
+                CertificateLoadError::new(certificate, cause).with_remedy(remedy)
             })?,
             None => chain,
         };

@@ -36,6 +36,8 @@ reasons! {
     GroupNotEmpty = 400 "XMinioAdminGroupNotEmpty" "The specified group is not empty - cannot remove it.",
     InvalidArgument = 400 "XMinioAdminInvalidArgument" "Invalid arguments specified.",
     InvalidRequest = 400 "InvalidRequest" "Invalid Request",
+    KeyServiceRefused = 400 "kms:NotAuthorized" "The key service has refused the request.",
+    KeyServiceUnanswered = 503 "ServiceUnavailable" "The key service cannot be used now.",
     LoginNameExpected = 400 "XMinioLDAPExpectedLoginName" "Expected LDAP short username but was given full DN.",
     ListingTooLarge = 503 "ServiceUnavailable" "The node has too little memory for this listing or export.",
     MasterKeyExists = 409 "kms:KeyAlreadyExists" "A key with this ID already exists.",

@@ -121,7 +121,7 @@ fn variables_override_stored_settings_and_some_have_none() {
 #[test]
 fn external_services_in_the_environment_are_refused() {
     let (world, minio) = (World::new(1), Minio::new());
-    for name in ["KMS_KES_ENDPOINT", "KMS_SERVER", "POLICY_PLUGIN_URL", "IAM_OPA_URL"] {
+    for name in ["KMS_VAULT_ENDPOINT", "KMS_SERVER", "POLICY_PLUGIN_URL", "IAM_OPA_URL"] {
         let name = format!("MINIO_{name}");
         let outcome = minio.preflight_with(&world, setup_with(&[(&name, "https://a")], "setting"));
         assert!(matches!(outcome, Err(Error::Refused(found)) if items(&found)[0].contains(&name)));

@@ -7,7 +7,6 @@ use basalt_engine::seam::Clock;
 use basalt_minio::testing::{Encryption, Put};
 use basalt_minio::{Checksum, ChecksumKind, TierObject};
 use basalt_store::api::RestoreStatus;
-use basalt_store::encryption::envelope::{self, ObjectKey};
 use basalt_store::format::minio_stub::MinioStub;
 use basalt_store::minio::{Phase, check_version};
 use basalt_store::testing::minio::{CUSTOMER_KEY, list_all, object_files, read};
@@ -204,8 +203,7 @@ fn a_copy_whose_record_has_a_wrong_key_is_replaced_before_the_files_are_removed(
 
         let (objects, keyring) = (test.store.objects(), test.store.keyring());
         let object = objects.object(PLAIN, &"key".into(), None, false).await.unwrap();
-        let wrapping = keyring.kek_for_write().await.unwrap();
-        let wrong = ObjectKey::wrap([7; 32], &envelope::Encryption::Server, &wrapping).envelope;
+        let wrong = keyring.wrap_converted([7; 32], None).await.unwrap();
         let plant = |fields: &mut Fields| {
             let mut stub = MinioStub::of(&fields.extension).unwrap();
             stub.converted.as_mut().unwrap().object_key = Some(wrong.clone());

@@ -2,6 +2,7 @@
 
 use basalt_fixture::admin::{self, ROOT};
 use basalt_fixture::form::TestForm;
+use basalt_fixture::key_hosts::{KeyHosts, VAULT};
 use basalt_fixture::requests::{begin, complete, content_md5, locked, put_part};
 use basalt_fixture::world::{Response, World, refused, world};
 use basalt_s3::error::Code;
@@ -135,6 +136,12 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         Code::NoSuchVersion => get(&format!("/bucket/key?versionId={}", "0".repeat(32))),
         Code::NoSuchWebsiteConfiguration => get("/bucket?website"),
         Code::NotImplemented => put(&[("x-amz-server-side-encryption", "AES256")]),
+        Code::KmsKeyDisabled => {
+            let (world, hosts) = (basalt_fixture::world::world(), KeyHosts::new());
+            hosts.connect(&world.store, &[VAULT]);
+            hosts.vault.borrow_mut().key("default").is_disabled = true;
+            world.ask("PUT", "/bucket/new", &[("x-amz-server-side-encryption", "AES256")], b"data")
+        }
         Code::KmsKeyNotFound => {
             let named = [
                 ("x-amz-server-side-encryption", "aws:kms"),

@@ -1,0 +1,307 @@
+//! Rewraps key-encryption keys after a rotation or a change of the master key or service, and
+//! reports the state of the key services.
+//!
+//! Invariant: a key leaves only a master key, service or default key that the operator has marked
+//! as old. One node with a stale or wrong configuration therefore cannot take it from the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+use futures_util::future::join;
+
+use super::Keyring;
+use super::cache::Purpose;
+use super::service::{KeyService, KeyServiceError, KeyServiceErrorKind};
+use super::wrapped::{KekName, NAMED_KEYS, ServiceWrapped};
+use crate::error::{EncryptionError, Error, Result};
+
+/// Between two attempts, while drives or the service are offline or another node is at it.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Between two checks for rotated keys: after a move was refused, and otherwise.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(60);
+const ROTATION_INTERVAL: Duration = Duration::from_secs(3600);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// The context of data keys that only test a key.
+const TEST_CONTEXT: &[u8] = br#"{"basalt":"test"}"#;
+
+/// The result of a test of one of the service's keys.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct KeyTest {
+    pub encryption_error: Option<String>,
+    pub decryption_error: Option<String>,
+}
+
+/// What a node's passes over the keys have done since its start.
+#[derive(Default)]
+struct Passes {
+    has_default_key: bool,
+    /// Whether the log has said that no key needs to move.
+    has_announced: bool,
+    /// The last error that was logged for each key, and for the steps that concern all keys.
+    logged: BTreeMap<Option<KekName>, String>,
+}
+
+impl Keyring {
+    /// Runs on one core of each node, and logs any action that the operator must take. Without a
+    /// key service it ends once the key-encryption key is under the current master key.
+    pub async fn rewrap_at_start(self) {
+        match self.service() {
+            Some(_) => drop(join(self.rewrap_forever(), self.probe_forever()).await),
+            None => self.rewrap_under_master_key().await,
+        }
+    }
+
+    async fn rewrap_under_master_key(&self) {
+        let mut reminder = self.wrapping().map(|keys| keys.reminder()).unwrap_or_default();
+        loop {
+            let rewrap = async {
+                self.move_key(&KekName::Deployment).await?;
+                self.create_key_for_auto_encryption().await
+            };
+            match rewrap.await {
+                Ok(()) => return,
+                Err(Error::Encryption(fault)) => {
+                    return tracing::error!("encrypted objects need their master key: {fault}");
+                }
+                Err(error) => {
+                    if reminder.is_due(&error) {
+                        tracing::warn!(%error, "the key-encryption key cannot be checked or rewrapped yet; if the master key changed, keep BASALT_KMS_SECRET_KEY_OLD until the log says that it was rewrapped");
+                    }
+                    self.runtime().sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    /// Every write will need the key, also while it cannot be created for lack of a set.
+    async fn create_key_for_auto_encryption(&self) -> Result<()> {
+        let Some(requested) = self.effective_encryption(None) else { return Ok(()) };
+        let (_, name) = self.resolve(&requested)?;
+        self.kek(&name, Purpose::Write).await.map(drop)
+    }
+
+    async fn rewrap_forever(&self) {
+        let mut passes = Passes::default();
+        loop {
+            let pause = self.pass(&mut passes).await;
+            self.runtime().sleep(pause).await;
+        }
+    }
+
+    /// Returns the time until the next pass.
+    async fn pass(&self, passes: &mut Passes) -> Duration {
+        let mut pause = ROTATION_INTERVAL;
+        let mut names = vec![KekName::Deployment];
+        let prepared = async {
+            let named = self.values().list(NAMED_KEYS).await?;
+            let is_new = named.is_empty();
+            names.extend(named.into_iter().map(|(name, _)| KekName::Named(name)));
+            if !passes.has_default_key {
+                self.prepare_default_key(is_new).await?;
+                passes.has_default_key = true;
+            }
+            Ok(())
+        };
+        let prepared = prepared.await;
+        let mut are_all_moved = prepared.is_ok();
+        pause = pause.min(passes.report(None, prepared));
+        for name in &names {
+            let moved = self.move_key(name).await;
+            are_all_moved &= moved.is_ok();
+            pause = pause.min(match moved {
+                Err(error) => passes.report(Some(name), Err(error)),
+                // A key may stay disabled for good, so a refusal is not retried early.
+                Ok(()) => match passes.report(Some(name), self.follow_rotation(name).await) {
+                    REFUSED_INTERVAL => ROTATION_INTERVAL,
+                    pause => pause,
+                },
+            });
+        }
+        if are_all_moved && !std::mem::replace(&mut passes.has_announced, true) {
+            let keys = names.len() - 1;
+            tracing::info!(keys, "all key-encryption keys are wrapped as this node is configured");
+        }
+        pause
+    }
+
+    async fn prepare_default_key(&self, has_no_named_key: bool) -> Result<()> {
+        let service = self.service().expect("passes run only with a service");
+        let key = service.default_key();
+        let mut data_key = service.generate(key, TEST_CONTEXT).await;
+        if data_key.as_ref().is_err_and(|error| error.kind == KeyServiceErrorKind::NoSuchKey)
+            && service.creates_default_key()
+            && has_no_named_key
+            && self.values().get(&KekName::Deployment.value()).await?.is_none()
+        {
+            match service.create_key(key).await {
+                Ok(()) => tracing::info!(service = service.name(), key, "created the default key"),
+                Err(error) if error.kind == KeyServiceErrorKind::KeyExists => {}
+                Err(error) => return Err(error.into()),
+            }
+            data_key = service.generate(key, TEST_CONTEXT).await;
+        }
+        service.decrypt(key, &data_key?.ciphertext, TEST_CONTEXT).await?;
+        self.create_key_for_auto_encryption().await
+    }
+
+    /// Rewraps a key whose master key, service or default key is marked as old.
+    async fn move_key(&self, name: &KekName) -> Result<()> {
+        let before = self.values().get_for_update(&name.value()).await?;
+        let Some(stored) = before.bytes.clone() else { return Ok(()) };
+        let (wrapped, protector) = (ServiceWrapped::decode(&stored), self.protector_of(name));
+        if let Some(wrapped) = &wrapped
+            && !self.must_leave(wrapped, protector.as_ref())?
+        {
+            return Ok(());
+        }
+        let (kek, is_former) = self.unwrap_kek(name, &stored).await?;
+        if !is_former && protector.is_none() {
+            return Ok(());
+        }
+        self.values().update(before, Some(self.wrap_kek(name, &kek).await?)).await?;
+        match protector {
+            None => tracing::info!(
+                "key-encryption key rewrapped; objects no longer need the previous master key"
+            ),
+            Some((service, key)) => {
+                tracing::info!(
+                    service = service.name(),
+                    key,
+                    "key-encryption key moved to the key service"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if this node cannot use the key where it is, or expects it under another default key.
+    fn must_leave(
+        &self,
+        wrapped: &ServiceWrapped,
+        protector: Option<&(Rc<dyn KeyService>, String)>,
+    ) -> Result<bool> {
+        let current = self.service_of(wrapped)?;
+        let (Some((service, key)), services) = (protector, self.state.services.borrow()) else {
+            return Ok(false);
+        };
+        if current.name() != service.name() {
+            return Ok(services.old_service == Some(current.name()));
+        }
+        if wrapped.key != *key && services.old_default_key.as_ref() != Some(&wrapped.key) {
+            let (stored, default) = (wrapped.key.clone(), key.clone());
+            return Err(EncryptionError::OtherDefaultKey { stored, default }.into());
+        }
+        Ok(wrapped.key != *key)
+    }
+
+    /// Rewraps a key if the service's key has a newer version.
+    async fn follow_rotation(&self, name: &KekName) -> Result<()> {
+        let before = self.values().get_for_update(&name.value()).await?;
+        let wrapped = before.bytes.as_deref().and_then(ServiceWrapped::decode);
+        let Some(wrapped) = wrapped.filter(|it| it.version.is_some()) else { return Ok(()) };
+        let (service, key) = (self.service_of(&wrapped)?, wrapped.key.as_str());
+        let data_key = service.generate(key, &name.context()).await?;
+        let version = data_key.version;
+        if version <= wrapped.version {
+            return Ok(());
+        }
+        let kek = wrapped.unwrap(&*service, name).await?;
+        let rewrapped = ServiceWrapped::wrap((&*service, key), data_key, (name, &kek)).await?;
+        self.values().update(before, Some(rewrapped)).await?;
+        tracing::info!(
+            service = service.name(),
+            key,
+            version,
+            "key-encryption key rewrapped after a rotation"
+        );
+        Ok(())
+    }
+
+    /// Tests a key of the service, and rewraps what it protects if it has been rotated.
+    pub async fn test_key(&self, service: &dyn KeyService, key: &str) -> Result<KeyTest> {
+        let generate = async {
+            KeyServiceError::check_name(key)?;
+            service.generate(key, TEST_CONTEXT).await
+        };
+        let data_key = match generate.await {
+            Ok(data_key) => data_key,
+            Err(error) => {
+                return Ok(KeyTest { encryption_error: Some(error.message), ..KeyTest::default() });
+            }
+        };
+        let decrypt = async {
+            service.decrypt(key, &data_key.ciphertext, TEST_CONTEXT).await?;
+            let default = (key == service.default_key()).then_some(KekName::Deployment);
+            for name in default.into_iter().chain([KekName::Named(key.to_owned())]) {
+                self.move_key(&name).await?;
+                self.follow_rotation(&name).await?;
+                if let Some(stored) = self.values().get(&name.value()).await? {
+                    self.unwrap_kek(&name, &stored).await?;
+                }
+            }
+            Ok(())
+        };
+        match decrypt.await {
+            Ok(()) => Ok(KeyTest::default()),
+            Err(Error::Encryption(error)) => {
+                Ok(KeyTest { decryption_error: Some(error.to_string()), ..KeyTest::default() })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn probe_forever(&self) {
+        let services = self.state.services.borrow().clone();
+        let mut offline = BTreeSet::new();
+        loop {
+            for service in &services.clients {
+                let (endpoints, service) = (service.probe().await, service.name());
+                let errors: Option<Vec<_>> =
+                    endpoints.into_iter().map(|it| it.version.err()).collect();
+                match errors {
+                    Some(errors) if offline.insert(service) => {
+                        let error = errors.join("; ");
+                        tracing::warn!(
+                            service,
+                            error,
+                            "key service is offline; requests for encrypted objects fail once their keys have left the cache"
+                        );
+                    }
+                    None if offline.remove(service) => {
+                        tracing::info!(service, "key service is online")
+                    }
+                    _ => {}
+                }
+            }
+            services.counters.is_online.store(offline.is_empty(), Relaxed);
+            self.runtime().sleep(PROBE_INTERVAL).await;
+        }
+    }
+}
+
+impl Passes {
+    /// Logs an error that is new, and returns when to try again.
+    fn report(&mut self, name: Option<&KekName>, result: Result<()>) -> Duration {
+        let Err(error) = result else {
+            self.logged.remove(&name.cloned());
+            return ROTATION_INTERVAL;
+        };
+        let Error::Encryption(error) = error else {
+            tracing::debug!(?name, %error, "key-encryption key not checked yet");
+            return RETRY_INTERVAL;
+        };
+        let message = error.to_string();
+        if self.logged.insert(name.cloned(), message.clone()).as_ref() != Some(&message) {
+            tracing::error!("an encryption key cannot be used: {message}");
+        }
+        match error {
+            EncryptionError::Service(error) if error.kind == KeyServiceErrorKind::Unavailable => {
+                RETRY_INTERVAL
+            }
+            _ => REFUSED_INTERVAL,
+        }
+    }
+}
