@@ -1,5 +1,5 @@
 //! Serves the mock of KES over mutual TLS. Like KES, it knows a client by the public key of its
-//! certificate, whoever has signed that. The first client's key is the only one that it admits.
+//! certificate, and ignores the issuer. The first client's key is the only one that it admits.
 #![allow(clippy::disallowed_methods, reason = "the mock does not run on a core")]
 
 use std::io::{self, BufRead, BufReader, Read, Write};

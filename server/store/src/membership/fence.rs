@@ -1,6 +1,6 @@
 //! Fences slow writers before their orphaned shards are freed, by moving the set to a new epoch.
 //!
-//! Any epoch that was still undecided when the fence began will do, whoever proposed it. The nodes
+//! Any epoch that was still undecided when the fence began will do, from any node. The nodes
 //! of a set therefore share one, instead of each interrupting the set's writes with its own.
 
 use std::time::Duration;
