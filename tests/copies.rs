@@ -42,6 +42,7 @@ fn value(operation: u128) -> Value {
         data_shards: 1,
         parity_shards: 1,
         unit_bytes: 64,
+        original_bytes: 0,
         set: 0,
         part: 0,
         order,

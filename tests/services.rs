@@ -11,6 +11,7 @@ mod ldap;
 mod objects;
 mod outside;
 mod sites;
+mod tables;
 mod tiers;
 
 use std::rc::Rc;
@@ -46,6 +47,10 @@ pub(crate) fn run(seed: u64) -> Ran {
 
 pub(crate) fn run_events(seed: u64) -> Ran {
     simulate(seed, events::run)
+}
+
+pub(crate) fn run_tables(seed: u64) -> Ran {
+    simulate(seed, tables::run)
 }
 
 pub(crate) fn run_tiers(seed: u64) -> Ran {

@@ -40,6 +40,7 @@ const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
 const SLOW_CLIENTS: u64 = 40;
 const READ_COPIES: u64 = 100;
+const COMPRESSION: u64 = 60;
 const NEARLY_FULL: u64 = 4;
 const RIGHTS: u64 = 60;
 const EVICTING: u64 = 100;
@@ -173,16 +174,18 @@ fn what_lasts_for_minutes_holds_the_invariants() {
 }
 
 /// Many clients send and read slowly with little memory, so uploads are spooled and downloads suspended.
+fn slow_clients(options: &mut world::Options) {
+    options.cores = 1;
+    options.workload.clients = 8;
+    options.workload.keys = 10;
+    options.workload.bytes_max = 4 << 20;
+    options.workload.rest_max = Duration::from_secs(1);
+    options.strike_interval = Duration::from_secs(3);
+}
+
 #[test]
 fn slow_clients_hold_the_invariants() {
-    let shape = |options: &mut world::Options| {
-        options.cores = 1;
-        options.workload.clients = 8;
-        options.workload.keys = 10;
-        options.workload.bytes_max = 4 << 20;
-        options.workload.rest_max = Duration::from_secs(1);
-        options.strike_interval = Duration::from_secs(3);
-    };
+    let shape = slow_clients;
     hold("slow_clients_hold_the_invariants", SLOW_CLIENTS, |seed| match seed.is_multiple_of(2) {
         true => world::run_with(seed, None, Quorums::of, shape),
         false => world::run_cluster_with(seed, None, Quorums::of, shape),
@@ -216,6 +219,28 @@ fn read_copies_return_only_current_data() {
     assert!(totals.seeds < 10 || hits >= totals.seeds, "read copies served only {hits} GETs");
 }
 
+/// By turns: bodies of several windows, slow clients with little memory, added pools and a decommission.
+#[test]
+fn compressed_objects_hold_the_invariants() {
+    let totals = hold("compressed_objects_hold_the_invariants", COMPRESSION, |seed| {
+        let shape = |options: &mut world::Options| {
+            match seed % 4 {
+                0 => options.workload.bytes_max = 6 << 20,
+                1 => slow_clients(options),
+                2 => grow(seed, options),
+                _ => decommission::shape(seed, options),
+            }
+            options.compress();
+        };
+        match seed.is_multiple_of(3) {
+            true => world::run_with(seed, None, Quorums::of, shape),
+            false => world::run_cluster_with(seed, None, Quorums::of, shape),
+        }
+    });
+    let compressed = totals.all.compressed;
+    assert!(totals.seeds < 10 || compressed >= totals.seeds, "{compressed} PUTs were compressed");
+}
+
 #[test]
 fn nearly_full_drives_take_every_overwrite() {
     let name = "-p basalt-tests --test simulation nearly_full_drives_take_every_overwrite";
@@ -223,14 +248,16 @@ fn nearly_full_drives_take_every_overwrite() {
 }
 
 /// Sets were added, and keys move to them while clients work and things go wrong.
+fn grow(seed: u64, options: &mut world::Options) {
+    let (drives, parity) = [(1, 0), (2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][seed as usize % 6];
+    (options.drives, options.parity) = (drives.max(options.nodes.min(2)), parity);
+    options.grow(&mut Prng::new(seed ^ 0x9a0_0000));
+    options.workload.operations = 30;
+    options.workload.pause = Duration::from_millis([20, 400, 1_000][seed as usize / 6 % 3]);
+}
+
 fn growing(seed: u64) -> Ran {
-    let shape = |options: &mut world::Options| {
-        let (drives, parity) = [(1, 0), (2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][seed as usize % 6];
-        (options.drives, options.parity) = (drives.max(options.nodes.min(2)), parity);
-        options.grow(&mut Prng::new(seed ^ 0x9a0_0000));
-        options.workload.operations = 30;
-        options.workload.pause = Duration::from_millis([20, 400, 1_000][seed as usize / 6 % 3]);
-    };
+    let shape = |options: &mut world::Options| grow(seed, options);
     match seed.is_multiple_of(3) {
         true => world::run_with(seed, None, Quorums::of, shape),
         false => world::run_cluster_with(seed, None, Quorums::of, shape),
@@ -452,6 +479,11 @@ fn lifecycle_and_replication_continue_without_one_node() {
 #[test]
 fn events_are_delivered_without_one_node() {
     hold("events_are_delivered_without_one_node", SERVICES, services::run_events);
+}
+
+#[test]
+fn a_table_of_objects_never_regains_a_deleted_row() {
+    hold("a_table_of_objects_never_regains_a_deleted_row", SLOW_SERVICES, services::run_tables);
 }
 
 #[test]

@@ -96,6 +96,8 @@ pub struct Ran {
     pub strikes: u64,
     /// GETs that a read copy served.
     pub read_copy_hits: u64,
+    /// Acknowledged PUTs that were compressed.
+    pub compressed: u64,
 }
 
 impl AddAssign for Ran {
@@ -111,6 +113,7 @@ impl AddAssign for Ran {
         self.rest += other.rest;
         self.strikes += other.strikes;
         self.read_copy_hits += other.read_copy_hits;
+        self.compressed += other.compressed;
     }
 }
 
@@ -193,6 +196,7 @@ fn run_script(
         rest: shared.rest.get(),
         strikes: shared.strikes.get(),
         read_copy_hits: shared.read_copy_hits.get(),
+        compressed: shared.compressed.get(),
         ..Ran::default()
     };
     shared.versions.check_order();
@@ -277,7 +281,10 @@ fn machine(
         quorums,
         frames: options.frames,
         // Overflow records need the newest version.
-        has_older_node: options.growth.sets == 0 && !has_several_pools && prng.clone().coin(),
+        has_older_node: options.growth.sets == 0
+            && !has_several_pools
+            && !options.workload.is_compressible
+            && prng.clone().coin(),
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,

@@ -53,6 +53,7 @@ pub(crate) fn record(number: u64) -> Record {
         data_shards: 1,
         parity_shards: 0,
         unit_bytes: 1 << 20,
+        original_bytes: 0,
         set: 0,
         part: 0,
         order: Default::default(),

@@ -117,6 +117,7 @@ fn record() -> Record {
             data_shards: 2,
             parity_shards: 2,
             unit_bytes: 128 << 10,
+            original_bytes: 0,
             set: 1,
             part: 5,
             order,

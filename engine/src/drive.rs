@@ -92,7 +92,7 @@ pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;
 pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
-pub use staging::{SPOOL_KEY_NAME, STAGING_RENEWAL};
+pub use staging::{SHARD_BLOCKS_MAX, SPOOL_KEY_NAME, STAGING_RENEWAL};
 
 /// How often a drive that closes looks whether all is over.
 const CLOSE_POLL: Duration = Duration::from_millis(5);

@@ -16,15 +16,22 @@ pub enum FeatureLevel {
     ClusterRecords,
     /// Pools may be removed, and records may refer to MinIO's files. Release 0.2.0 ends here.
     Migrations,
+    /// Payloads may be compressed, keys wrapped by a key service, and events sent to brokers.
+    Compression,
 }
 
-/// One row per level, in order: its message version, drive format and first generation.
+/// One row per level, in order: its message version, drive format and format code.
 const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
     (FeatureLevel::Initial, 2, None, None),
     (FeatureLevel::Generations, 6, None, None),
     (FeatureLevel::ClusterRecords, 9, Some(5), None),
     (FeatureLevel::Migrations, 10, Some(6), Some(1)),
+    (FeatureLevel::Compression, 12, Some(7), Some(2)),
 ];
+
+/// The generation of a new deployment's maps. A later one means that keys may have been purged, and that
+/// a conversion from MinIO has ended.
+pub const FIRST_GENERATION: u32 = 1;
 
 /// The newest drive format that this build opens.
 pub const NEWEST_FORMAT: u16 = FeatureLevel::NEWEST.drive_format().expect("drives store it");
@@ -47,9 +54,9 @@ impl FeatureLevel {
         LEVELS[self as usize].2
     }
 
-    /// The generation of the first maps of a deployment that starts at this level, if one can. It
-    /// identifies the level in the command to format drives, so it is unique. It is also odd.
-    pub const fn first_generation(self) -> Option<u32> {
+    /// Identifies the level in the command to format drives, if a deployment can start at it. It
+    /// takes the place of the maps' generation there, which is [`FIRST_GENERATION`].
+    pub const fn format_code(self) -> Option<u32> {
         LEVELS[self as usize].3
     }
 }
@@ -64,6 +71,6 @@ mod tests {
         assert!(LEVELS.is_sorted_by(|a, b| a.1 < b.1));
         assert!(LEVELS.is_sorted_by(|a, b| a.2.is_none() || a.2 < b.2));
         assert!(LEVELS.is_sorted_by(|a, b| a.3.is_none() || a.3 < b.3));
-        assert!(FeatureLevel::NEWEST.first_generation().is_some_and(|first| first % 2 == 1));
+        assert!(FeatureLevel::NEWEST.format_code().is_some());
     }
 }

@@ -139,6 +139,12 @@ pub enum Request {
         run: u64,
         buffer: SharedBuffer,
     },
+    /// As `StageWrite`, and the shard ends with this run. The rest of its room is freed.
+    StageLast {
+        payload: PayloadId,
+        run: u64,
+        buffer: SharedBuffer,
+    },
     /// Makes the shard durable. Answered when it is.
     StageSeal {
         payload: PayloadId,

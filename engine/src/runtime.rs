@@ -51,6 +51,7 @@ use event_loop::Core;
 use random::kernel_random;
 
 pub use affinity::{CoreId, allowed_processors};
+pub use blocking::ResultSender;
 pub use core_queue::{CoreReceiver, Outbox, outbox};
 pub use cores::{CoreFailure, Options, RunningCores, StartError, start};
 pub use storage::{DirectStorage, file_system};
@@ -113,6 +114,13 @@ impl Spawn for CoreRuntime {
 
     fn contains_panics(&self) -> bool {
         true
+    }
+}
+
+impl CoreRuntime {
+    /// A channel for one result from a thread that is not a core.
+    pub fn result_channel<T>(&self) -> (ResultSender<T>, impl Future<Output = io::Result<T>>) {
+        blocking::channel(&self.core.waiters)
     }
 }
 

@@ -67,7 +67,7 @@ impl LatencyClass {
                 sized(blocks * BLOCK_BYTES as u64, Self::ReadSmall, Self::ReadLarge)
             }
             Request::StageSmall { .. } => Self::WriteSmall,
-            Request::StageWrite { buffer, .. } => {
+            Request::StageWrite { buffer, .. } | Request::StageLast { buffer, .. } => {
                 sized(buffer.length_blocks().bytes(), Self::WriteSmall, Self::WriteLarge)
             }
             // They flush what was written.

@@ -641,6 +641,7 @@ fn carries_payload(request: &Request) -> bool {
     matches!(
         request,
         Request::StageWrite { .. }
+            | Request::StageLast { .. }
             | Request::StageWhole { .. }
             | Request::StageSmall { .. }
             | Request::ReadRun { .. }
@@ -662,9 +663,9 @@ fn cost(request: &Request) -> u64 {
     let block_bytes = BLOCK_BYTES as u64;
     STEP_BYTES
         + match request {
-            Request::StageWrite { buffer, .. } | Request::StageWhole { buffer, .. } => {
-                buffer.length_blocks().bytes()
-            }
+            Request::StageWrite { buffer, .. }
+            | Request::StageLast { buffer, .. }
+            | Request::StageWhole { buffer, .. } => buffer.length_blocks().bytes(),
             Request::ReadRun { blocks, .. } => blocks.saturating_mul(block_bytes),
             Request::StageSmall { shard, .. } => shard.bytes.len() as u64,
             Request::ReadSmall { .. } => SMALL_SHARD_BYTES_MAX,

@@ -287,6 +287,7 @@ mod tests {
                 has_s3_lifecycle: false,
                 compat: Default::default(),
                 has_read_copies: true,
+                compression: None,
             },
             environment: Environment::of(&[]),
             sets,

@@ -249,6 +249,8 @@ pub fn run(
         probes: services::probes(&config),
         initial_buckets: initial_buckets::find(&config),
         md5_lanes: Arc::new(SharedLanes::new(processors)),
+        #[cfg(feature = "brokers")]
+        brokers: basalt_brokers::BrokerThread::new(config.authorities.clone()),
         config,
         plan,
     });
@@ -288,6 +290,8 @@ struct Shared {
     probes: Probes,
     initial_buckets: Arc<server::InitialBuckets>,
     md5_lanes: Arc<SharedLanes>,
+    #[cfg(feature = "brokers")]
+    brokers: basalt_brokers::BrokerThread,
     takeover: Option<Arc<NodeTakeover>>,
     pools: Option<NodePools>,
 }

@@ -22,7 +22,7 @@ fn help_is_as_reviewed() {
     let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("BASALT_COMMIT"));
     assert_eq!(
         version.trim(),
-        format!("basalt {release} (commit {commit}, drive formats up to 6)")
+        format!("basalt {release} (commit {commit}, drive formats up to 7)")
     );
 }
 

@@ -156,7 +156,12 @@ fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
         ("--interface=lo", ("", ""), "ip vrf exec"),
         ("--quiet", ("MINIO_KMS_SERVER", "https://127.0.0.1"), "MINIO_KMS_SECRET_KEY"),
         ("--quiet", ("MINIO_KMS_AUTO_ENCRYPTION", "on"), "MINIO_KMS_SECRET_KEY"),
-        ("--quiet", ("MINIO_AUDIT_KAFKA_ENABLE", "on"), "MINIO_AUDIT_WEBHOOK_ENDPOINT"),
+        (
+            "--quiet",
+            ("MINIO_AUDIT_LOGGER_HTTP_ENDPOINT", "http://127.0.0.1"),
+            "MINIO_AUDIT_WEBHOOK_ENDPOINT",
+        ),
+        ("--quiet", ("MINIO_AUDIT_KAFKA_ENABLE", "on"), "disable the target"),
         ("--quiet", ("BASALT_SCHEME", "https"), "public.crt"),
     ] {
         let variables =

@@ -35,6 +35,20 @@ struct Setup {
 impl Setup {
     /// Vault has the key `default` and the manual's policy. The node is stopped and has no login.
     fn new() -> Option<Self> {
+        let mut setup = Self::stopped()?;
+        setup.start_vault();
+        let keys = setup.post("sys/init", json!({ "secret_shares": 1, "secret_threshold": 1 }));
+        fs::write(setup.cluster.path("keys.json"), keys.to_string()).unwrap();
+        setup.log_in();
+        setup.post("sys/mounts/transit", json!({ "type": "transit" }));
+        setup.post("transit/keys/default", json!({}));
+        let policy = MANUAL.split("```hcl").nth(1).unwrap().split("```").next();
+        setup.post("sys/policies/acl/basalt", json!({ "policy": policy }));
+        Some(setup)
+    }
+
+    /// Vault has no storage yet.
+    fn stopped() -> Option<Self> {
         if !Path::new(VAULT).exists() {
             let _ = writeln!(std::io::stdout(), "SKIPPED: Vault. `.ci/run` installs it.");
             return None;
@@ -71,23 +85,21 @@ impl Setup {
             ("MINIO_KMS_VAULT_KEY_NAME", "default"),
             ("BASALT_KMS_CACHE_TIME", "2s"),
         ]);
-        let mut setup = Self {
+        Some(Self {
             cluster,
             address,
             vault: None,
             unseal_key: Value::Null,
             root_token: String::new(),
-        };
-        setup.start_vault();
-        let keys = setup.post("sys/init", json!({ "secret_shares": 1, "secret_threshold": 1 }));
-        setup.unseal_key = keys["keys"][0].clone();
-        setup.root_token = keys["root_token"].as_str().unwrap().to_owned();
-        setup.unseal();
-        setup.post("sys/mounts/transit", json!({ "type": "transit" }));
-        setup.post("transit/keys/default", json!({}));
-        let policy = MANUAL.split("```hcl").nth(1).unwrap().split("```").next();
-        setup.post("sys/policies/acl/basalt", json!({ "policy": policy }));
-        Some(setup)
+        })
+    }
+
+    fn log_in(&mut self) {
+        let keys: Value =
+            serde_json::from_slice(&fs::read(self.cluster.path("keys.json")).unwrap()).unwrap();
+        self.unseal_key = keys["keys"][0].clone();
+        self.root_token = keys["root_token"].as_str().unwrap().to_owned();
+        self.unseal();
     }
 
     fn start_vault(&mut self) {
@@ -235,6 +247,34 @@ fn keys_move_from_the_master_key_and_are_rotated_and_deleted() {
     setup.request("DELETE", "transit/keys/tenant", &json!({})).unwrap();
     setup.await_statuses([200, 400]);
     assert!(text(&setup.get("tenant").body).contains("KMS.NotFoundException"));
+}
+
+/// `vault.tar.gz` has the drives of the first server with format 7, and its Vault. Never regenerate it.
+/// With `BASALT_NEW_IMAGE=PATH`, the test writes and checks a new image, for a new format.
+#[test]
+fn drives_of_format_7_with_the_keys_of_a_service_are_read() {
+    let Some(mut setup) = Setup::stopped() else { return };
+    let mut image = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vault.tar.gz");
+    if let Some(new) = std::env::var_os("BASALT_NEW_IMAGE") {
+        image = new.into();
+        let mut writer = Setup::new().unwrap();
+        writer.cluster.set("BASALT_KMS_VAULT_TOKEN", &writer.root_token);
+        writer.fill();
+        writer.cluster.stop_all();
+        let pack = "for file in d?/basalt.data; do fallocate --dig-holes $file; done; \
+                    tar --sparse --numeric-owner -czf \"$0\" d? vault keys.json";
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", pack]).arg(&image).current_dir(writer.cluster.path(""));
+        assert!(shell.status().unwrap().success());
+    }
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(image).current_dir(setup.cluster.path(""));
+    assert!(tar.status().unwrap().success());
+    setup.start_vault();
+    setup.log_in();
+    setup.cluster.set("BASALT_KMS_VAULT_TOKEN", &setup.root_token);
+    setup.restart_node();
+    setup.await_statuses([200, 200]);
 }
 
 #[test]

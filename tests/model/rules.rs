@@ -122,6 +122,7 @@ pub(crate) fn co_staged(operation: u8, copies: u8) -> Record {
         data_shards: 1,
         parity_shards: copies - 1,
         unit_bytes: 64,
+        original_bytes: 0,
         set: 0,
         part: 0,
         order,

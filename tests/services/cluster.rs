@@ -10,11 +10,11 @@ use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_config::pacing::ExpiryPace;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_engine::sim::{SimRuntime, WallSkew};
+use basalt_engine::sim::{Prng, SimRuntime, WallSkew};
 use basalt_engine::units::SetIndex;
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::node::{send_to, server_over};
-use basalt_fixture::requests::{content_md5, master};
+use basalt_fixture::requests::{COMPRESS_ALL, content_md5, master};
 use basalt_fixture::world::{RequestSpec, Response, adjust, plain};
 use basalt_http::server::Server;
 use basalt_net::node::NodeIndex;
@@ -120,8 +120,10 @@ impl Cluster {
         let (core, store, here) = (&node.cores[0], &node.stores[0], NodeIndex(node.number as u16));
         let (transport, directory) =
             (self.outside.transport(Some(node.number)), &self.outside.directory);
-        let server = server_over(store, transport, directory, ROOT, self.keys.borrow()(store));
-        adjust(&server, self.settings.get());
+        let brokers = self.outside.brokers(node.number);
+        let keys = self.keys.borrow()(store);
+        let server = server_over(store, (transport, Some(brokers)), directory, ROOT, keys);
+        adjust(&server, &[COMPRESS_ALL, self.settings.get()].concat());
         core.spawn(store.keyring().rewrap_at_start());
         core.spawn(server.identities().clone().renew_keys_at_start());
 
@@ -152,7 +154,8 @@ impl Cluster {
     /// Sets environment variables on all nodes, also for their later starts.
     pub(super) fn set_environment(&self, settings: &'static [(&'static str, &'static str)]) {
         self.settings.set(settings);
-        self.servers.borrow().values().for_each(|(server, _)| adjust(server, settings));
+        let settings = [COMPRESS_ALL, settings].concat();
+        self.servers.borrow().values().for_each(|(server, _)| adjust(server, &settings));
     }
 
     /// Takes effect at each node's next start.
@@ -326,7 +329,10 @@ impl Cluster {
     pub(super) fn random_body(&self) -> Vec<u8> {
         // The largest size needs shards and several encrypted packages.
         let words = [1, 40, 500, 18_000][self.below(4)];
-        self.world.draw(|prng| (0..words).flat_map(|_| prng.next_u64().to_le_bytes()).collect())
+        // Half of the bodies can be compressed.
+        let mask = [u64::MAX, 0xffff][self.below(2)];
+        let word = |prng: &mut Prng| (prng.next_u64() & mask).to_le_bytes();
+        self.world.draw(|prng| (0..words).flat_map(|_| word(prng)).collect())
     }
 
     /// A random healthy node.

@@ -46,7 +46,7 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
         cluster.outside.is_offline.set(true);
         assert_eq!(events.write_batch().await, 0, "writes have failed on nodes with a quorum");
         cluster.world.sleep(DETECTION).await;
-        assert!(events.has_queued_events().await, "nothing is left for the worker");
+        assert!(has_queued_events(cluster).await, "nothing is left for the worker");
         cluster.outside.is_offline.set(false);
         events.await_delivery().await;
         cluster.recover().await;
@@ -94,24 +94,26 @@ impl<'a> Events<'a> {
         failures
     }
 
-    async fn has_queued_events(&self) -> bool {
-        let server = self.cluster.server(self.cluster.any_node());
-        let (store, (target, _)) = (server.store(), server.notifier().targets.all().remove(0));
-        for set in store.sets().indexes() {
-            let batch = store.event_queue().scan(set, &target).next_batch().await;
-            if batch.expect("a quorum is online").is_some() {
-                return true;
-            }
-        }
-        false
-    }
-
     async fn await_delivery(&self) {
         let cluster = self.cluster;
         let is_delivered = async || self.acknowledged.is_subset(&self.received.borrow());
         cluster.await_work("event delivery", is_delivered).await;
-        cluster.await_work("the removal of events", async || !self.has_queued_events().await).await;
+        cluster
+            .await_work("the removal of events", async || !has_queued_events(cluster).await)
+            .await;
         let received = self.received.borrow();
         assert_eq!(received.difference(&self.attempted).next(), None, "an event has no cause");
     }
+}
+
+pub(super) async fn has_queued_events(cluster: &Cluster) -> bool {
+    let server = cluster.server(cluster.any_node());
+    let (store, (target, _)) = (server.store(), server.notifier().targets.all().remove(0));
+    for set in store.sets().indexes() {
+        let batch = store.event_queue().scan(set, &target).next_batch().await;
+        if batch.expect("a quorum is online").is_some() {
+            return true;
+        }
+    }
+    false
 }

@@ -191,8 +191,15 @@ impl Client {
             tags: Vec::new(),
             condition: condition.clone(),
         };
+        let shared = self.shared.clone();
         let (start, answer) = self
-            .ask_write(move |store| async move { store.objects().put(put, &mut sent).await })
+            .ask_write(move |store| async move {
+                let before = store.stager().compression_counts().input_bytes;
+                let written = store.objects().put(put, &mut sent).await?;
+                let is_compressed = store.stager().compression_counts().input_bytes > before;
+                shared.compressed.update(|count| count + u64::from(is_compressed));
+                Ok(written)
+            })
             .await;
         if let Answer::Done(Ok(written)) = &answer {
             assert_eq!(written.etag.to_string(), etag);

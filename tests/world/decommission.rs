@@ -42,7 +42,7 @@ pub fn run(seed: u64) -> Ran {
     }
 }
 
-pub(super) fn shape(seed: u64, options: &mut Options) {
+pub fn shape(seed: u64, options: &mut Options) {
     let mut prng = Prng::new(seed ^ 0xdec0_0000);
     let (drives, parity) = [(2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][prng.index(5)];
     (options.drives, options.parity, options.sets) = (drives, parity, 2 + prng.index(3));

@@ -29,7 +29,7 @@ use basalt_net::quorum::Quorums;
 use basalt_net::reachability::Reachability;
 use basalt_net::view::View;
 use basalt_net::wire::handshake::{ChannelKind, topology_hash};
-use basalt_store::{ClassParity, Deployment, Store};
+use basalt_store::{ClassParity, Deployment, Store, compression};
 
 use super::drive_location::{Place, SimDriveLocation};
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
@@ -94,6 +94,11 @@ const MOUNTS_COME_LATE: Duration = Duration::from_secs(20);
 const PACE: ScrubRate = ScrubRate { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
 
 impl Machine {
+    /// The highest level that all nodes support.
+    pub fn supported_level(&self) -> FeatureLevel {
+        if self.has_older_node { FeatureLevel::Migrations } else { FeatureLevel::NEWEST }
+    }
+
     /// What the drive at `position` of a set takes: every third one has all of its index in memory.
     pub fn sizes_at(&self, position: DriveIndex) -> Sizes {
         match position.0 % 3 {
@@ -262,7 +267,11 @@ impl Node {
         }
         for sets in stores.iter().map(Store::sets) {
             hosts.values().for_each(|(_, host)| sets.learn_stored_level(host.level()));
-            sets.learn_supported_level(FeatureLevel::NEWEST);
+            sets.learn_supported_level(machine.supported_level());
+        }
+        // Random bytes are stored as they are, so this changes only runs that draw other bodies.
+        for store in &stores {
+            store.stager().set_compression(Some(compression::Policy::default()));
         }
         let node = Self { number, cores, stores, hosts };
         let is_formed = |set, _| !plan.is_pending(set);
@@ -331,12 +340,8 @@ impl Node {
         let runner = self.runner(machine, core);
         let ownership = deployment_ownership(&runner, &store, nodes, NodeIndex(self.number as u16));
         core.spawn(revocations::task((&runner, ownership.clone()), &self.stores[0]));
-        core.spawn(record_sync::task(
-            (&runner, ownership),
-            &store,
-            reach,
-            Box::new(|| FeatureLevel::NEWEST),
-        ));
+        let level = machine.supported_level();
+        core.spawn(record_sync::task((&runner, ownership), &store, reach, Box::new(move || level)));
     }
 
     /// Starts the workers that are `wanted`, by their set and core.
@@ -374,10 +379,9 @@ impl Node {
                 core.spawn(workers.comparison(machine.compare_interval));
             }
             if let Some(pause) = machine.purge_pause {
-                let upgrade = workers.finish_upgrade(
-                    Reachability::new(machine.nodes()),
-                    Box::new(|| FeatureLevel::NEWEST),
-                );
+                let (reach, level) =
+                    (Reachability::new(machine.nodes()), machine.supported_level());
+                let upgrade = workers.finish_upgrade(reach, Box::new(move || level));
                 let purge = workers.purge(pause, machine.eviction);
                 core.spawn(async move {
                     upgrade.await;

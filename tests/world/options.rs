@@ -101,6 +101,16 @@ impl Options {
         }
     }
 
+    /// Makes the clients send compressible bodies to a deployment that may compress from its start.
+    pub fn compress(&mut self) {
+        (self.workload.is_compressible, self.first_level) = (true, FeatureLevel::NEWEST);
+        self.workload.bytes_max = self.workload.bytes_max.max(700_000);
+        self.workload.weights.put += 4;
+        self.workload.weights.get += 4;
+        self.workload.weights.multipart += 1;
+        self.purge_pause.get_or_insert(Duration::from_secs(2));
+    }
+
     /// As [`Self::draw`], of two to four nodes.
     pub fn draw_cluster(prng: &mut Prng) -> Self {
         let mut options = Self::draw(prng);
@@ -198,6 +208,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         bytes_max: [COPY, COPY, 70_000, 700_000, 4 << 20][prng.index(5)],
         rest_max: Duration::ZERO,
         rereads_samples: false,
+        is_compressible: false,
         reduced_redundancy: prng.coin(),
         upload_expiry: None,
         weights,

@@ -79,7 +79,7 @@ async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch
             Decision::Form(mut plan) => {
                 // Without these workers, the machine models an upgrade that does not end.
                 if machine.purge_pause.is_some() && machine.syncs_records {
-                    plan.start_at(machine.first_level);
+                    plan.start_at(machine.first_level.min(machine.supported_level()));
                 }
                 match rounds.form(ticket, &plan).await {
                     // Now to see what has become of it.

@@ -103,6 +103,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::StageWrite { payload, run, buffer } => {
                 self.stage_write(payload, run, buffer).await
             }
+            Request::StageLast { payload, run, buffer } => {
+                self.stage_last(payload, run, buffer).await
+            }
             Request::StageSeal { payload } => self.stage_seal(payload).await,
             Request::StageWhole { payload, key, operation, buffer } => {
                 self.stage_whole(payload, key, operation, buffer).await

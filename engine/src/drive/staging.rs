@@ -13,6 +13,7 @@
 //! Opening a shard that is already being staged restarts it: the first writer has abandoned this
 //! drive, and its remaining writes may be lost.
 
+mod shorten;
 mod whole;
 
 use std::rc::Rc;
@@ -36,7 +37,7 @@ use crate::segment::{AllocationResult, Stream};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, Keyspace, OperationId, PayloadId};
 
 /// Longest shard: the longest part of an object on one data shard.
-const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
+pub const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
 
 /// How long a node that stops waits for unsealed shards, after how long without a write one counts as abandoned, and how
 /// often they are looked at.
@@ -74,6 +75,8 @@ pub(super) struct Staging {
     extents: Box<[Extent]>,
     /// Runs that are written.
     written: Vec<bool>,
+    /// No write of this run or a later one has begun.
+    untouched_from: u64,
     pub(super) in_flight: u32,
     /// A seal began: nothing is written any more.
     sealing: bool,
@@ -180,6 +183,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             data_blocks: length_blocks,
             extents,
             written: vec![false; length_blocks.div_ceil(RUN_BLOCKS) as usize],
+            untouched_from: 0,
             in_flight: 0,
             sealing: false,
             number: state.stagings,
@@ -207,6 +211,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let staging = state.staged(payload)?;
             let at = staging.place_of(run, &buffer)?;
             staging.in_flight += 1;
+            staging.untouched_from = staging.untouched_from.max(run + 1);
             (at, Rc::clone(&staging.over), run)
         };
         let drive = Rc::clone(self);

@@ -41,6 +41,7 @@ fn record(kind: Kind, operation: u128, payloads: &[u128], position: u8) -> Recor
         data_shards: 1,
         parity_shards: 1,
         unit_bytes: 64,
+        original_bytes: 0,
         set: 0,
         part: 0,
         order,

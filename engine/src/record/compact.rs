@@ -12,7 +12,7 @@ use crate::units::{Incarnation, OperationId};
 /// Offsets of the header's four-byte words: version, kind, class and form; lineage and extension;
 /// parts; metadata length.
 const WORDS: [usize; 4] = [0, 92, 72, 88];
-/// And in a layout: codec and shards; unit; set and part; what is reserved.
+/// And in a layout: codec and shards; unit; set and part; original length.
 const LAYOUT_WORDS: [usize; 4] = [24, 28, 32, 36];
 const WRONG: MalformedEntry = MalformedEntry("record");
 

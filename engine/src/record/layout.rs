@@ -1,6 +1,6 @@
 //! The shard layout of one payload, as stored in records and manifests.
 //!
-//! Invariant: a decoded [`Layout`] lists each drive once, and its reserved bytes are unused.
+//! Invariant: a decoded [`Layout`] lists each drive once, and a compressed payload is never sent with its record.
 
 use bytes::{BufMut, BytesMut};
 
@@ -14,8 +14,10 @@ use crate::units::{BlockCount, DriveIndex, PayloadId, SET_DRIVES_MAX, SetIndex};
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Layout {
     pub payload: PayloadId,
-    /// Bytes of the object (or part) that it codes, as its record's transform left them.
+    /// Bytes of the object (or part) that it codes, after compression and encryption.
     pub bytes: u64,
+    /// Bytes before compression, less than 2^40; 0 if the payload is not compressed.
+    pub original_bytes: u64,
     /// 0 copies, 1 Reed-Solomon; see `codec`.
     pub codec: u8,
     pub data_shards: u8,
@@ -77,7 +79,10 @@ impl Layout {
     }
     /// Whether the payload travels with its record: whole copies of a small object.
     pub fn is_co_staged(&self) -> bool {
-        self.codec == 0 && self.bytes <= COPY_BYTES_MAX
+        self.codec == 0 && self.bytes <= COPY_BYTES_MAX && !self.is_compressed()
+    }
+    pub fn is_compressed(&self) -> bool {
+        self.original_bytes != 0
     }
 
     pub fn encode_into(&self, out: &mut BytesMut) {
@@ -86,11 +91,11 @@ impl Layout {
         out.put_u8(self.codec);
         out.put_u8(self.data_shards);
         out.put_u8(self.parity_shards);
-        out.put_u8(0);
+        out.put_u8(u8::try_from(self.original_bytes >> 32).expect("a payload is below 1 TiB"));
         out.put_u32_le(self.unit_bytes);
         out.put_u16_le(self.set);
         out.put_u16_le(self.part);
-        out.put_u32_le(0);
+        out.put_u32_le(self.original_bytes as u32);
         out.put_slice(&self.order);
     }
 
@@ -100,6 +105,7 @@ impl Layout {
         Self {
             payload: PayloadId(read_u128(bytes, 0)),
             bytes: read_u64(bytes, 16),
+            original_bytes: u64::from(bytes[27]) << 32 | u64::from(read_u32(bytes, 36)),
             codec: bytes[24],
             data_shards: bytes[25],
             parity_shards: bytes[26],
@@ -127,8 +133,8 @@ impl Layout {
             bytes.try_into().map_err(|_| Malformed("payload length"))?;
         let layout = Self::read(bytes);
         let shards = layout.shards();
-        if bytes[27] != 0 || read_u32(bytes, 36) != 0 {
-            return Err(Malformed("reserved bits"));
+        if (1..=COPY_BYTES_MAX).contains(&layout.original_bytes) {
+            return Err(Malformed("original length"));
         }
         if layout.codec > 1 {
             return Err(Malformed("codec"));

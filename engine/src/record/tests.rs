@@ -22,6 +22,7 @@ fn sample() -> Fields {
             data_shards: 2,
             parity_shards: 2,
             unit_bytes: 128 << 10,
+            original_bytes: 0,
             set: 0,
             part: 0,
             order,

@@ -40,7 +40,7 @@ pub(super) async fn run_on_other_cpu<T: Send + 'static>(
 }
 
 /// The channel that returns a thread's result to the waiting core.
-pub(super) struct ResultSender<T> {
+pub struct ResultSender<T> {
     /// `None` once it was used.
     sender: Option<SyncSender<T>>,
     home: Arc<Doorbell>,
@@ -48,7 +48,7 @@ pub(super) struct ResultSender<T> {
 
 impl<T> ResultSender<T> {
     /// Returns the result as an error if the caller has stopped waiting.
-    pub(super) fn send(mut self, answer: T) -> Result<(), T> {
+    pub fn send(mut self, answer: T) -> Result<(), T> {
         let sender = self.sender.take().expect("used once");
         let sent = sender.send(answer).map_err(|refused| refused.0);
         self.home.ring();
@@ -80,9 +80,15 @@ fn begin<T: Send + 'static>(
     name: String,
     body: impl FnOnce(ResultSender<T>) + Send + 'static,
 ) -> io::Result<(thread::JoinHandle<()>, impl Future<Output = io::Result<T>>)> {
+    let (report, answer) = channel(waiters);
+    Ok((thread::Builder::new().name(name).spawn(move || body(report))?, answer))
+}
+
+pub(super) fn channel<T>(
+    waiters: &DoorbellWaiters,
+) -> (ResultSender<T>, impl Future<Output = io::Result<T>>) {
     let (sender, receiver) = sync_channel(1);
     let report = ResultSender { sender: Some(sender), home: waiters.doorbell() };
-    let thread = thread::Builder::new().name(name).spawn(move || body(report))?;
     let answer = poll_fn(move |context| {
         // First say that we wait, then look: an answer that comes in between is not missed.
         waiters.register(context.waker());
@@ -94,7 +100,7 @@ fn begin<T: Send + 'static>(
             }
         }
     });
-    Ok((thread, answer))
+    (report, answer)
 }
 
 #[cfg(test)]

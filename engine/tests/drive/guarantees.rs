@@ -332,6 +332,47 @@ async fn open_large(storage: SimStorage, runtime: SimRuntime) -> Rc<SimDrive> {
 }
 
 #[test]
+fn a_shard_that_ends_early_keeps_its_runs_and_frees_the_rest() {
+    let disk = SimDisk::new(17, BlockCount(512 + 16 * 600));
+    in_world(&disk, 17, |storage, runtime| async move {
+        let drive = open_large(storage, runtime).await;
+        // Together they reserve more than the drive has.
+        for (id, blocks) in [(1, 257), (2, 512), (3, 513), (4, 700), (5, 300), (6, 2000)] {
+            let (payload, operation) = (PayloadId(id), OperationId(id));
+            let open =
+                Request::StageOpen { payload, key: key("k"), operation, length_blocks: 2000 };
+            assert!(matches!(drive.handle(open).await, Reply::Done));
+            let data = content(payload, blocks as usize * BLOCK_BYTES);
+            let last = (blocks - 1) / RUN_BLOCKS;
+            let write = async |run: u64, is_last| {
+                let piece =
+                    data.chunks(RUN_BLOCKS as usize * BLOCK_BYTES).nth(run as usize).unwrap();
+                let mut buffer = Buffer::zeroed(BlockCount(1 + (piece.len() / BLOCK_BYTES) as u64));
+                buffer[BLOCK_BYTES..].copy_from_slice(piece);
+                seal_run(&mut buffer, payload, 0, run);
+                let buffer = buffer.into();
+                let reply = drive.handle(match is_last {
+                    true => Request::StageLast { payload, run, buffer },
+                    false => Request::StageWrite { payload, run, buffer },
+                });
+                matches!(reply.await, Reply::Done)
+            };
+            assert!(write(0, false).await);
+            assert!(!write(0, true).await, "a run that was written cannot become the last");
+            assert!(write(last, true).await && write(last, true).await);
+            for run in 1..last {
+                assert!(write(run, false).await);
+            }
+            assert!(matches!(drive.handle(Request::StageSeal { payload }).await, Reply::Done));
+            for first in (0..blocks).step_by(RUN_BLOCKS as usize) {
+                check_piece(&drive, payload, first, RUN_BLOCKS.min(blocks - first), &data).await;
+            }
+        }
+    });
+    crate::support::audit(&disk);
+}
+
+#[test]
 fn a_shard_longer_than_a_segment_reads_back_in_any_piece() {
     let disk = SimDisk::new(17, BlockCount(512 + 16 * 600));
     in_world(&disk, 17, |storage, runtime| async move {

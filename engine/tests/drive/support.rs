@@ -156,6 +156,7 @@ pub(crate) fn layout(payload: PayloadId, bytes: u64) -> Layout {
         data_shards: 1,
         parity_shards: 1,
         unit_bytes: 1 << 20,
+        original_bytes: 0,
         set: 0,
         part: 0,
         order,

@@ -36,7 +36,8 @@ use basalt_engine::request::{Reply, Request};
 /// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
 /// Since 11, nodes recognise erasure sets that were given up, and drives stage a shard in one
 /// request, attach small shards to digests and keep read copies.
-pub const VERSION: u8 = 11;
+/// Since 12, payloads may be compressed.
+pub const VERSION: u8 = 12;
 /// The oldest version that a deployment accepts once it has given up an erasure set.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
@@ -59,8 +60,8 @@ pub const VERSION_SWEEP_SHARES: u8 = 11;
 pub const VERSION_ANY_BUCKET: u8 = 11;
 /// From this version on, nodes change their list of pools one at a time.
 pub const VERSION_POOL_CHANGES: u8 = 11;
-/// Nodes read keys that a key service has wrapped.
-pub const VERSION_KEY_SERVICES: u8 = 11;
+/// From this version on, a shard may end before the length with which it was opened.
+pub const VERSION_STAGE_LAST: u8 = 12;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -399,6 +399,21 @@ impl NodeMetricsWriter<'_> {
                 "GETs served from a read copy.",
                 counts.windows.from_read_copies,
             ),
+            (
+                "basalt_compression_input_bytes_total",
+                "Uploaded bytes that were compressed.",
+                counts.compression.input_bytes,
+            ),
+            (
+                "basalt_compression_output_bytes_total",
+                "Bytes that they were compressed to, before erasure coding.",
+                counts.compression.output_bytes,
+            ),
+            (
+                "basalt_compression_skipped_bytes_total",
+                "Uploaded bytes that were selected for compression, but looked incompressible.",
+                counts.compression.skipped_bytes,
+            ),
         ] {
             text.family(name, help, "counter");
             text.sample(name, &[server], count);

@@ -108,6 +108,11 @@ pub fn check<'a>(
         Ok(Report {
             is_refused: plan.findings.verdict().is_err(),
             root_access: plan.settings.effective.as_ref().is_none_or(|it| it.permits_root),
+            compression: plan
+                .settings
+                .effective
+                .as_ref()
+                .is_some_and(|it| it.compression.is_some()),
             found: plan.counts(),
             space: estimate::space(&scan.sets, drives),
             time,

@@ -31,7 +31,7 @@ pub mod round;
 use std::collections::BTreeSet;
 
 use basalt_engine::generation::turned;
-use basalt_engine::level::FeatureLevel;
+use basalt_engine::level::{FIRST_GENERATION, FeatureLevel};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
@@ -142,15 +142,24 @@ pub struct Plan {
     pub pending_sets: u16,
     /// Where the command line lists each position. [`command_line::Planner`] fills this in.
     pub paths: command_line::Paths,
+    /// The level at which a new deployment starts.
+    pub level: FeatureLevel,
 }
 
 impl Plan {
     /// Makes a new deployment start at `level`, which all its nodes must support. It starts at the
-    /// initial level instead, and upgrades itself, if `level` has no first generation.
+    /// initial level instead, and upgrades itself, if `level` has no format code.
     pub fn start_at(&mut self, level: FeatureLevel) {
-        if let (Some(SetIndex(0)), Some(generation)) = (self.forms, level.first_generation()) {
-            self.maps.iter_mut().for_each(|map| map.generation = generation);
+        if self.forms == Some(SetIndex(0)) && level.format_code().is_some() {
+            self.maps.iter_mut().for_each(|map| map.generation = FIRST_GENERATION);
+            self.level = level;
         }
+    }
+
+    /// A set's map as the command to format its drives carries it. [`first_map`] is the inverse.
+    pub fn map_to_format(&self, set: usize) -> SetMap {
+        let map = self.maps[set].clone();
+        SetMap { generation: self.level.format_code().unwrap_or(map.generation), ..map }
     }
 
     /// The set count that drives record once the plan is carried out.
@@ -187,13 +196,15 @@ impl Plan {
     }
 }
 
-/// The level at which the drives of a new set are formatted, given its first map. The generation of
-/// an added set proves no level, so its drives get theirs once they serve.
-pub(crate) fn first_level(sets: SetCount, map: &SetMap) -> FeatureLevel {
+/// The level and the map with which the drives of a new set are formatted. The generation of an added
+/// set proves no level, so its drives get theirs once they serve.
+pub(crate) fn first_map(sets: SetCount, map: SetMap) -> (FeatureLevel, SetMap) {
     let is_first_start = sets.formed == sets.founded;
-    FeatureLevel::highest(|level| {
-        is_first_start && level.first_generation() == Some(map.generation)
-    })
+    let is_named = |level: FeatureLevel| level.format_code() == Some(map.generation);
+    match FeatureLevel::highest(|level| is_first_start && is_named(level)) {
+        FeatureLevel::Initial => (FeatureLevel::Initial, map),
+        level => (level, SetMap { generation: FIRST_GENERATION, ..map }),
+    }
 }
 
 /// The node that coordinates formatting: the first on the command line.
@@ -412,6 +423,7 @@ fn with_new_sets(
         removed: RemovedPools::default(),
         pending_sets: 0,
         paths: Default::default(),
+        level: FeatureLevel::Initial,
     });
     plan.forms = Some(SetIndex(count(plan.maps.len())));
     // Logs bring their slots along, so no set is behind one whose keys it takes over.
@@ -517,6 +529,7 @@ fn resume(
         removed,
         pending_sets: 0,
         paths: Default::default(),
+        level: FeatureLevel::Initial,
     })
 }
 

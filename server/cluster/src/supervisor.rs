@@ -212,7 +212,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if sets.formed != sets.founded {
             self.location.check_for_added_pool().await?;
         }
-        self.format(drive, crate::format::first_level(sets, &map), map).await
+        let (level, map) = crate::format::first_map(sets, map);
+        self.format(drive, level, map).await
     }
 
     /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash

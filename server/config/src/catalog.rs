@@ -1,5 +1,7 @@
 //! The catalogue of settings: their MinIO names, defaults, effects and help texts.
 
+mod brokers;
+
 use crate::value_format::ValueFormat;
 use crate::value_format::ValueFormat::{Count, Name, Number, OneOf, Span, Switch, Text};
 
@@ -72,9 +74,29 @@ const fn fixed(key: &'static str, usual: &'static str) -> Setting {
 /// A setting of every subsystem, shown only where it is set.
 pub const COMMENT: Setting = display_only("comment", "");
 
-/// Subsystems that can be there several times, as targets with names of their own.
-const WITH_TARGETS: [&str; 4] =
-    ["audit_webhook", "identity_openid", "logger_webhook", "notify_webhook"];
+/// The subsystems whose targets receive bucket events, and the last part of their ARNs.
+pub const EVENT_TARGETS: [(&str, &str); 7] = [
+    ("notify_amqp", "amqp"),
+    ("notify_kafka", "kafka"),
+    ("notify_mqtt", "mqtt"),
+    ("notify_nats", "nats"),
+    ("notify_postgres", "postgresql"),
+    ("notify_redis", "redis"),
+    ("notify_webhook", "webhook"),
+];
+/// The keys that say where a target is. Each subsystem of targets has one.
+const ADDRESS_KEYS: [&str; 6] =
+    ["address", "broker", "brokers", "connection_string", "endpoint", "url"];
+/// The keys whose variables MinIO has given other names.
+const VARIABLE_NAMES: [(&str, &str); 3] = [
+    ("compression_codec", "producer_compression_codec"),
+    ("compression_level", "producer_compression_level"),
+    ("publisher_confirms", "publishing_confirms"),
+];
+/// MinIO's defaults.
+pub const COMPRESSED_EXTENSIONS: &str = ".txt,.log,.csv,.json,.tar,.xml,.bin";
+pub const COMPRESSED_MIME_TYPES: &str =
+    "text/*,application/json,application/xml,binary/octet-stream";
 const TARGET_CHARACTERS_MAX: usize = 64;
 
 const WEBHOOK: [Setting; 12] = [
@@ -262,6 +284,20 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         .of(Span)],
     },
     Subsystem {
+        name: "compression",
+        description: "compression of new objects on the drives",
+        settings: &[
+            here("enable", "off", "on compresses the objects that the lists select").of(Switch),
+            here("allow_encryption", "off", "on also compresses encrypted objects").of(Switch),
+            here("extensions", COMPRESSED_EXTENSIONS, "comma-separated endings of keys"),
+            here(
+                "mime_types",
+                COMPRESSED_MIME_TYPES,
+                "comma-separated content types; if both lists are empty, they select all objects",
+            ),
+        ],
+    },
+    Subsystem {
         name: READ_COPIES,
         description: "whole copies of small objects that are read repeatedly, in the drives' free space",
         settings: &[here("enable", "on", "off neither writes nor uses read copies").of(Switch)],
@@ -359,6 +395,13 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             fixed("client_key", ""),
         ],
     },
+    brokers::AUDIT_KAFKA,
+    brokers::AMQP,
+    brokers::KAFKA,
+    brokers::MQTT,
+    brokers::NATS,
+    brokers::POSTGRES,
+    brokers::REDIS,
     Subsystem {
         name: "subnet",
         description: "MinIO's support service, which this server never contacts",
@@ -403,22 +446,14 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
 ];
 
 /// MinIO's subsystems for what this server does not have. They are off, and stay so.
-const ABSENT: [&str; 16] = [
-    "audit_kafka",
-    "compression",
+const ABSENT: [&str; 8] = [
     "etcd",
     "identity_plugin",
     "identity_tls",
     "lambda_webhook",
-    "notify_amqp",
     "notify_elasticsearch",
-    "notify_kafka",
-    "notify_mqtt",
     "notify_mysql",
-    "notify_nats",
     "notify_nsq",
-    "notify_postgres",
-    "notify_redis",
     "policy_plugin",
 ];
 
@@ -468,7 +503,8 @@ impl<'a> Section<'a> {
 
     /// The setting's environment variable, without its prefix.
     pub fn variable(&self, setting: &Setting) -> String {
-        let name = format!("{}_{}", self.subsystem.name, setting.key).to_ascii_uppercase();
+        let name =
+            format!("{}_{}", self.subsystem.name, setting.variable_key()).to_ascii_uppercase();
         if self.target.is_empty() { name } else { format!("{name}_{}", self.target) }
     }
 }
@@ -486,7 +522,20 @@ impl Subsystem {
     }
 
     pub fn has_targets(&self) -> bool {
-        WITH_TARGETS.contains(&self.name)
+        self.name == "identity_openid" || self.address().is_some()
+    }
+
+    /// The setting without which a target of events, audit entries or the log is off.
+    pub fn address(&self) -> Option<&'static Setting> {
+        self.settings.iter().find(|setting| ADDRESS_KEYS.contains(&setting.key))
+    }
+
+    pub fn is_broker(&self) -> bool {
+        self.address().is_some_and(|address| address.key != "endpoint")
+    }
+
+    pub fn is_of_events(&self) -> bool {
+        EVENT_TARGETS.iter().any(|(name, _)| *name == self.name)
     }
 
     /// The setting and target that an environment variable sets.
@@ -497,7 +546,7 @@ impl Subsystem {
         };
         let name = behind(name, self.name)?.strip_prefix('_')?;
         let found = self.settings.iter().filter_map(|setting| {
-            let rest = behind(name, setting.key)?;
+            let rest = behind(name, setting.variable_key())?;
             let target = if rest.is_empty() { rest } else { rest.strip_prefix('_')? };
             (target.is_empty() || self.has_targets()).then_some((setting, target))
         });
@@ -509,6 +558,10 @@ impl Subsystem {
 impl Setting {
     const fn of(self, form: ValueFormat) -> Self {
         Self { form, ..self }
+    }
+
+    fn variable_key(&self) -> &'static str {
+        VARIABLE_NAMES.iter().find(|(key, _)| *key == self.key).map_or(self.key, |(_, name)| name)
     }
 
     /// The value type and description that `mc` shows.
@@ -535,9 +588,6 @@ pub const COMPAT: &str = "compat";
 pub const READ_COPIES: &str = "read_copies";
 /// The subsystems that MinIO and release 0.2.0 do not have.
 pub const OWN_SUBSYSTEMS: [&str; 2] = [COMPAT, READ_COPIES];
-
-/// The subsystem of settings that has the targets.
-pub const SUBSYSTEM: &str = "notify_webhook";
 
 #[cfg(test)]
 mod tests {

@@ -102,9 +102,22 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("AUDIT_WEBHOOK_…", "Targets for audit entries; see docs/operating/logging.md"),
     ("LOGGER_WEBHOOK_…", "Targets for logged warnings and errors; see docs/operating/logging.md"),
     ("NOTIFY_WEBHOOK_…", "Targets for bucket notifications; see docs/operating/events.md"),
+    ("NOTIFY_KAFKA_…", "Also NATS, AMQP, MQTT, REDIS, POSTGRES; see docs/operating/brokers.md"),
+    ("AUDIT_KAFKA_…", "Kafka topics for audit entries; see docs/operating/brokers.md"),
+    ("COMPRESSION_…", "Compression of new objects; see docs/operating/compression.md"),
     ("PROMETHEUS_AUTH_TYPE", "`public` serves metrics without authentication"),
     ("CONFIG_ENV_FILE", "File of NAME=VALUE lines that override the environment"),
     ("LOG", "Log level (error, warn, info, debug, trace) or a filter by module"),
+];
+
+/// MinIO's older names of the variables of compression.
+const OLDER_NAMES: [&str; 6] = [
+    "COMPRESS",
+    "COMPRESS_ALLOW_ENCRYPTION",
+    "COMPRESS_ENABLE",
+    "COMPRESS_EXTENSIONS",
+    "COMPRESS_MIMETYPES",
+    "COMPRESS_MIME_TYPES",
 ];
 
 /// A value and the variable that gave it, for messages.
@@ -266,6 +279,11 @@ impl Environment {
         Self { below: below.collect(), ..self.clone() }
     }
 
+    /// Whether the stored setting of this variable is empty instead of its default.
+    pub fn is_stored_empty(&self, name: &str) -> bool {
+        self.below.get(name).is_some_and(|(_, value)| value.trim().is_empty())
+    }
+
     fn below(&self, name: &str) -> Option<Variable<'_>> {
         let (called, value) = self.below.get(name)?;
         let is_set = !value.trim().is_empty();
@@ -325,6 +343,7 @@ pub(crate) fn is_known(name: &str) -> bool {
     VARIABLES.iter().any(|(known, _)| *known == name)
         || has_file(name.strip_suffix("_FILE").unwrap_or(name))
         || is_variable(name)
+        || OLDER_NAMES.contains(&name)
 }
 
 pub(crate) fn without_prefix(name: &str) -> Option<&str> {

@@ -70,6 +70,27 @@ test("a webhook is not overwritten by a new one, and can be disabled and deleted
   await person.role("group", "siem").waitFor({ state: "detached" });
 });
 
+test("a broker is added from the targets, and a wrong address is named", async () => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await person.open("targets");
+  await person.follow("Redis");
+  await person.press("Add another");
+  await person.fill({ Name: "cache", address, key: "objects" });
+  await person.press("Save");
+  await person.sees(`notify_redis:cache cannot use redis://${address}`);
+  await person.press("Cancel");
+});
+
+test("compression shows the space that all nodes have saved", async () => {
+  await configure(node, "compression enable=on");
+  await Promise.all([node, peer].map((one) => one.put("/photos/a.log", "line\n".repeat(1 << 18))));
+  await person.open("settings");
+  await person.follow("Compression");
+  await shows(person.role("region", "Space saved"), { Compressed: "2.5 MiB" });
+  await person.sees("(99 %)");
+  await person.judge("compression");
+});
+
 test("settings show comments and keys without effect, and notice a concurrent change", async () => {
   await configure(node, 'site name=berlin comment="<b>rack</b> 7"');
   await person.open("settings");

@@ -171,6 +171,7 @@ impl Server {
             is_frozen: self.inner.freeze.is_frozen(),
             webhooks: webhooks.into_iter().flat_map(Webhooks::statuses).collect(),
             tiers: self.store().payload_io().tier_stats(),
+            compression: self.store().stager().compression_counts(),
             replication_errors: self.inner.replicator.state.last_errors.borrow().clone(),
             site_errors: self.inner.administration.sites.last_errors.borrow().clone(),
         }
@@ -187,6 +188,7 @@ impl Server {
             replication_targets: self.inner.replicator.metrics(),
             received_replicas: self.inner.replicator.replication.received(),
             windows: self.store().payload_io().windows(),
+            compression: self.store().stager().compression_counts(),
             ..self.inner.counters.counts()
         }
     }
@@ -210,6 +212,7 @@ impl Server {
         self.inner.auth.authenticator.set_root_access(dynamic.permits_root);
         self.inner.auth.compat.set(dynamic.compat);
         self.store().payload_io().enable_read_copies(dynamic.has_read_copies);
+        self.store().stager().set_compression(dynamic.compression.clone());
         self.inner.origins.replace(dynamic.origins.clone());
         self.inner.limit.requests_max.set(dynamic.requests_max);
         let (audits, deployment) =

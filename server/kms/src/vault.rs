@@ -81,7 +81,11 @@ impl Vault {
         match reply.status {
             200..300 => Ok(reply),
             _ if reply.reason().contains("key not found") => Err(self.endpoints.no_such_key(key)),
-            _ => Err(self.endpoints.refused(&format!("{action} '{key}'"), &reply)),
+            // Vault also denies a path at which nothing is mounted.
+            _ => {
+                let path = format!("{}/{operation}/{key}", self.config.transit_mount);
+                Err(self.endpoints.refused(&format!("{action} '{key}' at {path}"), &reply))
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ mod outbox;
 
 use std::collections::BTreeMap;
 
-use basalt_config::catalog::SUBSYSTEM;
+use basalt_config::catalog::EVENT_TARGETS;
 use basalt_engine::record::Etag;
 use basalt_engine::units::DeploymentId;
 use basalt_store::{Deleted, Deletion, Metadata, ObjectInfo, VersionName, Written};
@@ -153,7 +153,17 @@ impl Event<'_> {
 
 /// The ARN by which rules refer to a target. `target` is its name in the settings.
 pub fn arn(region: &str, target: &str) -> String {
-    format!("arn:minio:sqs:{region}:{}:webhook", id(target))
+    format!("arn:minio:sqs:{region}:{}:{}", id(target), target_type(target))
+}
+
+/// The last part of a target's ARN, such as `kafka`.
+pub fn target_type(target: &str) -> &'static str {
+    let subsystem = target.split(':').next();
+    EVENT_TARGETS.iter().find(|(name, _)| Some(*name) == subsystem).map_or("", |(_, kind)| kind)
+}
+
+pub fn is_broker(target: &str) -> bool {
+    target_type(target) != "webhook"
 }
 
 /// The part of a target's name that appears in its ARN.
@@ -163,8 +173,10 @@ pub fn id(target: &str) -> &str {
 
 /// Region and target.
 pub fn parse_arn(arn: &str) -> Option<(&str, String)> {
-    match arn.strip_prefix("arn:minio:sqs:")?.strip_suffix(":webhook")?.split_once(':')? {
-        (region, "_") => Some((region, SUBSYSTEM.to_owned())),
-        (region, id) => Some((region, format!("{SUBSYSTEM}:{id}"))),
+    let (rest, kind) = arn.strip_prefix("arn:minio:sqs:")?.rsplit_once(':')?;
+    let (subsystem, _) = EVENT_TARGETS.iter().find(|(_, known)| *known == kind)?;
+    match rest.split_once(':')? {
+        (region, "_") => Some((region, (*subsystem).to_owned())),
+        (region, id) => Some((region, format!("{subsystem}:{id}"))),
     }
 }

@@ -17,7 +17,7 @@ pub use recent::{since, warnings_since};
 /// Starts logging. A filter that cannot be understood is refused, after logging has started.
 pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), CommandError> {
     let parsed =
-        filter.as_ref().map(|filter| EnvFilter::try_new(filter::expand(filter.value))).transpose();
+        filter.as_ref().map(|filter| EnvFilter::try_new(with_libraries(filter.value))).transpose();
     let (filter, result) = match (parsed, &filter) {
         (Ok(Some(parsed)), _) => (parsed, Ok(())),
         (Err(error), Some(filter)) => (default_filter(), Err(unclear(filter, &error.to_string()))),
@@ -46,7 +46,13 @@ pub fn during(work: impl FnOnce()) -> String {
 }
 
 fn default_filter() -> EnvFilter {
-    EnvFilter::new("info")
+    EnvFilter::new(with_libraries("info"))
+}
+
+/// The brokers' client libraries log every attempt to connect, and a target reports its own state.
+/// They are therefore off, unless the filter names them.
+fn with_libraries(filter: &str) -> String {
+    format!("amqprs=off,async_nats=off,rskafka=off,{}", filter::expand(filter))
 }
 
 fn unclear(filter: &Variable<'_>, cause: &str) -> CommandError {

@@ -1,5 +1,5 @@
-//! Queues and delivers, in sequence, audit entries (`audit_webhook`), logged warnings and errors
-//! (`logger_webhook`) and events (`notify_webhook`).
+//! Queues and delivers, in sequence, audit entries, logged warnings and errors, and events, to
+//! webhooks and [brokers](crate::broker).
 //!
 //! Senders never wait: when a queue is full, the entry is dropped and counted. A target with a
 //! queue directory keeps entries there until delivery, across restarts; after a restart some may
@@ -24,12 +24,13 @@ use basalt_store::shared_memory::SharedMemory;
 use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;
 
+use crate::broker::Brokers;
 use delivery::DeliveryQueue;
 
 pub use delivery::Webhook;
 pub use probe::reach;
 pub use status::is_online;
-pub use target::{Target, targets};
+pub use target::{Destination, Target, targets};
 
 /// How long a node that stops waits for documents that would be lost with it.
 const FAREWELL: Duration = Duration::from_secs(3);
@@ -93,6 +94,7 @@ pub struct Webhooks {
     runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
     client: OutboundClient,
+    brokers: Option<Brokers>,
     part: CoreShare,
     memory: SharedMemory,
     /// By name.
@@ -116,11 +118,16 @@ impl Webhooks {
             runtime,
             transport,
             client,
+            brokers: None,
             part,
             memory,
             workers: RefCell::default(),
             exit_delay: ExitDelay::default(),
         }
+    }
+
+    pub fn with_brokers(self, brokers: Option<Brokers>) -> Self {
+        Self { brokers, ..self }
     }
 
     /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
@@ -137,7 +144,7 @@ impl Webhooks {
                     target,
                 ),
             };
-            worker.retarget(target);
+            worker.retarget(target, self.brokers.as_ref());
             (target.name.clone(), worker)
         });
         self.workers.replace(workers.collect());
@@ -156,7 +163,7 @@ impl Webhooks {
         self.workers.borrow().contains_key(target)
     }
 
-    pub(crate) fn get(&self, target: &str) -> Option<Webhook> {
+    pub fn get(&self, target: &str) -> Option<Webhook> {
         self.workers.borrow().get(target).map(DeliveryQueue::webhook)
     }
 

@@ -291,6 +291,7 @@ impl From<basalt_store::Error> for S3Error {
             E::NotUpgraded { .. } | E::NotLoaded { .. } => with_text(Code::ServiceUnavailable),
             // `mc` would retry a 503 for over a minute before it shows the message.
             E::RevocationPending => with_text(Code::RevocationPending),
+            E::Decompression => with_text(Code::InternalError),
             E::Transformed { .. } => with_text(Code::NotImplemented),
             E::Minio(_) | E::TakeoverDelayed(_) => with_text(Code::ServiceUnavailable),
             E::Takeover(_) => with_text(Code::InvalidRequest),

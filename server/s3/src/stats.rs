@@ -66,6 +66,7 @@ pub struct Counts {
     pub frames: u64,
     pub core_messages: u64,
     pub windows: basalt_store::WindowCounts,
+    pub compression: basalt_store::compression::CompressionCounts,
     pub replicated: ReplicationCounts,
     pub replication_targets: Vec<replication::TargetMetrics>,
     /// By bucket.
@@ -125,6 +126,7 @@ impl Counts {
         self.frames += other.frames;
         self.core_messages += other.core_messages;
         self.windows += other.windows;
+        self.compression += other.compression;
         self.replicated.add(other.replicated);
         self.replication_targets.extend_from_slice(&other.replication_targets);
         for (bucket, amount) in &other.received_replicas {

@@ -195,7 +195,8 @@ impl TargetQueue {
     async fn deliver(&self, batch: &EventBatch) -> Result<()> {
         let queue = self.store.event_queue();
         let documents = queue.read(batch).await?;
-        let posts = documents.iter().map(|document| self.webhook.post_until_accepted(document));
+        let posts = documents.chunks(self.webhook.batch_size());
+        let posts = posts.map(|documents| self.webhook.post_until_accepted(documents));
         let accepted: Vec<bool> =
             stream::iter(posts).buffer_unordered(POSTS_PER_BATCH).collect().await;
         if !accepted.contains(&false) {

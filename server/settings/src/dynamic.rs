@@ -16,7 +16,7 @@ use basalt_config::{catalog, scrub};
 use basalt_engine::drive::ScrubRate;
 use basalt_iam::providers::Providers;
 use basalt_notify::webhook::{self, Target};
-use basalt_store::ClassParity;
+use basalt_store::{ClassParity, compression};
 use basalt_wire::allowed_origins::Origins;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +44,8 @@ pub struct DynamicConfig {
     pub has_s3_lifecycle: bool,
     pub compat: Compat,
     pub has_read_copies: bool,
+    /// `None`: new objects are not compressed.
+    pub compression: Option<compression::Policy>,
 }
 
 /// The behaviour of MinIO that differs from S3: the settings of the subsystem `compat`.
@@ -80,6 +82,10 @@ impl DynamicConfig {
         let origins = environment.get("API_CORS_ALLOW_ORIGIN");
         let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
         let requests_max = parse_or_warn(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
+        let targets = |subsystems: &[&str]| {
+            let each = subsystems.iter().map(|subsystem| webhook::targets(subsystem, environment));
+            each.collect::<Result<Vec<_>, _>>().map(|targets| targets.concat())
+        };
         Ok(Self {
             parity: parity.collect::<Result<_, _>>()?,
             upload_expiry: upload_expiry(environment)?,
@@ -90,9 +96,9 @@ impl DynamicConfig {
             requests_max: requests_max.and_then(NonZero::new),
             origins: origins.map_or_else(Origins::default, |one| Origins::parse(one.value)),
             region: region.map(|region| region.value.to_owned()),
-            audits: webhook::targets("audit_webhook", environment)?,
-            reports: webhook::targets("logger_webhook", environment)?,
-            events: webhook::targets(catalog::SUBSYSTEM, environment)?,
+            audits: targets(&["audit_webhook", "audit_kafka"])?,
+            reports: targets(&["logger_webhook"])?,
+            events: targets(&catalog::EVENT_TARGETS.map(|(subsystem, _)| subsystem))?,
             // As in MinIO, a misspelt value does not leave root enabled.
             permits_root: environment
                 .get("API_ROOT_ACCESS")
@@ -104,6 +110,7 @@ impl DynamicConfig {
             has_read_copies: parse_or_warn(environment, "READ_COPIES_ENABLE", |text| {
                 is_on(text).ok()
             }) != Some(false),
+            compression: crate::compression::policy(environment),
         })
     }
 }

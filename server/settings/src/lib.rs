@@ -6,6 +6,7 @@
 //! provider settings take effect like IAM changes: they are read on use
 //! ([`Identities::providers`]).
 
+mod compression;
 pub mod dynamic;
 mod usable;
 
@@ -22,7 +23,7 @@ use basalt_iam::identity::stored_settings::{
     CURRENT, Error, HISTORY, HistoryEntry, Result, decode, load_stored_settings, name_of,
 };
 use basalt_iam::identity::{self, Identities};
-use basalt_notify::webhook::Target;
+use basalt_notify::webhook::{Destination, Target};
 use basalt_store::Store;
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
@@ -170,12 +171,14 @@ impl Settings {
         })
     }
 
-    /// The event targets that these lines name and would leave enabled.
-    pub async fn enabled_event_targets(&self, text: &str) -> Result<Vec<Target>> {
+    /// The event targets and brokers that these lines name and would leave enabled.
+    pub async fn targets_to_probe(&self, text: &str) -> Result<Vec<Target>> {
         let held = self.stored().await?;
         let stored = held.with(text).map_err(Error::Refused)?;
-        let mut targets =
-            self.base_config.check_change(&held, &stored).map_err(Error::Refused)?.events;
+        let config = self.base_config.check_change(&held, &stored).map_err(Error::Refused)?;
+        let is_broker = |target: &Target| matches!(target.destination, Destination::Broker(_));
+        let mut targets = config.events;
+        targets.extend(config.audits.into_iter().filter(is_broker));
         targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
         Ok(targets)
     }
@@ -331,7 +334,10 @@ fn follow<'a>(
                         Ok(usable) => {
                             for (item, reason) in usable.rejected {
                                 tracing::warn!("a stored setting has no effect: {item}: {reason}");
-                                if item.starts_with(catalog::SUBSYSTEM) {
+                                if catalog::EVENT_TARGETS
+                                    .iter()
+                                    .any(|(name, _)| item.starts_with(name))
+                                {
                                     unusable.names.push(item);
                                 }
                             }

@@ -191,11 +191,11 @@ fn the_drive_of_a_trial_gives_way_to_any_that_are_named() {
 fn what_has_no_effect_is_said() {
     let settings = decide(
         &["--memlimit", "1GiB", "/data"],
-        &[("MINIO_COMPRESSION_ENABLE", "on"), ("MINIO_STORAGE_CLASS_STANDARD", "EC:0")],
+        &[("MINIO_API_GZIP_OBJECTS", "on"), ("MINIO_STORAGE_CLASS_STANDARD", "EC:0")],
     )
     .unwrap();
     let warnings = settings.warnings.join("\n");
-    assert!(warnings.contains("--memlimit") && warnings.contains("MINIO_COMPRESSION_ENABLE"));
+    assert!(warnings.contains("--memlimit") && warnings.contains("MINIO_API_GZIP_OBJECTS"));
     assert!(!warnings.contains("parity 0"), "one drive can have no parity: {warnings}");
     let zero = [("MINIO_STORAGE_CLASS_STANDARD", "EC:0")];
     assert!(decide(&["/data{1...4}"], &zero).unwrap().warnings[0].contains("parity 0"));

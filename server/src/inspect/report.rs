@@ -177,9 +177,13 @@ fn describe_payload(
         0 => format!("{} copies", layout.shards()),
         codec => format!("{} + {} shards, codec {codec}", layout.data_shards, layout.parity_shards),
     };
+    let original = match layout.original_bytes {
+        0 => String::new(),
+        bytes => format!(" (compressed from {bytes})"),
+    };
     let _ = writeln!(
         out,
-        "    payload {}: {} bytes in {shape}, order {:?}",
+        "    payload {}: {} bytes{original} in {shape}, order {:?}",
         layout.payload,
         layout.bytes,
         &layout.order[..layout.shards()]
@@ -243,6 +247,7 @@ mod tests {
                 data_shards: 2,
                 parity_shards: 2,
                 unit_bytes: 4096,
+                original_bytes: 0,
                 set: 0,
                 part: 0,
                 order,

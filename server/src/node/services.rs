@@ -191,6 +191,10 @@ pub(super) fn serve_s3(
         probes: shared.probes.clone(),
         transport: http_transport::transport(runtime, config.authorities.clone()),
         lines: tcp_dialer::dialer(runtime, config.authorities.clone()),
+        #[cfg(feature = "brokers")]
+        brokers: Some(shared.brokers.on_core(runtime)),
+        #[cfg(not(feature = "brokers"))]
+        brokers: None,
     };
     let connect = |trust| http_transport::transport(runtime, trust);
     store.keyring().use_services(config.kms.clients(store.runtime(), &connect));

@@ -82,6 +82,10 @@ pub enum Error {
     Lost { set: SetIndex, version: VersionId },
     #[error("the object is stored {transform}, which this release cannot decode")]
     Transformed { transform: Transform },
+    #[error(
+        "the object's compressed data is corrupt; write the object again from a replica or backup"
+    )]
+    Decompression,
     #[error(transparent)]
     Encryption(#[from] EncryptionError),
     #[error(transparent)]

@@ -9,7 +9,7 @@
 //! | [`ErasureSets`] | set maps, quorums, requests to drives |
 //! | [`PayloadIo`] | reading and rebuilding payloads |
 //! | [`Registers`] | consensus on keys, routing, range scans; [`ClusterRecords`] across sets |
-//! | `Stager` | hashing, encrypting and writing payloads |
+//! | `Stager` | hashing, compressing, encrypting and writing payloads |
 //! | [`SystemValues`], [`Keyring`] | deployment-wide values; encryption keys |
 //! | [`minio::Minio`] | the files and the phase of a takeover from MinIO |
 //! | [`EventQueue`] | undelivered events |
@@ -26,6 +26,7 @@
 
 pub mod api;
 mod bucket;
+pub mod compression;
 pub mod encryption;
 pub mod error;
 mod event_queue;
@@ -81,6 +82,7 @@ pub use object::copy_in_place::InPlaceCopy;
 pub use object::replica::Authority;
 pub use payload::PayloadIo;
 pub use payload::body::ObjectBody;
+pub use payload::layout::Content;
 pub use payload::read::WindowCounts;
 pub use payload::tier::stats::TierStats;
 pub use payload::tier::{TierRequest, TierTransport};

@@ -1,7 +1,7 @@
-//! Turns a request body into durable shards: hashing, encryption, erasure coding and the writes to
+//! Turns a request body into durable shards: hashing, compression, encryption, erasure coding and the writes to
 //! drives. A staged payload is invisible until a record that lists it is decided.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -11,10 +11,11 @@ use basalt_engine::units::OperationId;
 use basalt_net::quorum;
 
 use crate::api::StorageClass;
+use crate::compression::{CompressionCounts, Policy};
 use crate::error::{Error, Result};
 use crate::handle::Handle;
 use crate::payload::admission::Admission;
-use crate::payload::layout::{self, LayoutParams};
+use crate::payload::layout::{self, Content, LayoutParams};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::placement::KeyLocation;
 use crate::register::head::KeyRead;
@@ -23,9 +24,10 @@ use crate::sets::ErasureSets;
 use hashing::Hashing;
 
 mod catch_up;
-mod encrypt;
+mod encode;
 pub(crate) mod hashing;
 pub(crate) mod intake;
+mod open_ended;
 mod overflow;
 pub mod restage;
 mod shards;
@@ -55,6 +57,9 @@ pub struct StagerState {
     /// Counts the uploads that were too slow for the memory that they held.
     interruptions: Cell<u64>,
     hashing: Hashing,
+    /// `None` while compression is off.
+    compression: RefCell<Option<Policy>>,
+    compression_counts: RefCell<CompressionCounts>,
     spaces: overflow::SpaceCache,
 }
 
@@ -76,6 +81,8 @@ impl StagerState {
             replay_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
             interruptions: Cell::new(0),
             hashing: Hashing::default(),
+            compression: RefCell::default(),
+            compression_counts: RefCell::default(),
             spaces: overflow::SpaceCache::default(),
             write_budget,
         })
@@ -146,14 +153,13 @@ impl Stager {
         operation: OperationId,
         place: KeyLocation,
         class: StorageClass,
-        size: u64,
-        part: u16,
+        content: Content,
         seen: &KeyRead,
     ) -> Result<Option<Layout>> {
-        if size == 0 {
+        if content.bytes == 0 {
             return Ok(None);
         }
         let spread = self.layout_params(place, class, seen.answered)?;
-        Ok(Some(layout::choose(layout::payload_of(operation), size, part, spread)))
+        Ok(Some(layout::choose(layout::payload_of(operation), content, spread)))
     }
 }

@@ -17,6 +17,7 @@ use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::set_keys::belongs_to_set;
 use crate::handle::Handle;
+use crate::payload::layout::Content;
 use crate::placement::{KeyLocation, LEGACY_RECORD_SET};
 use crate::register::bucket_record::NAME_PREFIX;
 use crate::register::cluster::{
@@ -198,7 +199,13 @@ impl PayloadWriter for Stager {
         Box::pin(async move {
             let (place, size) =
                 (KeyLocation { set, first_drive: DriveIndex(0) }, value.len() as u64);
-            let layout = self.layout(operation, place, StorageClass::Standard, size, 0, before)?;
+            let layout = self.layout(
+                operation,
+                place,
+                StorageClass::Standard,
+                Content::uncompressed(size, 0),
+                before,
+            )?;
             let (layout, mut body) =
                 (layout.expect("the value is not empty"), stage::BytesSource::new(value));
             let staged = stage::stage(self, key, operation, layout, &mut body).await?;

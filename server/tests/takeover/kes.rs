@@ -1,13 +1,16 @@
 //! Takes over the drives of a real MinIO that has encrypted its objects with a mock of KES. That
-//! MinIO works with the mock is what shows the mock to have KES's API.
+//! MinIO works with the mock is what shows the mock to have KES's API. It also compresses, and
+//! sends events to Kafka.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use basalt_bench::s3::Answer;
+use basalt_harness::broker::{Broker, Kind};
 use basalt_harness::{Client, KillOnDrop, expect_ok, text};
 use basalt_kms::testing::MockService;
+use serde_json::Value;
 
 use crate::cluster::{CONFIRM, Cluster};
 use crate::kes_server::KesServer;
@@ -58,7 +61,22 @@ fn read_all(cluster: &Cluster) -> Vec<String> {
     OBJECTS.iter().map(read).chain(etags).collect()
 }
 
-fn write_with_minio(cluster: &Cluster) -> Vec<String> {
+/// The key and partition of each event in Kafka, once there are `count`.
+fn await_events(cluster: &Cluster, kafka: &Broker, count: usize) -> Vec<String> {
+    cluster.wait_for("the events", || kafka.messages().len() >= count);
+    let place = |message: &Value| format!("{} {}", message["key"], message["partition"]);
+    let mut places = Vec::from_iter(kafka.messages().iter().map(place));
+    places.sort();
+    places
+}
+
+fn write_all(cluster: &Cluster) {
+    for (path, headers) in OBJECTS {
+        expect_ok(client(cluster).ask("PUT", path, headers, &body_of(path)));
+    }
+}
+
+fn write_with_minio(cluster: &Cluster, kafka: Option<&Broker>) -> Vec<String> {
     let mut minio = Command::new(MINIO);
     minio.args(["server", "--address", &cluster.addresses[0].to_string()]).args(&cluster.drives);
     minio
@@ -77,14 +95,28 @@ fn write_with_minio(cluster: &Cluster) -> Vec<String> {
     client.put("/shared", b"");
     client.put("/tenant", b"");
     client.put("/tenant?encryption=", TENANT_DEFAULT.as_bytes());
-    for (path, headers) in OBJECTS {
-        expect_ok(client.ask("PUT", path, headers, &body_of(path)));
+    for bucket in ["shared", "tenant"].iter().filter(|_| kafka.is_some()) {
+        client.put(&format!("/{bucket}?notification="), Kind::Kafka.rules().as_bytes());
     }
+    write_all(cluster);
+    kafka.map(|kafka| await_events(cluster, kafka, OBJECTS.len()));
     read_all(cluster)
 }
 
 #[test]
 fn a_minio_with_kes_is_taken_over_and_converted_with_the_same_environment() {
+    take_over(None);
+}
+
+#[test]
+fn a_minio_with_kafka_kes_and_compression_is_taken_over_and_converted() {
+    match Broker::start(Kind::Kafka) {
+        Ok(kafka) => take_over(Some(&kafka)),
+        Err(reason) => skip(&reason),
+    }
+}
+
+fn take_over(kafka: Option<&Broker>) {
     if !Path::new(MINIO).exists() {
         return skip("MinIO with KES. `.ci/run` installs MinIO.");
     }
@@ -97,6 +129,7 @@ fn a_minio_with_kes_is_taken_over_and_converted_with_the_same_environment() {
         ("MINIO_ROOT_PASSWORD", ROOT.1),
         ("MINIO_CI_CD", "1"),
         ("MINIO_UPDATE", "off"),
+        ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
         ("MINIO_COMPRESSION_ENABLE", "on"),
         ("MINIO_COMPRESSION_ALLOW_ENCRYPTION", "on"),
         ("MINIO_KMS_AUTO_ENCRYPTION", "on"),
@@ -108,7 +141,11 @@ fn a_minio_with_kes_is_taken_over_and_converted_with_the_same_environment() {
     ] {
         cluster.set(name, value);
     }
-    let seen = write_with_minio(cluster);
+    if let Some(kafka) = kafka {
+        kafka.add_ca_to(&cluster.path(".minio/certs"));
+        cluster.environment.extend(kafka.variables("notify_kafka"));
+    }
+    let seen = write_with_minio(cluster, kafka);
     cluster.chown();
     cluster.serve(CONFIRM);
     assert_eq!(read_all(cluster), seen);
@@ -123,6 +160,17 @@ fn a_minio_with_kes_is_taken_over_and_converted_with_the_same_environment() {
     kes.service.lock().unwrap().key("tenant").is_disabled = false;
     steps::convert(cluster);
     assert_eq!(read_all(cluster), seen);
+    let of_minio = kafka.map(|kafka| await_events(cluster, kafka, OBJECTS.len()));
+    write_all(cluster);
+    if let Some((kafka, of_minio)) = kafka.zip(of_minio) {
+        let mut places = await_events(cluster, kafka, 2 * OBJECTS.len());
+        places.dedup();
+        assert_eq!(places, of_minio);
+    }
+    let metrics = text(&client(cluster).get("/minio/v2/metrics/node"));
+    let compressed = metrics.lines().find(|it| it.starts_with("basalt_compression_input_bytes"));
+    assert!(compressed.unwrap().ends_with(&format!(" {}", body_of(OBJECTS[1].0).len())));
+    read_all(cluster);
     let written = expect_ok(client(cluster).ask("PUT", "/tenant/new", &[], b"new"));
     assert_eq!(written.header(KEY_ID), Some("arn:aws:kms:tenant"));
 

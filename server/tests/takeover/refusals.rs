@@ -91,8 +91,8 @@ fn an_unreadable_identity_stops_every_node() {
 #[test]
 fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
     let cluster = &mut cluster_of(&generate(testing::plain_layout()));
-    cluster.set("MINIO_NOTIFY_KAFKA_ENABLE", "on");
-    assert_refused(cluster, "event-target/notify_kafka");
+    cluster.set("MINIO_NOTIFY_NSQ_ENABLE", "on");
+    assert_refused(cluster, "event-target/notify_nsq");
     cluster.set("BASALT_ACCEPT", "event-targets");
     steps::check(cluster, 2, "the kinds of differences are");
     cluster.set("BASALT_ACCEPT", "event-target");
@@ -102,15 +102,15 @@ fn a_difference_stops_only_the_first_start_until_it_is_accepted() {
 
     cluster.set("BASALT_FILE_SIZE_MAX", "");
     cluster.set("BASALT_ACCEPT", "");
-    cluster.serve(&[CONFIRM, &["--accept", "event-target/notify_kafka"]].concat());
+    cluster.serve(&[CONFIRM, &["--accept", "event-target/notify_nsq"]].concat());
     cluster.kill_all();
     cluster.serve(&[]);
 
     // A variable that security depends on cannot be accepted, even after the takeover.
     cluster.kill_all();
-    cluster.set("MINIO_AUDIT_KAFKA_ENABLE", "on");
-    cluster.begin_all(&["--accept", "log-target/audit_kafka"]);
-    cluster.expect_exit(2, "MINIO_AUDIT_KAFKA_ENABLE is not supported");
+    cluster.set("MINIO_STS_DURATION", "15m");
+    cluster.begin_all(&["--accept", "variable/MINIO_STS_DURATION"]);
+    cluster.expect_exit(2, "MINIO_STS_DURATION is not supported");
 }
 
 #[test]

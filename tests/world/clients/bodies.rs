@@ -12,12 +12,24 @@ use md5::{Digest, Md5};
 
 use super::Client;
 
+/// A bit of a body's number.
+const COMPRESSIBLE: u64 = 1 << 63;
+/// The bits that a compressible body keeps of a stretch of random bytes.
+const MASKS: [u64; 4] = [0, 0xf, 0x3f3f_3f3f_3f3f_3f3f, u64::MAX];
+const STRETCH_BYTES: usize = 150_000;
+
 /// The bytes of body `number`.
 pub(super) fn body(number: u64, size: u64) -> Bytes {
     let mut prng = Prng::new(number);
     let mut bytes = BytesMut::with_capacity(size as usize + 8);
     while bytes.len() < size as usize {
-        bytes.extend_from_slice(&prng.next_u64().to_le_bytes());
+        // Some bodies have one mask throughout. The first word tells all bodies apart.
+        let stretch = if number & 4 == 0 { 0 } else { bytes.len() / STRETCH_BYTES };
+        let mask = match number & COMPRESSIBLE == 0 || bytes.is_empty() {
+            true => u64::MAX,
+            false => MASKS[(number as usize).wrapping_add(stretch) % MASKS.len()],
+        };
+        bytes.extend_from_slice(&(prng.next_u64() & mask).to_le_bytes());
     }
     bytes.truncate(size as usize);
     bytes.freeze()
@@ -79,6 +91,9 @@ impl Client {
             return COPY_BYTES_MAX
                 + self.prng.below(self.shared.options.bytes_max - COPY_BYTES_MAX);
         }
+        if self.shared.options.is_compressible && self.prng.coin() {
+            return self.prng.below(self.shared.options.bytes_max);
+        }
         let unit = 128 * 1024;
         let run = 1 << 20;
         let edges = [
@@ -117,7 +132,7 @@ impl Client {
         let number = {
             let history = &mut *self.shared.history.borrow_mut();
             history.drawn += 1;
-            history.drawn
+            history.drawn | if self.shared.options.is_compressible { COMPRESSIBLE } else { 0 }
         };
         (number, body(number, size))
     }

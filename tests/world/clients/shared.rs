@@ -28,6 +28,8 @@ pub struct Shared {
     pub strikes: Cell<u64>,
     /// GETs that a read copy served.
     pub read_copy_hits: Cell<u64>,
+    /// Acknowledged PUTs that were compressed.
+    pub compressed: Cell<u64>,
     pub(super) history: RefCell<History>,
     pub(super) unknown: Cell<u64>,
     pub(super) lost: Cell<u64>,
@@ -46,6 +48,8 @@ pub struct Workload {
     pub rest_max: Duration,
     /// Bodies have the sizes of training samples, and each GET is repeated, so that read copies are made.
     pub rereads_samples: bool,
+    /// Most bodies can be compressed, and some of them still fill several windows.
+    pub is_compressible: bool,
     /// Some objects are of the storage class with less parity.
     pub reduced_redundancy: bool,
     /// How long uploads may rest until nodes end them; some are neither completed nor aborted then.
@@ -65,6 +69,7 @@ impl Workload {
             bytes_max: 0,
             rest_max: Duration::ZERO,
             rereads_samples: false,
+            is_compressible: false,
             reduced_redundancy: false,
             upload_expiry: None,
             weights: Weights::default(),
@@ -126,6 +131,7 @@ impl Shared {
             rest: Cell::new(Duration::ZERO),
             strikes: Cell::new(0),
             read_copy_hits: Cell::new(0),
+            compressed: Cell::new(0),
             history: RefCell::new(History::default()),
             unknown: Cell::new(0),
             lost: Cell::new(0),

@@ -5,6 +5,7 @@
 //! with the server's signature check.
 #![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 
+pub mod broker;
 mod client;
 mod cluster;
 mod log;

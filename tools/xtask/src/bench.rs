@@ -2,9 +2,11 @@
 //!
 //! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
+mod brokers;
 mod cgroup;
 mod cluster;
 mod compare;
+mod compression;
 mod conversion;
 mod crowd;
 mod deployment;
@@ -165,6 +167,14 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "crowd"])]
     start: bool,
+    /// Instead, compare the space and CPU time that compression takes for these files, and for random bytes
+    #[arg(long, value_name = "FILE", value_delimiter = ',', group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "work", "crowd"])]
+    compression: Vec<PathBuf>,
+    /// Instead, measure whether each installed broker gets the events of 4 KiB PUTs as fast as they come
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "crowd", "beside"])]
+    brokers: bool,
     /// Profile this server with `perf record` in the last round of each workload
     #[arg(long)]
     profile: bool,
@@ -217,6 +227,8 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { healing: true, .. } => healing::run,
         Options { conversion: true, .. } => conversion::run,
         Options { identities: true, .. } => identities::run,
+        Options { compression, .. } if !compression.is_empty() => compression::run,
+        Options { brokers: true, .. } => brokers::run,
         Options { start: true, .. } => start::run,
         Options { memory: Some(_), .. } => memory::run,
         _ => compare::run,

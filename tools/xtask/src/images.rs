@@ -31,6 +31,12 @@ const FIRST_POOL: [&str; 4] = ["d1", "d2", "d3", "d4"];
 const SECOND_POOL: [&str; 4] = ["e1", "e2", "e3", "e4"];
 /// The server's tests have the same.
 const MASTER_KEY: &str = "images:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
+const COMPRESSION: [(&str, &str); 4] = [
+    ("MINIO_COMPRESSION_ENABLE", "on"),
+    ("MINIO_COMPRESSION_ALLOW_ENCRYPTION", "on"),
+    ("MINIO_COMPRESSION_EXTENSIONS", ".compressed"),
+    ("MINIO_COMPRESSION_MIME_TYPES", "none"),
+];
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -72,6 +78,7 @@ fn make(program: &Path, place: &Path, options: &Options) -> Result<()> {
     let limit = options.file_size_max.clone();
     launch.environment.extend(limit.map(|limit| ("BASALT_FILE_SIZE_MAX", limit)));
     launch.environment.push(("MINIO_KMS_SECRET_KEY", MASTER_KEY.to_owned()));
+    launch.environment.extend(COMPRESSION.map(|(name, value)| (name, value.to_owned())));
     // Answers name the owner: he is the one of the server's tests.
     launch.credentials =
         Credentials { access: "operator".to_owned(), secret: "a good secret".to_owned() };

@@ -15,7 +15,7 @@ use super::parts::{
 };
 use super::{
     VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES,
-    VERSION_STAGE_WHOLE,
+    VERSION_STAGE_LAST, VERSION_STAGE_WHOLE,
 };
 use crate::wire::Malformed;
 
@@ -205,6 +205,12 @@ pub(super) enum Request {
         limit: u32,
     },
     RecordSetCount(u16),
+    StageLast {
+        payload: u128,
+        run: u64,
+        /// Of the frame's payload.
+        blocks: u32,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -311,6 +317,13 @@ impl Request {
             From::StageWrite { payload: id, run, buffer } => {
                 Self::StageWrite { payload: id.0, run, blocks: push_run(payload, &buffer) }
             }
+            // Its drive then cannot seal a shard of another length than it has opened.
+            From::StageLast { payload: id, run, buffer } if version < VERSION_STAGE_LAST => {
+                Self::pack(version, From::StageWrite { payload: id, run, buffer }, payload)
+            }
+            From::StageLast { payload: id, run, buffer } => {
+                Self::StageLast { payload: id.0, run, blocks: push_run(payload, &buffer) }
+            }
             From::StageWhole { payload: id, key, operation, buffer } => {
                 assert!(version >= VERSION_STAGE_WHOLE, "an older peer is sent the three steps");
                 let (key, blocks) = (pack_key(&key), push_run(payload, &buffer));
@@ -399,9 +412,9 @@ impl ArchivedRequest {
     /// How much of the frame's payload belongs to this request.
     pub(super) fn payload_blocks(&self) -> Option<u32> {
         match self {
-            Self::StageWrite { blocks, .. } | Self::StageWhole { blocks, .. } => {
-                Some(blocks.to_native())
-            }
+            Self::StageWrite { blocks, .. }
+            | Self::StageLast { blocks, .. }
+            | Self::StageWhole { blocks, .. } => Some(blocks.to_native()),
             _ => None,
         }
     }
@@ -477,6 +490,11 @@ impl ArchivedRequest {
                 length_blocks: length_blocks.to_native(),
             },
             Self::StageWrite { payload: id, run, .. } => To::StageWrite {
+                payload: PayloadId(id.to_native()),
+                run: run.to_native(),
+                buffer: take_run(payload)?,
+            },
+            Self::StageLast { payload: id, run, .. } => To::StageLast {
                 payload: PayloadId(id.to_native()),
                 run: run.to_native(),
                 buffer: take_run(payload)?,

@@ -8,7 +8,7 @@ use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
 use basalt_s3::error::S3Error;
-use futures_util::future::{join_all, join3, select};
+use futures_util::future::{Either, join_all, join3, select};
 use serde_json::{Value, json};
 
 use super::AdminApi;
@@ -23,16 +23,15 @@ impl AdminApi {
             join3((self.admin)(StatusQuery::Info), self.ldap(), self.webhooks()).await;
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
         let region = self.auth.region().unwrap_or_default();
-        let targets = |subsystem| webhooks.keys().filter(move |name| name.starts_with(subsystem));
-        let statuses = |subsystem, called: fn(&str) -> &str| -> Vec<Value> {
-            let one = |name: &String| json!({ called(name): status(webhooks[name]) });
-            targets(subsystem).map(one).collect()
+        let statuses = |prefix, called: fn(&str) -> &str| -> Vec<Value> {
+            let targets = webhooks.iter().filter(|(name, _)| name.starts_with(prefix));
+            targets.map(|(name, is_online)| json!({ called(name): status(*is_online) })).collect()
         };
         let mut services = json!({
             "kms": {},
             "ldap": ldap,
-            "logger": statuses("logger_webhook", |name| name),
-            "audit": statuses("audit_webhook", |name| name),
+            "logger": statuses("logger_", |name| name),
+            "audit": statuses("audit_", |name| name),
         });
         let key_service = self.store.keyring().service();
         if self.identities.master_key().is_some() || key_service.is_some() {
@@ -41,10 +40,13 @@ impl AdminApi {
             services["kmsStatus"] = endpoints.map(status).collect();
         }
         if self.events.targets.is_active() {
+            let types = catalog::EVENT_TARGETS
+                .map(|(subsystem, kind)| (kind, statuses(subsystem, events::id)));
+            let used = types.into_iter().filter(|(_, targets)| !targets.is_empty());
             services["notifications"] =
-                json!([{ "webhook": statuses(catalog::SUBSYSTEM, events::id) }]);
-            info["sqsARN"] =
-                targets(catalog::SUBSYSTEM).map(|name| events::arn(&region, name)).collect();
+                used.map(|(kind, targets)| json!({ kind: targets })).collect();
+            let names = webhooks.keys().filter(|name| name.starts_with("notify_"));
+            info["sqsARN"] = names.map(|name| events::arn(&region, name)).collect();
         }
         info["services"] = services;
         Ok(info.to_string())
@@ -57,10 +59,19 @@ impl AdminApi {
         let endpoints = self.endpoints.borrow().clone();
         let looks = endpoints.into_iter().map(async |(name, origin)| {
             let is_online = match origin.parse() {
-                Ok(origin) if webhook::is_online(&name) => {
+                _ if !webhook::is_online(&name) => false,
+                Ok(origin) if name.split(':').next().is_some_and(|it| it.ends_with("_webhook")) => {
                     webhook::reach(runtime, transport, &origin, TIMEOUT).await.is_ok()
                 }
-                _ => false,
+                _ => match self.events.targets.get(&name) {
+                    Some(target) => {
+                        let (check, limit) =
+                            (pin!(target.reaches_broker()), pin!(runtime.sleep(TIMEOUT)));
+                        matches!(select(check, limit).await, Either::Left((true, _)))
+                    }
+                    // Every request tries an audit target.
+                    None => true,
+                },
             };
             (name, is_online)
         });

@@ -118,7 +118,7 @@ impl Call {
                 settings.replace(&text.replace("\r\n", "\n").replace('\r', "\n")).await?
             }
             Self::Set => {
-                for target in settings.enabled_event_targets(&text).await? {
+                for target in settings.targets_to_probe(&text).await? {
                     let unusable = |why| AdminError::because(Reason::TargetUnusable, why);
                     probe(&target).await.map_err(unusable)?;
                 }
@@ -218,7 +218,7 @@ mod tests {
         assert!(super::help("api", "nothing", false).is_err());
         let idle = &help("api", "list_quorum")["keysHelp"][0];
         assert_eq!(idle["description"], "no effect: listings always read from a quorum");
-        assert!(super::help("notify_kafka", "", false).is_err());
+        assert!(super::help("notify_nsq", "", false).is_err());
         assert_eq!(help("audit_webhook", "")["multipleTargets"], true);
         assert!(super::help("site", "", true).is_ok_and(|text| text.contains("MINIO_SITE_REGION")));
     }

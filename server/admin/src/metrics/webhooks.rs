@@ -42,7 +42,12 @@ pub(super) fn write_metrics(counts: &Counts, server: &str, text: &mut Text) {
     let [total, failed] = MESSAGES;
     // MinIO numbers them; their names say more.
     let audits = counts.audits.iter().enumerate().map(|(number, (name, sent))| {
-        ([("target_id", format!("audit_http_{number}")), ("target_name", name.clone())], sent)
+        // Those of Kafka sort first, and must not change the numbers of the webhooks.
+        let kafka = counts.audits.keys().filter(|name| name.starts_with("audit_kafka")).count();
+        let id = number
+            .checked_sub(kafka)
+            .map_or(format!("audit_kafka_{number}"), |number| format!("audit_http_{number}"));
+        ([("target_id", id), ("target_name", name.clone())], sent)
     });
     let figures = [total, failed, waiting("target_queue_length")];
     families("minio_audit", &figures, &audits.collect::<Vec<_>>(), server, text);
@@ -68,7 +73,13 @@ pub(super) fn write_metrics(counts: &Counts, server: &str, text: &mut Text) {
     }
 
     let targets = counts.events.iter().map(|(name, sent)| {
-        ([("target_id", events::id(name).to_owned()), ("target_name", "webhook".to_owned())], sent)
+        (
+            [
+                ("target_id", events::id(name).to_owned()),
+                ("target_name", events::target_type(name).to_owned()),
+            ],
+            sent,
+        )
     });
     families("minio_notify_target", &OF_TARGET, &targets.collect::<Vec<_>>(), server, text);
     let mut all = DeliveryStats::default();

@@ -101,9 +101,9 @@ impl Context<'_> {
             Document::Notification => {
                 let is_target = |name: &str| self.settings.has_event_target(name);
                 for (arn, error) in settings.add_notification(document, &is_target)? {
-                    let cause = match arn.ends_with(":webhook") {
+                    let cause = match basalt_notify::events::parse_arn(&arn).is_some() {
                         true => &*error.message,
-                        false => "Basalt sends events only to webhooks",
+                        false => "Basalt does not support this kind of target",
                     };
                     let reason = format!("its rule for {arn} is dropped: {cause}");
                     findings.differs("event-rule", settings.name(), reason);

@@ -2,30 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use basalt_config::catalog::subsystems;
+use basalt_config::catalog::{subsystem, subsystems};
 use basalt_config::environment::Environment;
 use basalt_config::parse::is_on;
 use basalt_minio::system::config;
 
 /// MinIO's subsystems that Basalt does not have, and the key that enables each.
-const ABSENT: [(&str, &str); 19] = [
-    ("audit_kafka", "enable"),
-    ("compression", "enable"),
+const ABSENT: [(&str, &str); 11] = [
     ("etcd", "endpoints"),
     ("identity_plugin", "url"),
     ("identity_tls", "enable"),
     ("kms_kes", "endpoint"),
     ("kms_vault", "endpoint"),
     ("lambda_webhook", "enable"),
-    ("notify_amqp", "enable"),
     ("notify_elasticsearch", "enable"),
-    ("notify_kafka", "enable"),
-    ("notify_mqtt", "enable"),
     ("notify_mysql", "enable"),
-    ("notify_nats", "enable"),
     ("notify_nsq", "enable"),
-    ("notify_postgres", "enable"),
-    ("notify_redis", "enable"),
     ("policy_opa", "url"),
     ("policy_plugin", "url"),
 ];
@@ -70,7 +62,12 @@ impl EffectiveSection {
 
     fn enabling_key(&self) -> Option<&'static str> {
         let absent = ABSENT.iter().find(|(subsystem, _)| *subsystem == self.subsystem());
-        absent.map(|(_, key)| *key).or(self.subsystem().ends_with("_webhook").then_some("enable"))
+        absent.map(|(_, key)| *key).or(self.is_target().then_some("enable"))
+    }
+
+    /// Whether it is a webhook or broker that Basalt has.
+    pub(super) fn is_target(&self) -> bool {
+        subsystem(self.subsystem()).is_some_and(|subsystem| subsystem.address().is_some())
     }
 }
 

@@ -26,6 +26,7 @@ pub struct Report {
     pub refusals: Vec<Finding>,
     pub differences: Vec<Difference>,
     pub root_access: bool,
+    pub compression: bool,
     #[serde(skip)]
     pub(super) is_refused: bool,
 }
@@ -66,6 +67,9 @@ impl Display for Report {
         writeln!(f, "Space for conversion, on each drive:")?;
         self.space.iter().try_for_each(|set| writeln!(f, "  {set}"))?;
         writeln!(f, "\n{}", self.time)?;
+        if self.compression {
+            writeln!(f, "Compression stays on for new objects.\n")?;
+        }
         if !self.root_access {
             writeln!(
                 f,

@@ -22,7 +22,7 @@ pub(super) struct PlannedSettings {
     /// The result together with the environment; `None` if the settings are refused.
     pub effective: Option<DynamicConfig>,
     pub providers: Providers,
-    /// The name and `queue_dir` of MinIO's webhooks.
+    /// The name and `queue_dir` of MinIO's webhooks and brokers.
     pub queues: Vec<(String, String)>,
 }
 
@@ -54,7 +54,7 @@ impl PlannedSettings {
             Providers::decide(&base.environment.over(stored.as_variables())).unwrap_or_default();
         let queues = of_minio
             .iter()
-            .filter(|source| source.is_enabled() && source.subsystem().ends_with("_webhook"))
+            .filter(|source| source.is_enabled() && source.is_target())
             .filter_map(|it| Some((it.name().to_owned(), it.values().get("queue_dir")?.clone())))
             .collect();
         Self { stored, effective, providers, queues }

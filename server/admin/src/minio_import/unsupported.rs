@@ -48,12 +48,12 @@ pub(super) fn report_section(
     config: Option<&DynamicConfig>,
     findings: &mut Findings,
 ) {
-    let (name, is_webhook) = (source.name(), source.subsystem().ends_with("_webhook"));
+    let (name, is_target) = (source.name(), source.is_target());
     match Section::parse(name) {
         None if source.is_enabled() => report_subsystem(source, findings),
         None => {}
-        Some(_) if is_webhook && !source.is_enabled() => {}
-        Some(_) if is_webhook && config.is_some_and(|config| !has_webhook(config, name)) => {
+        Some(_) if is_target && !source.is_enabled() => {}
+        Some(_) if is_target && config.is_some_and(|config| !has_target(config, name)) => {
             let reason = "Basalt cannot use its settings, and sends nothing to it";
             findings.differs(kind_of(source), name, reason);
         }
@@ -63,7 +63,7 @@ pub(super) fn report_section(
     }
 }
 
-fn has_webhook(config: &DynamicConfig, name: &str) -> bool {
+fn has_target(config: &DynamicConfig, name: &str) -> bool {
     config.audits.iter().chain(&config.reports).chain(&config.events).any(|it| it.name == name)
 }
 
@@ -88,10 +88,6 @@ fn report_subsystem(source: &EffectiveSection, findings: &mut Findings) {
         "kms_kes" if variable.is_some() => return,
         "etcd" | "kms_kes" | "kms_vault" | "policy_opa" | "policy_plugin" => {
             return findings.unsupported(item, NEEDS_SERVICE);
-        }
-        "compression" => {
-            let reason = "compressed objects stay readable, and new objects are not compressed";
-            return findings.leave(item, reason);
         }
         "cache" => return findings.leave(item, UNSUPPORTED),
         "identity_plugin" | "identity_tls" => "its users can no longer get temporary credentials",
@@ -167,7 +163,7 @@ fn is_named(variable: &str, name: &str) -> bool {
     variable == name || (name.ends_with("_HTTP_ENDPOINT") && target_of(variable, name).is_some())
 }
 
-/// Whether MinIO has undelivered entries in a webhook's `queue_dir`. This call blocks.
+/// Whether MinIO has undelivered entries in a target's `queue_dir`. This call blocks.
 pub(super) fn has_queued_entries(directory: &Path) -> bool {
     let queues = fs::read_dir(directory).into_iter().flatten().flatten();
     queues

@@ -9,6 +9,7 @@ use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_engine::seam::Clock;
 use basalt_notify::webhook::{self, WebhookStatus};
+use basalt_store::compression::CompressionCounts;
 use basalt_store::{LastError, TierStats};
 use basalt_wire::date::precise;
 use futures_util::future::{join, join_all};
@@ -27,6 +28,7 @@ pub struct ServiceStatus {
     /// By the name of the target's settings.
     pub webhooks: BTreeMap<String, WebhookStatus>,
     pub tiers: BTreeMap<String, TierStats>,
+    pub compression: CompressionCounts,
     /// By the host and port of the replication target or peer site.
     pub replication_errors: BTreeMap<String, LastError>,
     pub site_errors: BTreeMap<String, LastError>,
@@ -35,6 +37,7 @@ pub struct ServiceStatus {
 impl ServiceStatus {
     fn add(&mut self, other: Self) {
         self.is_frozen |= other.is_frozen;
+        self.compression += other.compression;
         for (name, status) in other.webhooks {
             self.webhooks.entry(name).or_default().add(status);
         }
@@ -91,6 +94,11 @@ impl ActivityReporter {
         report["frozen"] = all.is_frozen.into();
         report["webhooks"] = all.webhooks.iter().map(describe_webhook).collect();
         report["tiers"] = all.tiers.iter().map(describe_tier).collect();
+        report["compression"] = json!({
+            "inputBytes": all.compression.input_bytes,
+            "outputBytes": all.compression.output_bytes,
+            "skippedBytes": all.compression.skipped_bytes,
+        });
         report["replicationErrors"] = describe_errors(&all.replication_errors);
         report["siteErrors"] = describe_errors(&all.site_errors);
         Ok(report)

@@ -274,7 +274,8 @@ fn configured() -> Minio {
         "storage_class standard=EC:1 rrs=EC:2",
         "subnet license=secret-of-all",
         "notify_kafka enable=off queue_limit=0",
-        "notify_kafka:log enable=on",
+        "notify_nsq:log enable=on",
+        "notify_kafka:lake enable=on brokers=kafka.test topic=events sasl_password=word",
         "notify_webhook:hook enable=on endpoint=http://hook.test auth_token=token",
     ]);
     let tier = json!({ "Endpoint": "http://tier.test", "AccessKey": "key", "SecretKey": SECRET, "Bucket": "cold" });
@@ -283,7 +284,7 @@ fn configured() -> Minio {
         binary(&json!({ "Tiers": { "COLD": { "S3": tier } } })),
     );
     let target = json!({ "arn": ARN, "type": "replication", "endpoint": "target.test", "targetbucket": "copy" });
-    let rules = ["hook:webhook", "log:kafka"].map(|target| {
+    let rules = ["hook:webhook", "lake:kafka", "log:nsq"].map(|target| {
         format!(
             "<QueueConfiguration><Event>s3:ObjectCreated:*</Event>\
              <Queue>arn:minio:sqs::{target}</Queue></QueueConfiguration>"
@@ -334,6 +335,7 @@ fn assert_configured(world: &World) {
     assert_eq!(stored.get("api", "requests_max"), Some("77"));
     assert_eq!(stored.get("storage_class", "standard"), Some("EC:1"));
     assert_eq!(stored.get("notify_webhook:hook", "auth_token"), Some("token"));
+    assert_eq!(stored.get("notify_kafka:lake", "sasl_password"), Some("word"));
     assert_eq!(stored.get("heal", "bitrotscan"), None);
 }
 
@@ -342,7 +344,7 @@ fn settings_are_imported_or_named() {
     let (world, minio) = (World::new(1), configured());
     let plan = minio.accepting(&world, "event-target,event-rule");
     assert_eq!(items(plan.left_behind()), ["setting storage_class rrs", "setting subnet license"]);
-    assert_eq!(names(plan.differences()), ["event-target/notify_kafka:log", "event-rule/full"]);
+    assert_eq!(names(plan.differences()), ["event-target/notify_nsq:log", "event-rule/full"]);
     assert!(!plan.to_string().contains(SECRET), "{plan}");
     minio.import(&world);
     assert_configured(&world);

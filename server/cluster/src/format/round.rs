@@ -136,7 +136,8 @@ impl Rounds {
     pub async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
-        let maps = plan.maps[usize::from(first.0)..].to_vec();
+        let maps =
+            (usize::from(first.0)..plan.maps.len()).map(|set| plan.map_to_format(set)).collect();
         let format = Call::Format { ticket, deployment, founded_sets, first, maps };
         let first = plan.paths.listed_number(first);
         for command in [format, Call::Mark { ticket, deployment, first }] {

@@ -37,6 +37,7 @@ impl Kind {
             | Request::DigestWithShard { .. } => Self::Read,
             Request::StageSmall { .. }
             | Request::StageWrite { .. }
+            | Request::StageLast { .. }
             | Request::StageWhole { .. } => Self::Write,
             Request::StageSeal { .. } => Self::Seal,
             Request::Prepare { .. } | Request::Accept { .. } => Self::Journal,

@@ -86,12 +86,6 @@ pub const RULES: &[Rule] = &[
     )
     .unless_off("IDENTITY_LDAP_ENABLE"),
     stops(
-        &["AUDIT_KAFKA_ENABLE…"],
-        NotOff,
-        "Kafka would receive no audit entries",
-        "send them to MINIO_AUDIT_WEBHOOK_ENDPOINT, and remove the variable",
-    ),
-    stops(
         &["AUDIT_LOGGER_HTTP_ENDPOINT…"],
         Set,
         "the endpoint would receive no audit entries",
@@ -142,7 +136,6 @@ pub const RULES: &[Rule] = &[
     ignored(&["GROUPNAME", "UID", "GID"], "the server keeps the user that started it"),
     ignored(
         &[
-            "AUDIT_KAFKA_…",
             "ETCD_…",
             "IAM_OPA_…",
             "IDENTITY_PLUGIN_…",
@@ -157,18 +150,8 @@ pub const RULES: &[Rule] = &[
         "options of a service that is not enabled",
     ),
     ignored(
-        &[
-            "NOTIFY_AMQP_…",
-            "NOTIFY_ELASTICSEARCH_…",
-            "NOTIFY_KAFKA_…",
-            "NOTIFY_MQTT_…",
-            "NOTIFY_MYSQL_…",
-            "NOTIFY_NATS_…",
-            "NOTIFY_NSQ_…",
-            "NOTIFY_POSTGRES_…",
-            "NOTIFY_REDIS_…",
-        ],
-        "this target receives no events; only webhooks do",
+        &["NOTIFY_ELASTICSEARCH_…", "NOTIFY_MYSQL_…", "NOTIFY_NSQ_…"],
+        "this kind of target is not supported, and receives no events",
     ),
     ignored(
         &[
@@ -179,10 +162,11 @@ pub const RULES: &[Rule] = &[
         ],
         "Basalt sends no client certificate, so deliveries may fail",
     ),
+    ignored(&["NOTIFY_NATS_STREAMING…"], "NATS Streaming is not supported; use JetStream"),
     ignored(&["LOGGER_WEBHOOK_PROXY…"], "webhooks use HTTP_PROXY and HTTPS_PROXY"),
     ignored(&["LOGGER_HTTP_ENDPOINT…"], "use MINIO_LOGGER_WEBHOOK_ENDPOINT instead"),
     ignored(&["LAMBDA_WEBHOOK_…"], "object lambda is not supported"),
-    ignored(&["COMPRESS…", "API_GZIP_OBJECTS"], "Basalt does not compress objects"),
+    ignored(&["API_GZIP_OBJECTS"], "responses are not compressed"),
     ignored(&["API_SELECT_PARQUET"], "S3 Select is not supported"),
     ignored(&["API_OBJECT_MAX_VERSIONS"], "the number of versions is not limited"),
     ignored(&["API_SECURE_CIPHERS"], "Basalt offers only secure ciphers"),

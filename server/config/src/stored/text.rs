@@ -5,10 +5,12 @@ use std::fmt::Write;
 
 use super::Stored;
 use crate::catalog::{
-    self, COMMENT, COMPAT, Effect, OWN_SUBSYSTEMS, SUBSYSTEMS, Section, Setting, Subsystem,
-    is_absent,
+    COMMENT, COMPAT, Effect, OWN_SUBSYSTEMS, SUBSYSTEMS, Section, Setting, Subsystem, is_absent,
 };
 use crate::environment::Environment;
+
+/// Older releases of MinIO import no export that names these keys.
+const SHOWN_IF_SET: [&str; 3] = ["nkey_seed", "tls_handshake_first", "user_credentials"];
 
 /// A subsystem, key and value that MinIO exports by default, so it shows no intent of the operator.
 pub const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
@@ -21,10 +23,13 @@ impl Stored {
         for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
             // As with MinIO, a target of events is on unless the line says otherwise; so is a webhook that gets its endpoint.
-            let pairs = pairs(rest)?;
+            let pairs = pairs_for(&section, rest)?;
             let has_endpoint =
                 pairs.iter().any(|(key, value)| key == "endpoint" && !value.is_empty());
-            if is_of_events(&section) || (has_endpoint && stored.lacks_endpoint(&section)) {
+            if section.subsystem.is_of_events()
+                || section.subsystem.is_broker()
+                || (has_endpoint && stored.lacks_endpoint(&section))
+            {
                 stored.unset(&section, "enable");
             }
             for (key, value) in pairs {
@@ -44,13 +49,13 @@ impl Stored {
         let mut stored = self.clone();
         for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
-            for (key, value) in pairs(rest)? {
+            for (key, value) in pairs_for(&section, rest)? {
                 if (section.subsystem.name, &key[..], &value[..]) != USUAL_OF_MINIO {
                     stored.add(&section, &key, value)?;
                 }
             }
             // It was off for want of an endpoint, which the environment may have here; unless it had one there.
-            let variable = endpoint(&section).map(|endpoint| section.variable(endpoint));
+            let variable = section.subsystem.address().map(|endpoint| section.variable(endpoint));
             let had_one = variable.is_some_and(|variable| text.contains(&format!("{variable}=")));
             if stored.lacks_endpoint(&section) && !had_one {
                 stored.unset(&section, "enable");
@@ -95,9 +100,13 @@ impl Stored {
         })
     }
 
-    /// Whether the section is a webhook without a stored endpoint.
+    /// Whether the section is a webhook or broker without a stored address.
     pub fn lacks_endpoint(&self, section: &Section<'_>) -> bool {
-        endpoint(section).is_some_and(|endpoint| self.get(&section.name(), endpoint.key).is_none())
+        let keys = self.0.get(&section.name());
+        section
+            .subsystem
+            .address()
+            .is_some_and(|address| keys.is_none_or(|keys| !keys.contains_key(address.key)))
     }
 
     /// Validates and sets one value. The error may quote it.
@@ -130,10 +139,12 @@ impl Stored {
         for Setting { key, usual, is_secret, effect, .. } in settings {
             let value = match self.get(&name, key) {
                 Some(value) => value,
-                None if *is_secret || *effect == Effect::Retired => continue,
+                None if *is_secret || *effect == Effect::Retired || SHOWN_IF_SET.contains(key) => {
+                    continue;
+                }
                 // MinIO takes no export that leaves this one empty.
                 None if *key == "enable"
-                    && let Some(endpoint) = endpoint(section) =>
+                    && let Some(endpoint) = section.subsystem.address() =>
                 {
                     let variable = environment.get(&section.variable(endpoint));
                     if self.lacks_endpoint(section) && variable.is_none() { "off" } else { "on" }
@@ -183,20 +194,39 @@ impl Stored {
 
     pub fn export(&self, environment: &Environment) -> String {
         // MinIO and earlier releases import no export that names these subsystems.
-        let shown =
-            SUBSYSTEMS.iter().filter(|it| !OWN_SUBSYSTEMS.contains(&it.name) || self.has(it.name));
+        let is_shown = |it: &&Subsystem| match it.is_broker() {
+            true => self.has(it.name) || self.targets(it, environment).len() > 1,
+            false => !OWN_SUBSYSTEMS.contains(&it.name) || self.has(it.name),
+        };
+        let shown = SUBSYSTEMS.iter().filter(is_shown);
         let lines = shown.map(|subsystem| self.lines(subsystem.name, environment));
         lines.collect::<Result<_, _>>().expect("they are there")
     }
 }
 
-/// Webhooks alone have one.
-fn endpoint(section: &Section<'_>) -> Option<&'static Setting> {
-    section.subsystem.setting("endpoint")
-}
-
-fn is_of_events(section: &Section<'_>) -> bool {
-    section.subsystem.name == catalog::SUBSYSTEM
+/// The pairs of a line. MinIO's releases differ in the keys of brokers, so a line that disables one
+/// may have keys and values that are unknown here. They are left out.
+fn pairs_for(section: &Section<'_>, text: &str) -> Result<Vec<(String, String)>, String> {
+    // The shell removes the quotes around a connection string, so it ends only at the next setting.
+    let is_own =
+        |key: &str| section.subsystem.setting(key).is_some_and(|it| it.effect != Effect::Retired);
+    let mut pairs: Vec<(String, String)> = Vec::new();
+    let is_unquoted =
+        !["\"", "'"].iter().any(|quote| text.contains(&format!("connection_string={quote}")));
+    for (key, value) in self::pairs(text)? {
+        match pairs.last_mut().filter(|(last, _)| is_unquoted && last == "connection_string") {
+            Some((_, string)) if !is_own(&key) => {
+                let _ = write!(string, " {key}='{value}'");
+            }
+            _ => pairs.push((key, value)),
+        }
+    }
+    if section.subsystem.is_broker()
+        && pairs.iter().any(|(key, value)| key == "enable" && value == "off")
+    {
+        pairs.retain(|(key, value)| Stored::default().add(section, key, value.clone()).is_ok());
+    }
+    Ok(pairs)
 }
 
 /// The same lines without the secrets in them, as the history shows them.
@@ -209,9 +239,9 @@ pub fn without_secrets(text: &str) -> Result<String, String> {
             continue;
         }
         let (section, rest) = named(line)?;
-        let pairs = pairs(rest)?;
+        let pairs = pairs_for(&section, rest)?;
         let is_secret = |key: &str| section.subsystem.setting(key).is_some_and(|one| one.is_secret);
-        if !pairs.iter().any(|(key, _)| is_secret(key)) {
+        if !section.subsystem.is_broker() && !pairs.iter().any(|(key, _)| is_secret(key)) {
             let _ = writeln!(kept, "{line}");
             continue;
         }
@@ -355,7 +385,7 @@ mod tests {
         let set = |text: &str| Stored::default().with(text);
         for (text, named) in [
             ("nosuchsystem a=b", "nosuchsystem"),
-            ("notify_kafka:1 endpoint=http://x", "notify_kafka:1"),
+            ("notify_nsq:1 nsqd_address=x:4150", "notify_nsq:1"),
             ("api nosuchkey=1", "nosuchkey"),
             ("api gzip_objects=on", "gzip_objects=on"),
             ("api root_access=true", "on, off"),
@@ -451,17 +481,46 @@ mod tests {
         assert_eq!(set.get("heal", "bitrotscan"), Some("off"));
     }
 
+    #[test]
+    fn a_connection_string_without_quotes_ends_at_the_next_setting() {
+        let line =
+            "notify_postgres connection_string=host=db port=5433 password='a b' dbname=x table=t";
+        let stored = Stored::default().with(line).unwrap();
+        let string = stored.get("notify_postgres", "connection_string");
+        assert_eq!(string, Some("host=db port='5433' password='a b' dbname='x'"));
+        assert_eq!(without_secrets(line).as_deref(), Ok("notify_postgres table=t"));
+    }
+
+    #[test]
+    fn the_unused_brokers_of_any_release_of_minio_can_be_imported() {
+        let none = Stored::default();
+        let unused =
+            "notify_amqp enable=off url= delivery_mode=0 publisher_confirms=off new_key=hidden";
+        assert_eq!(none.with_exported(unused), Ok(none.clone()));
+        assert!(none.with(unused).is_ok() && !without_secrets(unused).unwrap().contains("hidden"));
+        assert!(none.with(&unused.replace("enable=off", "enable=on")).is_err());
+        assert!(!none.export(&Environment::default()).contains("notify_amqp"));
+
+        let used = none.with("notify_amqp:a url=amqp://user:hidden@host exchange=events").unwrap();
+        assert_eq!(
+            none.with_exported(&used.export(&Environment::default()))
+                .unwrap()
+                .get("notify_amqp:a", "url"),
+            used.get("notify_amqp:a", "url")
+        );
+    }
+
     /// Consoles have a page for each subsystem, and send all fields of it.
     #[test]
     fn what_minio_has_beside_is_off() {
         let (none, environment) = (Stored::default(), Environment::default());
         assert_eq!(none.lines("etcd", &environment).as_deref(), Ok("etcd enable=off\n"));
-        let off = "notify_kafka:a enable=off auth_token=hidden";
-        for done in [none.with(off), none.with_exported(off), none.without("compression")] {
+        let off = "notify_nsq:a enable=off auth_token=hidden";
+        for done in [none.with(off), none.with_exported(off), none.without("etcd")] {
             assert_eq!(done.as_ref(), Ok(&none));
         }
-        assert_eq!(without_secrets(off).as_deref(), Ok("notify_kafka:a enable=off"));
-        assert!(none.with("compression enable=on").is_err());
+        assert_eq!(without_secrets(off).as_deref(), Ok("notify_nsq:a enable=off"));
+        assert!(none.with("identity_tls enable=on").is_err());
         assert!(none.lines("audit_webhook:never", &environment).is_err());
         let stored = none.with(r#"api replication_workers="" requests_deadline="1m""#);
         let line = stored.expect("known").lines("api", &environment).expect("known");

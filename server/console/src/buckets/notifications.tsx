@@ -24,7 +24,7 @@ const HIDDEN_RULES =
 export const Notifications = ({ bucket, can }: BucketProps) => (
   <Rules
     title="Notification rules"
-    about="Send this bucket's events to webhooks."
+    about="Send this bucket's events to webhooks and brokers."
     load={useLoad(() => notifications.rules(bucket))}
     mayEdit={can("s3:PutBucketNotification")}
     name={(rule) => rule.id}
@@ -70,7 +70,7 @@ function RuleForm({ bucket, before }: { bucket: string; before?: notifications.R
         initial={before?.arn}
         placeholder="arn:minio:sqs::NAME:webhook"
         list={targetArns}
-        ifEmpty="The server has no notification target. Add a webhook first."
+        ifEmpty="The server has no notification target. Add one first."
       />
       <fieldset>
         <legend>Events</legend>

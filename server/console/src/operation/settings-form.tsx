@@ -10,6 +10,13 @@ const TITLES: Record<string, string> = {
   identity_openid: "OpenID",
   identity_ldap: "LDAP",
   heal: "Heal and scrub",
+  audit_kafka: "Audit Kafka",
+  notify_amqp: "AMQP",
+  notify_kafka: "Kafka",
+  notify_mqtt: "MQTT",
+  notify_nats: "NATS",
+  notify_postgres: "PostgreSQL",
+  notify_redis: "Redis",
 };
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const titleOf = (name: string) => TITLES[name] ?? sentence(name.replaceAll("_", " "));

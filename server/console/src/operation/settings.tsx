@@ -15,6 +15,7 @@ import { href, route, useLoad } from "../state";
 import { FormDialog, show } from "../ui/dialog";
 import { Badge, Button, Card, type Children, Loaded, Page, Tabs } from "../ui/parts";
 import { Table } from "../ui/table";
+import { CompressionSavings } from "./background/compression";
 import { MasterKey } from "./master-key";
 import { SectionForm, blank, sentence, titleOf } from "./settings-form";
 
@@ -118,6 +119,7 @@ function Subsystem({ help }: { help: Help }) {
               )}
             </Card>
           ))}
+          {help.subSys === "compression" && <CompressionSavings />}
           {help.multipleTargets && (
             <div>
               <Button

@@ -13,6 +13,7 @@ use basalt_cluster::health::{Health, HealthResponse};
 use basalt_iam::identity::{GatherSessions, Identities};
 use basalt_iam::providers::{ldap, openid};
 use basalt_iam::users_file::User;
+use basalt_notify::broker::{Brokers, OpenBroker};
 use basalt_notify::subscription::{self, PollNodes};
 use basalt_notify::trace::TraceSubscribers;
 use basalt_notify::webhook::{CoreShare, Webhooks};
@@ -93,6 +94,8 @@ pub struct NodeServices {
     pub transport: Rc<dyn Transport>,
     /// Opens outbound connections for other protocols.
     pub lines: Dialer,
+    /// `None` in a build without brokers.
+    pub brokers: Option<OpenBroker>,
 }
 
 impl Server {
@@ -109,10 +112,9 @@ impl Server {
             Arc::clone(&configured.base_config),
         );
         let shared = store.shared_memory();
-        let webhooks =
-            |part| Webhooks::new(runtime.clone(), Rc::clone(&node.transport), part, shared.clone());
-        let audits = Rc::new(webhooks(node.part.clone()));
-        let reports = Rc::new(webhooks(CoreShare { core: 0, cores: 1, ..node.part.clone() }));
+        let audits = Rc::new(targets(&store, &node, node.part.clone()));
+        let reports =
+            Rc::new(targets(&store, &node, CoreShare { core: 0, cores: 1, ..node.part.clone() }));
         let api = s3_api(&auth, &settings, &configured, &node);
         let administration = Rc::new(admin_api(&api, &settings, &configured, &node));
         store.payload_io().set_tier_transport(administration.tiers.carrier());
@@ -206,12 +208,7 @@ fn s3_api(
         Rc::clone(&endpoint),
         settings.clone(),
         Rc::clone(&node.poll_nodes),
-        Webhooks::new(
-            store.runtime().clone(),
-            Rc::clone(&node.transport),
-            node.part.clone(),
-            store.shared_memory(),
-        ),
+        targets(store, node, node.part.clone()),
         node.part.node.clone(),
     ));
     let replication = Rc::new(ReplicationConfig {
@@ -238,6 +235,12 @@ fn s3_api(
         skips_md5: configured.skips_md5,
     };
     S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
+}
+
+fn targets(store: &Store, node: &NodeServices, part: CoreShare) -> Webhooks {
+    let brokers = node.brokers.clone().map(|open| Brokers { open, store: store.clone() });
+    Webhooks::new(store.runtime().clone(), Rc::clone(&node.transport), part, store.shared_memory())
+        .with_brokers(brokers)
 }
 
 fn remote_client(store: &Store, node: &NodeServices) -> RemoteClient {

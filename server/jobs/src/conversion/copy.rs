@@ -6,6 +6,7 @@ use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, OperationId, VersionId};
 use basalt_minio::Version;
+use basalt_store::Content;
 use basalt_store::api::{Condition, Source};
 use basalt_store::encryption::envelope::Encryption;
 use basalt_store::error::{Error, Result};
@@ -215,7 +216,13 @@ impl<'a> VersionCopy<'a> {
     ) -> Result<Staged> {
         let (home, class) = (&self.of.home, records::class_of(self.version));
         let (stager, operation) = (home.stager(), OperationId(home.runtime().random_u128()));
-        let layout = stager.layout(operation, home.place, class, bytes, part, before)?;
+        let layout = stager.layout(
+            operation,
+            home.place,
+            class,
+            Content::uncompressed(bytes, part),
+            before,
+        )?;
         let mut layout = layout.expect("a piece is not empty");
         if self.pieces.len() > 1 {
             layout = part_groups::adopt(&self.upload().upload, layout);

@@ -13,6 +13,7 @@ use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex, VersionId};
+use basalt_store::Content;
 use basalt_store::api::{Condition, Source, StorageClass};
 use basalt_store::error::Result;
 use basalt_store::format::manifest;
@@ -135,17 +136,17 @@ impl PayloadRewrite<'_> {
                 self.rebalancer.store.payload_io().whole_manifest(self.key, &own[0]).await?;
             let parts = self.parts(manifest.payloads).await?;
             let bytes = manifest::encode(&parts, &manifest.parts);
-            let size = bytes.len() as u64;
+            let content = Content::uncompressed(bytes.len() as u64, 0);
             let mut body = stage::BytesSource::new(bytes);
-            let staged = self.stage(self.key, self.operation, size, 0, &mut body).await?;
+            let staged = self.stage(self.key, self.operation, content, &mut body).await?;
             return Ok((staged.layout.into_iter().collect(), None));
         }
         let is_restored = restore_of(&self.record.extension()).is_some();
         match &own[..] {
             [only] if self.record.etag().parts == 0 || is_restored => {
                 let mut body = self.body(only);
-                let (bytes, part) = (only.bytes, only.part);
-                let staged = self.stage(self.key, self.operation, bytes, part, &mut body).await?;
+                let staged =
+                    self.stage(self.key, self.operation, Content::of(only), &mut body).await?;
                 Ok((staged.layout.into_iter().collect(), staged.copy))
             }
             _ => Ok((self.parts(own).await?, None)),
@@ -184,7 +185,7 @@ impl PayloadRewrite<'_> {
         }
         let operation = OperationId(self.rebalancer.store.runtime().random_u128());
         let mut body = self.body(layout);
-        let staged = self.stage(&key, operation, layout.bytes, layout.part, &mut body).await?;
+        let staged = self.stage(&key, operation, Content::of(layout), &mut body).await?;
         let class = StorageClass::from_stored(self.record.class());
         let record = self.rebalancer.store.uploads().internal_part(names, version, class, &staged);
         let moved = record.payload(0);
@@ -197,8 +198,7 @@ impl PayloadRewrite<'_> {
         &self,
         key: &Key,
         operation: OperationId,
-        bytes: u64,
-        part: u16,
+        content: Content,
         body: &mut impl Source,
     ) -> Result<Staged> {
         let class = StorageClass::from_stored(self.record.class());
@@ -206,8 +206,7 @@ impl PayloadRewrite<'_> {
             operation,
             self.place,
             class,
-            bytes,
-            part,
+            content,
             self.before,
         )?;
         let layout = layout.expect("a payload is not empty");

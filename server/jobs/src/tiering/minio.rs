@@ -8,6 +8,7 @@ use basalt_engine::record::{Fields, PayloadForm, Record};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_minio::Version;
+use basalt_store::Content;
 use basalt_store::Span;
 use basalt_store::api::{Condition, ObjectInfo};
 use basalt_store::error::{Error, Result};
@@ -158,7 +159,8 @@ impl Tiering {
         let (at, bytes) = (found.key(stored.clone()), descriptor.encode());
         let before = registers.read_key(set, &at).await?;
         let operation = OperationId(home.runtime().random_u128());
-        let layout = stager.layout(operation, home.place, class, bytes.len() as u64, 0, &before)?;
+        let content = Content::uncompressed(bytes.len() as u64, 0);
+        let layout = stager.layout(operation, home.place, class, content, &before)?;
         let (layout, mut body) =
             (layout.expect("a descriptor is not empty"), BytesSource::new(bytes));
         let staged = stage::stage(&stager, &at, operation, layout, &mut body).await?;

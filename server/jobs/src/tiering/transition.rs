@@ -2,7 +2,7 @@
 //! one, then decide the record with the stub. A transition can stop at any point, and several can
 //! run concurrently.
 
-use basalt_engine::record::{Fields, PayloadForm};
+use basalt_engine::record::{Fields, Layout, PayloadForm};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_store::api::Bucket;
 use basalt_store::error::{Error, Result};
@@ -79,6 +79,7 @@ impl Tiering {
             payload_bytes: payloads.iter().map(|layout| layout.bytes).sum(),
             manifest_bytes: u32::try_from(manifest.len()).expect("at most ten thousand parts"),
             part: payloads[0].part,
+            is_compressed: payloads.iter().any(Layout::is_compressed),
             chunks_per_tier_chunk,
         };
         let (incarnation, name) = (bucket.incarnation, bucket.name.clone());

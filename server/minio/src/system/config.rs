@@ -52,7 +52,11 @@ pub fn sections(bytes: &[u8]) -> Result<Vec<Section>> {
         for (target, pairs) in targets.unwrap_or_default() {
             let name =
                 if target == "_" { subsystem.clone() } else { format!("{subsystem}:{target}") };
-            let pairs = pairs.into_iter().flatten().filter(|pair| !pair.value.is_empty());
+            // Elsewhere an empty value is the default.
+            let is_set = |pair: &Pair| {
+                !pair.value.is_empty() || ["extensions", "mime_types"].contains(&&*pair.key)
+            };
+            let pairs = pairs.into_iter().flatten().filter(is_set);
             sections
                 .push(Section { name, values: pairs.map(|pair| (pair.key, pair.value)).collect() });
         }

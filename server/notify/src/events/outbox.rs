@@ -30,6 +30,8 @@ const BATCH_EVENTS_MAX: usize = 64;
 const WRITES_IN_FLIGHT: usize = 2;
 /// Per target.
 const POSTS_IN_FLIGHT: usize = 8;
+/// A broker takes the events that are waiting in one request, and a webhook one at a time.
+const EVENTS_PER_BROKER_POST: usize = 256;
 /// Per target.
 const BATCHES_IN_MEMORY_MAX: usize = 256;
 
@@ -171,33 +173,40 @@ impl TargetOutbox {
     }
 
     async fn send_all(self: Rc<Self>, attempts: mpsc::Receiver<Rc<FirstAttempt>>) {
+        let per_post = if super::is_broker(&self.target) { EVENTS_PER_BROKER_POST } else { 1 };
         attempts
             .filter(|attempt| ready(self.store.runtime().now() <= attempt.start_by))
             .flat_map(|attempt| {
                 let count = attempt.documents.len();
                 stream::repeat(attempt).take(count).enumerate()
             })
-            .for_each_concurrent(POSTS_IN_FLIGHT, |(index, attempt)| self.send(attempt, index))
+            .ready_chunks(per_post)
+            .for_each_concurrent(POSTS_IN_FLIGHT, |events| self.send(events))
             .await;
     }
 
-    async fn send(&self, attempt: Rc<FirstAttempt>, index: usize) {
+    /// Each event is an index into its batch.
+    async fn send(&self, events: Vec<(usize, Rc<FirstAttempt>)>) {
         let runtime = self.store.runtime();
         let Some(webhook) = self.webhooks.get(&self.target) else { return };
         if runtime.now() < self.paused_until.get() {
             return;
         }
-        if !webhook.post_once(&attempt.documents[index]).await {
+        let documents =
+            Vec::from_iter(events.iter().map(|(index, of)| of.documents[*index].clone()));
+        if !webhook.post_once(&documents).await {
             return self.paused_until.set(runtime.now().plus(PAUSE_AFTER_FAILURE));
         }
-        attempt.accepted.update(|accepted| accepted + 1);
-        if attempt.accepted.get() == attempt.documents.len() {
-            let queue = self.store.event_queue();
-            runtime.spawn(async move {
-                if let Err(error) = queue.remove(&attempt.batch).await {
-                    tracing::debug!(%error, "delivered events stay queued and will be sent again");
-                }
-            });
+        for (_, attempt) in events {
+            attempt.accepted.update(|accepted| accepted + 1);
+            if attempt.accepted.get() == attempt.documents.len() {
+                let queue = self.store.event_queue();
+                runtime.spawn(async move {
+                    if let Err(error) = queue.remove(&attempt.batch).await {
+                        tracing::debug!(%error, "delivered events stay queued and will be sent again");
+                    }
+                });
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Delivers one core's queue to one webhook target. Entries are batched, written to a file if the
+//! Delivers one core's queue to one webhook or broker. Entries are batched, written to a file if the
 //! target has a queue directory, and then sent.
 
 use std::cell::{Cell, RefCell};
@@ -18,12 +18,13 @@ use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, Uri};
 
 use super::queue_dir::{self, QueueFile};
 use super::status::FailureState;
-use super::target::{QUEUE_BYTES_MIN, Target};
+use super::target::{Destination, QUEUE_BYTES_MIN, Target};
 use super::{CoreShare, DeliveryStats, WebhookStatus};
+use crate::broker::{Broker, Brokers};
 
 /// Documents that are packed together at most.
 const PACK_DOCUMENTS_MAX: usize = 1000;
@@ -35,6 +36,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const READS_MAX: u32 = 6;
 /// The rest of a longer response is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+pub(super) const NO_BROKERS: &str = "this server was built without the feature `brokers`";
 
 pub(super) struct DeliveryQueue {
     way: Rc<DeliveryState>,
@@ -50,6 +53,8 @@ struct DeliveryState {
     /// Limits all queues of the node together.
     pool: SharedMemory,
     target: RefCell<Target>,
+    /// `None` for a webhook, and in a build without brokers.
+    broker: RefCell<Option<Broker>>,
     /// Where files are, if there are any.
     folder: Option<PathBuf>,
     /// No more entries arrive, and those that cannot be sent at once are not retried.
@@ -70,14 +75,26 @@ struct DeliveryState {
 pub struct Webhook(Rc<DeliveryState>);
 
 impl Webhook {
-    /// Returns whether the endpoint accepted the document.
-    pub(crate) async fn post_once(&self, document: &Bytes) -> bool {
-        self.0.post(std::slice::from_ref(document)).await.is_ok()
+    /// How many documents one post may have.
+    pub fn batch_size(&self) -> usize {
+        self.0.target.borrow().batch
+    }
+
+    /// Returns whether the target accepted the documents.
+    pub(crate) async fn post_once(&self, documents: &[Bytes]) -> bool {
+        self.0.post(documents).await.is_ok()
     }
 
     /// Retries with backoff. Returns `false` if the target is removed first.
-    pub async fn post_until_accepted(&self, document: &Bytes) -> bool {
-        !self.is_removed() && self.0.post_with_retries(std::slice::from_ref(document)).await
+    pub async fn post_until_accepted(&self, documents: &[Bytes]) -> bool {
+        !self.is_removed() && self.0.post_with_retries(documents).await
+    }
+
+    /// Whether the target is a broker that this node can use now.
+    pub async fn reaches_broker(&self) -> bool {
+        let check = self.0.broker.borrow().as_ref().map(|broker| broker.client.check());
+        let Some(check) = check else { return false };
+        check.await.is_ok()
     }
 
     /// Whether a change of settings has removed or replaced this target.
@@ -146,6 +163,7 @@ impl DeliveryQueue {
             pool,
             folder: target.directory.as_ref().map(folder),
             target: RefCell::new(target.clone()),
+            broker: RefCell::default(),
             is_dismissed: Cell::new(false),
             endpoint: FailureState::new(target.name.clone()),
             directory: FailureState::new(format!("queue_dir of {}", target.name)),
@@ -167,7 +185,11 @@ impl DeliveryQueue {
         self.way.target.borrow().directory == target.directory
     }
 
-    pub(super) fn retarget(&self, target: &Target) {
+    pub(super) fn retarget(&self, target: &Target, brokers: Option<&Brokers>) {
+        if let Destination::Broker(config) = &target.destination {
+            let kept = self.way.broker.take().filter(|broker| broker.config == *config);
+            self.way.broker.replace(kept.or_else(|| Some(brokers?.broker(&target.name, config))));
+        }
         self.way.target.replace(target.clone());
     }
 
@@ -384,21 +406,13 @@ impl DeliveryState {
     /// Makes one attempt. The error is the pause that the endpoint asks for.
     async fn post(&self, documents: &[Bytes]) -> Result<(), Duration> {
         let count = documents.len() as u64;
-        let outbound_request = outbound_request(&self.target.borrow(), documents);
         self.count(|sent| sent.sending += 1);
-        let answered = (self.client)(outbound_request).await;
+        let attempt = self.attempt(documents).await;
         self.count(|sent| sent.sending -= 1);
-        let (trouble, asked_pause) = match answered {
-            Ok(answer) if answer.status.is_success() => {
-                self.endpoint.ends("delivery has resumed");
-                self.count(|sent| sent.delivered += count);
-                return Ok(());
-            }
-            Ok(answer) => (
-                format!("the endpoint returned {}", answer.status),
-                retry_after(&answer, self.runtime.wall()),
-            ),
-            Err(unanswered) => (unanswered.reason, None),
+        let Err((trouble, asked_pause)) = attempt else {
+            self.endpoint.ends("delivery has resumed");
+            self.count(|sent| sent.delivered += count);
+            return Ok(());
         };
         self.count(|sent| sent.failures += count);
         let place = self.target.borrow().place();
@@ -407,9 +421,31 @@ impl DeliveryState {
         self.last_error.replace(Some(LastError { at: self.runtime.wall(), message: trouble }));
         Err(asked_pause.unwrap_or_default())
     }
+
+    async fn attempt(&self, documents: &[Bytes]) -> Result<(), (String, Option<Duration>)> {
+        let request = match &*self.target.borrow() {
+            target @ Target { destination: Destination::Webhook(url), .. } => {
+                Some(outbound_request(target, url, documents))
+            }
+            _ => None,
+        };
+        let Some(request) = request else {
+            let broker =
+                self.broker.borrow().clone().ok_or_else(|| (NO_BROKERS.to_owned(), None))?;
+            return Box::pin(broker.deliver(documents)).await.map_err(|cause| (cause, None));
+        };
+        match (self.client)(request).await {
+            Ok(answer) if answer.status.is_success() => Ok(()),
+            Ok(answer) => {
+                let pause = retry_after(&answer, self.runtime.wall());
+                Err((format!("the endpoint returned {}", answer.status), pause))
+            }
+            Err(unanswered) => Err((unanswered.reason, None)),
+        }
+    }
 }
 
-fn outbound_request(target: &Target, documents: &[Bytes]) -> OutboundRequest {
+fn outbound_request(target: &Target, url: &Uri, documents: &[Bytes]) -> OutboundRequest {
     let mut headers = HeaderMap::new();
     headers.insert(
         USER_AGENT,
@@ -423,7 +459,7 @@ fn outbound_request(target: &Target, documents: &[Bytes]) -> OutboundRequest {
     }
     OutboundRequest {
         method: Method::POST,
-        to: target.endpoint.clone(),
+        to: url.clone(),
         headers,
         body: documents.join(&b'\n').into(),
         flow: None,

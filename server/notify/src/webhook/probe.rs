@@ -1,4 +1,4 @@
-//! Checks that a webhook target is usable without sending it an entry.
+//! Checks that a target is usable without sending it an entry.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use basalt_transport::outbound::Transport;
 use futures_util::future::{Either, select};
 use http::Uri;
 
-use super::target::Target;
+use super::delivery::NO_BROKERS;
+use super::target::{Destination, Target};
 use super::{Webhooks, queue_dir};
 
 /// Fails with the cause unless the endpoint takes a connection in time. For plain HTTP through a proxy, only
@@ -28,11 +29,25 @@ pub async fn reach(
 impl Webhooks {
     /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
     pub async fn probe(&self, target: &Target) -> Result<(), String> {
-        let Target { name, endpoint, timeout, .. } = target;
-        reach(&self.runtime, &*self.transport, endpoint, *timeout).await.map_err(|cause| {
-            let origin = target.origin();
-            format!("{name} cannot reach {origin}: {cause}; start the webhook receiver first")
-        })?;
+        let (Target { name, timeout, .. }, origin) = (target, target.origin());
+        match &target.destination {
+            Destination::Webhook(url) => {
+                reach(&self.runtime, &*self.transport, url, *timeout).await.map_err(|cause| {
+                    format!(
+                        "{name} cannot reach {origin}: {cause}; start the webhook receiver first"
+                    )
+                })?;
+            }
+            Destination::Broker(config) => {
+                let brokers = self.brokers.as_ref().ok_or(NO_BROKERS)?;
+                let broker = brokers.broker(name, config);
+                broker.client.check().await.map_err(|cause| {
+                    format!(
+                        "{name} cannot use {origin}: {cause}; check the server and these settings"
+                    )
+                })?;
+            }
+        }
         let Some(directory) = &target.directory else { return Ok(()) };
         let unusable = |cause: &str| {
             let shown = directory.display();

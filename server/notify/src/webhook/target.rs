@@ -1,9 +1,10 @@
-//! Reads webhook targets from MinIO's settings.
+//! Reads the targets of events, audit entries and the log from MinIO's settings.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_config::catalog::{self, Section, subsystem};
+use basalt_config::catalog::{Section, subsystem};
 use basalt_config::environment::{Environment, Variable};
 use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
@@ -14,6 +15,9 @@ use basalt_wire::secret::Secret;
 use http::uri::Scheme;
 use http::{HeaderValue, Uri};
 
+use crate::broker::config::BrokerConfig;
+
+const BROKER_BATCH: usize = 256;
 const QUEUE_DOCUMENTS: usize = 100_000;
 /// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
 const QUEUE_BYTES_EACH: usize = 2 << 10;
@@ -22,10 +26,16 @@ const PAUSE: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Destination {
+    Webhook(Uri),
+    Broker(Arc<BrokerConfig>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
     /// As operators write it: `audit_webhook:primary`.
     pub name: String,
-    pub endpoint: Uri,
+    pub destination: Destination,
     /// Sent as it is in the header Authorization.
     pub token: Option<Secret>,
     /// Documents of one request.
@@ -50,18 +60,24 @@ pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Com
     let subsystem = subsystem(name).expect("it is there");
     let mut targets = Vec::new();
     for target in Stored::default().targets(subsystem, environment) {
-        // Format 1 builds ignored the event variables, so they must not prevent startup.
-        if name == catalog::SUBSYSTEM
-            && let Err(CommandError { cause, remedy, .. }) =
+        // Earlier releases ignored the event variables, so they must not prevent startup.
+        let decided = named(name, &target, environment);
+        if subsystem.is_of_events()
+            && (decided.is_err() || !subsystem.is_broker())
+            && let Err(CommandError { what, cause, remedy, .. }) =
                 named(name, &target, &environment.over(std::iter::empty()))
         {
+            // The value that may follow could be secret.
+            let variable =
+                what.split('=').next().unwrap_or_default().trim_end_matches(" is not valid");
             tracing::warn!(
+                variable,
                 "{name}:{target} is disabled because one of its variables is not valid: {cause}; \
                  {remedy}"
             );
             continue;
         }
-        targets.extend(named(name, &target, environment)?);
+        targets.extend(decided?);
     }
     Ok(targets)
 }
@@ -94,7 +110,20 @@ impl Target {
         if get("enable").is_some_and(|variable| is_on(variable.value.trim()) == Ok(false)) {
             return Ok(None);
         }
-        let Some(endpoint) = get("endpoint") else { return Ok(None) };
+        let address = get(section.subsystem.address().expect("it has targets").key);
+        let destination = match (&address, section.subsystem.is_broker()) {
+            (None, false) => return Ok(None),
+            (Some(endpoint), false) => Destination::Webhook(url(endpoint)?),
+            (address, true) => {
+                // As in MinIO, the variables of a broker need ENABLE=on, and a stored one does not.
+                let is_stored =
+                    |address: &Variable<'_>| address.name.starts_with(section.subsystem.name);
+                if get("enable").is_none() && !address.as_ref().is_some_and(is_stored) {
+                    return Ok(None);
+                }
+                Destination::Broker(Arc::new(BrokerConfig::decide(section, environment)?))
+            }
+        };
         let number =
             |key: &str, usual: usize| match get(key) {
                 None => Ok(usual),
@@ -122,7 +151,7 @@ impl Target {
                 "write it as the endpoint expects it: Bearer …",
             ));
         }
-        let is_of_events = section.subsystem.name == catalog::SUBSYSTEM;
+        let is_of_events = section.subsystem.is_of_events();
         let token = token.map(|token| match is_of_events && !token.value.contains(' ') {
             true => Secret::new(format!("Bearer {}", token.value)),
             false => Secret::new(token.value),
@@ -134,9 +163,13 @@ impl Target {
         let retries = number("max_retry", 0)? as u64;
         Ok(Some(Self {
             name: section.name(),
-            endpoint: address(&endpoint)?,
+            destination,
             token,
-            batch: number("batch_size", 1)?.max(1),
+            batch: if section.subsystem.is_broker() {
+                BROKER_BATCH
+            } else {
+                number("batch_size", 1)?.max(1)
+            },
             queue,
             is_queue_configured,
             directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
@@ -154,17 +187,24 @@ impl Target {
 
     /// The endpoint URL without the parts that may hold secrets.
     pub fn place(&self) -> String {
-        redacted(&self.endpoint)
+        match &self.destination {
+            Destination::Webhook(url) => redacted(url),
+            Destination::Broker(broker) => broker.origin(),
+        }
     }
 
     /// Scheme and host.
     pub fn origin(&self) -> String {
-        let host = host_and_port(&self.endpoint);
-        format!("{}://{host}", self.endpoint.scheme_str().unwrap_or_default())
+        match &self.destination {
+            Destination::Webhook(url) => {
+                format!("{}://{}", url.scheme_str().unwrap_or_default(), host_and_port(url))
+            }
+            Destination::Broker(broker) => broker.origin(),
+        }
     }
 }
 
-fn address(variable: &Variable<'_>) -> Result<Uri, CommandError> {
+fn url(variable: &Variable<'_>) -> Result<Uri, CommandError> {
     let address = variable.value.trim().parse::<Uri>().ok().filter(|address| {
         let is_web = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
         is_web && address.host().is_some_and(|host| !host.is_empty())

@@ -96,6 +96,9 @@ impl Notifier {
             let text = "This event type is unavailable until all nodes are upgraded.";
             return Err(S3Error::argument("Event", name.to_owned(), text));
         }
+        if rules.has_broker() {
+            self.store.sets().require(Feature::BROKER_RULES).await?;
+        }
         self.store.buckets().set_setting(bucket, SETTING, kept).await?;
         self.store.runtime().sleep(FRESH).await;
         Ok(())

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use basalt_notify::events::{Filter, Kind, Kinds, arn, parse_arn};
+use basalt_notify::events::{Filter, Kind, Kinds, arn, is_broker, parse_arn};
 use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
@@ -99,6 +99,10 @@ impl Rules {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn has_broker(&self) -> bool {
+        self.0.iter().any(|rule| is_broker(&rule.target))
     }
 
     /// An event name for which a node of release 0.1.0 would ignore all of these rules.

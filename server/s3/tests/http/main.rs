@@ -4,6 +4,7 @@
 mod attributes;
 mod auth;
 mod bucket_policy;
+mod compression;
 mod configuration;
 mod conformance;
 mod defaults;

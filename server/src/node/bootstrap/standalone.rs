@@ -75,7 +75,7 @@ async fn found_drives(
         for (position, step) in steps.iter().enumerate() {
             let Step::Found(drive) = step else { continue };
             let Some(host) = new_supervisor(runtime, config, plan, set, position) else { continue };
-            founded.push((host, *drive, plan.maps[set].clone()));
+            founded.push((host, *drive, plan.map_to_format(set)));
         }
     }
     let failure = |host: &DriveSupervisor<LocalDriveLocation, CoreRuntime>, error| {

@@ -7,6 +7,7 @@
 //! the chunk is the last.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -104,6 +105,13 @@ impl ChunkEncryptor {
         Self { first_nonce: [0; NONCE_LEN], ..Self::new(chunks) }
     }
 
+    /// Sets the true length of the plaintext, before its last bytes are given.
+    pub(crate) fn shorten(&mut self, plain_bytes: u64) {
+        let given = self.number * PLAIN_BYTES + self.chunk.len().saturating_sub(NONCE_LEN) as u64;
+        assert!(given < plain_bytes && plain_bytes <= self.chunks.plain_bytes);
+        self.chunks.plain_bytes = plain_bytes;
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.number * PLAIN_BYTES >= self.chunks.plain_bytes
     }
@@ -131,7 +139,7 @@ impl ChunkEncryptor {
 
 /// Decrypts the chunks of an object's payloads as they are read.
 pub(crate) struct ChunkDecryptor {
-    cipher: LessSafeKey,
+    cipher: Rc<LessSafeKey>,
     /// What is still to be given out of each payload.
     ahead: VecDeque<(EncryptedChunks, Span)>,
     /// Of the first of these, once a chunk of it was seen.
@@ -154,9 +162,14 @@ impl ChunkDecryptor {
         self.pending = Bytes::copy_from_slice(&self.pending);
     }
 
-    pub(crate) fn new(cipher: LessSafeKey) -> Self {
+    pub(crate) fn new(cipher: impl Into<Rc<LessSafeKey>>) -> Self {
         let (ahead, pending, chunk) = Default::default();
-        Self { cipher, ahead, first_nonce: None, pending, chunk }
+        Self { cipher: cipher.into(), ahead, first_nonce: None, pending, chunk }
+    }
+
+    /// For another read of the same object.
+    pub(crate) fn with_same_key(&self) -> Self {
+        Self::new(Rc::clone(&self.cipher))
     }
 
     /// These bytes of a payload are to follow. Returns which of those that are stored it takes for that.

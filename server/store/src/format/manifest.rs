@@ -62,6 +62,7 @@ mod tests {
             data_shards: 2,
             parity_shards: 2,
             unit_bytes: 4096,
+            original_bytes: 0,
             set: 0,
             part: number,
             order: std::array::from_fn(|place| place as u8),

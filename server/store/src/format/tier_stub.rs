@@ -18,6 +18,8 @@ use crate::wrapping::{KEY_BYTES, cipher};
 
 /// The first byte, which that of no envelope is.
 const KIND: u8 = 4;
+/// In its place, if a payload is compressed.
+const COMPRESSED: u8 = 9;
 /// The first byte of each restore status.
 const ONGOING: u8 = 5;
 const RESTORED: u8 = 6;
@@ -33,6 +35,8 @@ pub struct Stub {
     pub manifest_bytes: u32,
     /// Of that one.
     pub part: u16,
+    /// Whether that payload, or any in the manifest, is compressed.
+    pub is_compressed: bool,
     pub chunks_per_tier_chunk: u16,
 }
 
@@ -72,7 +76,7 @@ impl Stub {
     }
 
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        out.put_u8(KIND);
+        out.put_u8(if self.is_compressed { COMPRESSED } else { KIND });
         put_text(&self.tier, out);
         out.put_u128_le(self.id.0);
         out.put_slice(&self.key);
@@ -83,7 +87,7 @@ impl Stub {
     }
 
     pub fn take(bytes: &mut Bytes) -> Option<Self> {
-        bytes.try_get_u8().ok().filter(|kind| *kind == KIND)?;
+        let kind = bytes.try_get_u8().ok().filter(|kind| [KIND, COMPRESSED].contains(kind))?;
         let (tier, id) = (take_text(bytes)?, OperationId(bytes.try_get_u128_le().ok()?));
         let mut key = [0; KEY_BYTES];
         bytes.try_copy_to_slice(&mut key).ok()?;
@@ -94,6 +98,7 @@ impl Stub {
             payload_bytes: bytes.try_get_u64_le().ok()?,
             manifest_bytes: bytes.try_get_u32_le().ok()?,
             part: bytes.try_get_u16_le().ok()?,
+            is_compressed: kind == COMPRESSED,
             chunks_per_tier_chunk: bytes.try_get_u16_le().ok().filter(|count| *count > 0)?,
         })
     }

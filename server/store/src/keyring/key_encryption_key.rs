@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use basalt_engine::drive_key::KEY_OF_OBJECTS;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_net::wire::message::VERSION_KEY_SERVICES;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
@@ -158,9 +157,9 @@ impl Keyring {
     }
 
     pub(super) fn require_upgraded_peers(&self) -> Result<()> {
-        match self.sets().connected_peers_support(VERSION_KEY_SERVICES) {
+        match self.sets().supports(Feature::KEY_SERVICES) {
             true => Ok(()),
-            false => Err(Error::NotUpgraded { what: "a key service" }),
+            false => Err(Error::NotUpgraded { what: Feature::KEY_SERVICES.name }),
         }
     }
 }

@@ -120,9 +120,16 @@ impl Keyring {
                 },
             });
         }
-        if are_all_moved && !std::mem::replace(&mut passes.has_announced, true) {
-            let keys = names.len() - 1;
-            tracing::info!(keys, "all key-encryption keys are wrapped as this node is configured");
+        // While the master key is current, the deployment's key stays under it.
+        if are_all_moved
+            && self.master_key().is_none()
+            && !std::mem::replace(&mut passes.has_announced, true)
+        {
+            let named_keys = names.len() - 1;
+            tracing::info!(
+                named_keys,
+                "all key-encryption keys are wrapped as this node is configured"
+            );
         }
         pause
     }

@@ -12,6 +12,7 @@ use super::routed::RoutedKey;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::upload::upload_key;
+use crate::payload::layout::Content;
 use crate::register::part_groups::adopt;
 use crate::register::write::Write;
 use crate::staging::restage::FromDrives;
@@ -55,7 +56,7 @@ impl RoutedKey {
         if let Some(first) = record.payloads().next() {
             let class = StorageClass::from_stored(record.class());
             let layout =
-                stager.layout(operation, self.place, class, first.bytes, first.part, &before)?;
+                stager.layout(operation, self.place, class, Content::of(&first), &before)?;
             let mut layout =
                 stager.with_room(key, class, layout).await.expect("a payload is not empty");
             if key.space() == Keyspace::Parts

@@ -355,8 +355,10 @@ impl Objects {
         let mut body = ObjectBody::of(&self.payload_io(), key);
         match (envelope_of(&object.extension)?, &copy) {
             (Some(envelope), _) => body.decrypt_with(self.keyring().unwrap_key(&envelope).await?),
-            (None, Some(copy)) => return Ok(body.in_memory(copy, span)),
-            (None, None) => {}
+            (None, Some(copy)) if !tier.as_ref().is_some_and(|stub| stub.is_compressed) => {
+                return Ok(body.in_memory(copy, span));
+            }
+            (None, _) => {}
         }
         match tier {
             Some(stub) => Box::pin(body.on_tier(record, stub, span)).await,

@@ -8,12 +8,11 @@ use std::ops::Range;
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::units::{Key, VersionId};
 use basalt_minio::Version;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::get::{DataLocation, Object};
-use crate::api::Body;
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::minio_stub::{Descriptor, MinioStub};
@@ -226,12 +225,8 @@ impl Objects {
     /// The descriptor in the payloads of a converted version, if it has one.
     pub async fn stored_descriptor(&self, object: &Object) -> Result<Option<Descriptor>> {
         let end @ 1.. = descriptor_bytes(object) else { return Ok(None) };
-        let mut body = self.raw_body(object, Span { start: 0, end }).await?;
-        let mut whole = BytesMut::new();
-        while let Some(bytes) = body.next().await? {
-            whole.extend_from_slice(&bytes);
-        }
-        Ok(Some(Descriptor::decode(whole.freeze())?))
+        let body = self.raw_body(object, Span { start: 0, end }).await?;
+        Ok(Some(Descriptor::decode(body.collect().await?)?))
     }
 
     async fn object_key(

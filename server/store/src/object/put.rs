@@ -21,6 +21,7 @@ use crate::encryption::envelope::ObjectKey;
 use crate::error::Result;
 use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
+use crate::payload::layout::Content;
 use crate::placement::KeyLocation;
 use crate::preview::{Expected, Preview};
 use crate::register::head::KeyRead;
@@ -78,10 +79,17 @@ impl Objects {
         let (stager, object_key) = (self.stager(), object_key.as_ref());
         let operation = OperationId(self.runtime().random_u128());
         let bytes = ObjectKey::payload_bytes(object_key, put.size);
-        let layout = stager.layout(operation, home.place, put.class, bytes, 0, before)?;
+        let layout = stager.layout(
+            operation,
+            home.place,
+            put.class,
+            Content::uncompressed(bytes, 0),
+            before,
+        )?;
         let layout = stager.with_room(key, put.class, layout).await;
         let offered_id = self.offer_preview(&put, &prepared, operation);
-        let staged = stager.stage_body((key, operation), layout, object_key, body).await?;
+        let encoding = stager.encoding(&put.key, || &put.metadata, put.size, object_key);
+        let staged = stager.stage_body((key, operation), layout, encoding, body).await?;
         if self.preview().is_some_and(Preview::withdraw) {
             prepared.extension.external_id = offered_id;
         }

@@ -13,7 +13,7 @@ use super::routed::WritableKey;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::payload::layout;
+use crate::payload::layout::{self, Content};
 use crate::register::head::KeyRead;
 use crate::register::noncurrent::Version;
 use crate::register::order::Descending;
@@ -178,7 +178,7 @@ impl WritableKey {
             false => {
                 let class = StorageClass::from_stored(fields.class);
                 let params = self.stager().layout_params(place, class, online)?;
-                layout::choose(payload, layout.bytes, layout.part, params)
+                layout::choose(payload, Content::of(layout), params)
             }
         };
         Ok(Some(SmallShard::copy(layout.payload, bytes)))

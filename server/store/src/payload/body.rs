@@ -1,5 +1,5 @@
 //! The body of a GET. It streams payloads from the drives, which keep them during the read, or from
-//! a tier, and decrypts them if needed.
+//! a tier, and decrypts and decompresses them if needed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,17 +8,19 @@ use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Key, SetIndex};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use futures_util::future::{Either, join};
+use futures_util::future::{Either, LocalBoxFuture, join};
 
 use super::PayloadIo;
+use super::layout::Content;
 use super::minio::{MinioBody, StoredObserver};
 use super::prefetch::Prefetched;
 use super::read::early::EarlyRequests;
 use super::read::{PayloadReader, ReadAdmission};
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
+use crate::compression::frames::{FrameReader, Lengths};
 use crate::encryption::chunks::{ChunkDecryptor, EncryptedChunks};
 use crate::encryption::envelope::ObjectKey;
 use crate::error::{EncryptionError, Error, Result};
@@ -45,6 +47,10 @@ pub struct ObjectBody {
     turn: ReadAdmission,
     /// Where what is read is encrypted.
     decryptor: Option<Box<ChunkDecryptor>>,
+    /// Follows the decryptor, if a payload is compressed.
+    decompressor: Option<Box<FrameReader>>,
+    /// Why the index of a compressed payload could not be read.
+    failure: Option<Box<Error>>,
     /// Where it is on a tier.
     fetching: Option<Box<TieredDataReader>>,
     minio: Option<Box<MinioBody>>,
@@ -83,6 +89,8 @@ impl ObjectBody {
             confirmed: None,
             turn: ReadAdmission::default(),
             decryptor: None,
+            decompressor: None,
+            failure: None,
             fetching: None,
             minio: None,
             early: EarlyRequests::default(),
@@ -122,15 +130,29 @@ impl ObjectBody {
         copy: Option<Bytes>,
         span: Span,
     ) -> Result<Self> {
-        if record.form() != PayloadForm::Manifest {
-            return self.on_drives(record.payloads(), copy, record.size(), span);
+        let (manifest, listed): (_, Vec<_>);
+        let payloads = match record.form() {
+            PayloadForm::Manifest => {
+                manifest = self.payload_io.cached_manifest(&self.key, &record.payload(0)).await?;
+                &manifest.payloads
+            }
+            _ if record.payloads().any(|layout| layout.is_compressed()) => {
+                listed = record.payloads().collect();
+                &listed
+            }
+            _ => return self.on_drives(record.payloads(), copy, record.size(), span),
+        };
+        let open =
+            |body: Self, size, span| body.on_drives(payloads.iter().cloned(), None, size, span);
+        if !payloads.iter().any(Layout::is_compressed) {
+            return self.on_drives(payloads.iter().cloned(), copy, record.size(), span);
         }
-        let manifest = self.payload_io.cached_manifest(&self.key, &record.payload(0)).await?;
-        self.on_drives(manifest.payloads.iter().cloned(), copy, record.size(), span)
+        let contents = Vec::from_iter(payloads.iter().map(Content::of));
+        self.decompressing(&contents, record.size(), span, &open).await
     }
 
     /// Bytes `span` of an object of `size` that has these payloads.
-    pub(crate) fn on_drives(
+    fn on_drives(
         mut self,
         payloads: impl IntoIterator<Item = Layout>,
         copy: Option<Bytes>,
@@ -148,18 +170,35 @@ impl ObjectBody {
         self.holding(start, size)
     }
 
-    /// As [`Self::on_drives`], for consecutive payloads on a tier. Their boundaries matter only for
-    /// decryption.
-    pub(crate) async fn on_tier(mut self, record: &Record, stub: Stub, span: Span) -> Result<Self> {
-        let mut payloads = vec![(stub.part, stub.payload_bytes)];
+    /// As [`Self::of_record`], for consecutive payloads on a tier. Their boundaries matter only for
+    /// decryption and decompression.
+    pub(crate) async fn on_tier(self, record: &Record, stub: Stub, span: Span) -> Result<Self> {
+        let (is_compressed, size) = (stub.is_compressed, record.size());
+        let original_bytes = if is_compressed { size } else { 0 };
+        let mut payloads =
+            vec![Content { bytes: stub.payload_bytes, original_bytes, part: stub.part }];
         let data = TieredData::locate(&self.payload_io, &self.key, record, stub).await;
-        if self.decryptor.is_some()
+        if (self.decryptor.is_some() || is_compressed)
             && let Some(manifest) = data.manifest(&self.payload_io).await?
         {
-            payloads = manifest.payloads.iter().map(|layout| (layout.part, layout.bytes)).collect();
+            payloads = manifest.payloads.iter().map(Content::of).collect();
         }
+        let open = |body: Self, size, span| body.of_tiered(&data, &payloads, size, span);
+        match is_compressed {
+            true => self.decompressing(&payloads, size, span, &open).await,
+            false => open(self, size, span),
+        }
+    }
+
+    fn of_tiered(
+        mut self,
+        data: &TieredData,
+        payloads: &[Content],
+        size: u64,
+        span: Span,
+    ) -> Result<Self> {
         let (mut start, mut before, mut all) = (0, 0, None::<Span>);
-        for (part, bytes) in payloads {
+        for &Content { part, bytes, .. } in payloads {
             if let Some(stored) = self.select((part, bytes), &mut start, span)? {
                 let first = all.map_or(before + stored.start, |all| all.start);
                 all = Some(Span { start: first, end: before + stored.end });
@@ -167,7 +206,74 @@ impl ObjectBody {
             before += bytes;
         }
         self.fetching = all.map(|span| Box::new(data.reader(span)));
-        self.holding(start, record.size())
+        self.holding(start, size)
+    }
+
+    /// Bytes `span` of an object of `size` with compressed payloads. `open` takes the length of all
+    /// payloads after decryption, and a span of that.
+    fn decompressing<'a>(
+        self,
+        payloads: &'a [Content],
+        size: u64,
+        span: Span,
+        open: &'a dyn Fn(Self, u64, Span) -> Result<Self>,
+    ) -> LocalBoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let lengths = payloads.iter().map(|payload| self.lengths_of(payload));
+            let lengths: Vec<Lengths> = lengths.collect::<Result<_>>()?;
+            if lengths.iter().map(|one| one.of_object()).sum::<u64>() != size {
+                return Err(Error::Decompression);
+            }
+            let total = lengths.iter().map(|one| one.stored).sum();
+            let (mut reader, mut all) = (Box::<FrameReader>::default(), None::<Span>);
+            let (mut start, mut before) = (0, 0);
+            for payload in lengths {
+                let shifted = |it: Span| Span { start: before + it.start, end: before + it.end };
+                let read =
+                    async |index| open(self.sibling(), total, shifted(index))?.collect().await;
+                let (from, to) = (span.start.max(start), span.end.min(start + payload.of_object()));
+                if from < to {
+                    let wanted = Span { start: from - start, end: to - start };
+                    let section = match payload.locate(wanted, read).await {
+                        // The object may have been replaced. Callers check that when a read fails.
+                        Err(error @ Error::Unreadable { .. }) => {
+                            return Ok(Self { failure: Some(Box::new(error)), ..self });
+                        }
+                        section => section?,
+                    };
+                    let stored = shifted(section.stored);
+                    all = Some(Span { start: all.unwrap_or(stored).start, end: stored.end });
+                    reader.expect(section);
+                }
+                (start, before) = (start + payload.of_object(), before + payload.stored);
+            }
+            let body = open(self, total, all.unwrap_or(Span { start: 0, end: 0 }))?;
+            Ok(Self { decompressor: Some(reader), ..body })
+        })
+    }
+
+    fn lengths_of(&self, payload: &Content) -> Result<Lengths> {
+        let chunks = || EncryptedChunks::of(payload.part, payload.bytes);
+        let stored = match self.decryptor {
+            Some(_) => chunks().ok_or(EncryptionError::Altered)?.plain_bytes,
+            None => payload.bytes,
+        };
+        Ok(Lengths { stored, original: payload.original_bytes })
+    }
+
+    /// For another read of the same object.
+    fn sibling(&self) -> Self {
+        let decryptor = self.decryptor.as_ref().map(|it| Box::new(it.with_same_key()));
+        Self { decryptor, ..Self::of(&self.payload_io, &self.key) }
+    }
+
+    /// All bytes of a short body.
+    pub(crate) async fn collect(mut self) -> Result<Bytes> {
+        let mut all = BytesMut::new();
+        while let Some(bytes) = self.next().await? {
+            all.extend_from_slice(&bytes);
+        }
+        Ok(all.freeze())
     }
 
     /// What is to be read of the next payload, by its part number and length, for `span` of the object. It begins at
@@ -224,6 +330,20 @@ impl ObjectBody {
         if self.kept.is_some_and(|kept| now.since(kept) >= KEEP_AGAIN) {
             self.kept = Some(now);
             self.payload_io.runtime().spawn(self.keep().map(drop));
+        }
+    }
+
+    async fn next_decrypted(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            if let Some(decryptor) = &mut self.decryptor
+                && let Some(bytes) = decryptor.next()?
+            {
+                return Ok(Some(bytes));
+            }
+            match (self.next_stored().await?, &mut self.decryptor) {
+                (Some(stored), Some(decryptor)) => decryptor.push(stored),
+                (bytes, _) => return Ok(bytes),
+            }
         }
     }
 
@@ -318,6 +438,9 @@ impl Body for ObjectBody {
         if let Some(decryptor) = &mut self.decryptor {
             decryptor.detach_input();
         }
+        if let Some(decompressor) = &mut self.decompressor {
+            decompressor.detach_input();
+        }
         if let Some(minio) = &mut self.minio {
             return minio.release().await;
         }
@@ -350,15 +473,23 @@ impl Body for ObjectBody {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>> {
+        if let Some(failure) = &self.failure {
+            return Err(Error::clone(failure));
+        }
         loop {
-            if let Some(decryptor) = &mut self.decryptor
-                && let Some(bytes) = decryptor.next()?
+            if let Some(decompressor) = &mut self.decompressor
+                && let Some(bytes) = decompressor.next()?
             {
+                // One read may decode to gigabytes, and a fast client never makes this task wait.
+                if decompressor.has_input() {
+                    self.payload_io.runtime().sleep(Duration::ZERO).await;
+                }
                 return Ok(Some(bytes));
             }
-            match (self.next_stored().await?, &mut self.decryptor) {
-                (Some(stored), Some(decryptor)) => decryptor.push(stored),
-                (bytes, _) => return Ok(bytes),
+            match (self.next_decrypted().await?, &mut self.decompressor) {
+                (Some(stored), Some(decompressor)) => decompressor.push(stored),
+                (None, Some(decompressor)) => return decompressor.end().map(|()| None),
+                (bytes, None) => return Ok(bytes),
             }
         }
     }

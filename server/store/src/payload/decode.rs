@@ -188,6 +188,7 @@ mod tests {
             data_shards: 2,
             parity_shards: 1,
             unit_bytes: unit as u32,
+            original_bytes: 0,
             set: 0,
             part: 0,
             order: std::array::from_fn(|drive| drive as u8),

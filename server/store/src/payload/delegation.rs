@@ -197,6 +197,7 @@ mod tests {
                     data_shards: 2,
                     parity_shards: 2,
                     unit_bytes: 4096,
+                    original_bytes: 0,
                     set,
                     part: 0,
                     order,

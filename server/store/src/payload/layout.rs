@@ -28,9 +28,28 @@ const UNIT_BYTES_WIDE: u32 = 256 * 1024;
 const UNIT_BYTES_NARROW: u32 = 128 * 1024;
 const NARROW_DATA_SHARDS_MAX: u8 = 6;
 
-pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutParams) -> Layout {
+/// What a payload holds, wherever its shards are. The fields are those of [`Layout`].
+#[derive(Clone, Copy)]
+pub struct Content {
+    pub bytes: u64,
+    pub original_bytes: u64,
+    pub part: u16,
+}
+
+impl Content {
+    pub fn uncompressed(bytes: u64, part: u16) -> Self {
+        Self { bytes, original_bytes: 0, part }
+    }
+
+    pub fn of(layout: &Layout) -> Self {
+        Self { bytes: layout.bytes, original_bytes: layout.original_bytes, part: layout.part }
+    }
+}
+
+pub(crate) fn choose(payload: PayloadId, content: Content, spread: LayoutParams) -> Layout {
     assert!(spread.data >= 1 && spread.data + spread.parity <= spread.drives);
-    let copies = bytes <= COPY_BYTES_MAX || spread.data == 1;
+    let Content { bytes, original_bytes, part } = content;
+    let copies = (bytes <= COPY_BYTES_MAX && original_bytes == 0) || spread.data == 1;
     let (codec, data_shards) = if copies { (0, 1) } else { (1, spread.data) };
     let shards = data_shards + spread.parity;
     let unit_bytes =
@@ -38,6 +57,7 @@ pub(crate) fn choose(payload: PayloadId, bytes: u64, part: u16, spread: LayoutPa
     Layout {
         payload,
         bytes,
+        original_bytes,
         codec,
         data_shards,
         parity_shards: spread.parity,
@@ -90,11 +110,11 @@ mod tests {
 
     #[test]
     fn small_objects_are_copied_and_larger_ones_coded() {
-        let small = choose(PayloadId(1), COPY_BYTES_MAX, 0, SPREAD);
+        let small = choose(PayloadId(1), Content::uncompressed(COPY_BYTES_MAX, 0), SPREAD);
         assert_eq!((small.codec, small.data_shards, small.parity_shards), (0, 1, 2));
         assert_eq!(small.order[..3], [3, 0, 1]);
         assert!(small.is_co_staged());
-        let large = choose(PayloadId(1), COPY_BYTES_MAX + 1, 0, SPREAD);
+        let large = choose(PayloadId(1), Content::uncompressed(COPY_BYTES_MAX + 1, 0), SPREAD);
         assert_eq!((large.codec, large.data_shards, large.parity_shards), (1, 2, 2));
         assert_eq!(large.order[..4], [3, 0, 1, 2]);
     }
@@ -102,7 +122,11 @@ mod tests {
     #[test]
     fn drives_that_are_down_come_last() {
         let down = [0, 3].map(DriveIndex).into_iter().collect();
-        let layout = choose(PayloadId(1), 1 << 20, 0, LayoutParams { down, ..SPREAD });
+        let layout = choose(
+            PayloadId(1),
+            Content::uncompressed(1 << 20, 0),
+            LayoutParams { down, ..SPREAD },
+        );
         assert_eq!(layout.order[..4], [1, 2, 3, 0]);
     }
 }

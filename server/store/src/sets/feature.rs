@@ -1,6 +1,8 @@
 //! The features that nodes of earlier releases would misread or ignore, and the level of each.
 
-use basalt_engine::level::FeatureLevel::{self, ClusterRecords, Generations, Migrations};
+use basalt_engine::level::FeatureLevel::{
+    self, ClusterRecords, Compression, Generations, Migrations,
+};
 
 /// A feature that is available from a [`FeatureLevel`] on.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,10 @@ impl Feature {
 
     pub const DECOMMISSION: Self = Self::new(Migrations, "decommissioning");
     pub const REBALANCE_STOP: Self = Self::new(Migrations, "stopping a rebalance");
+
+    pub const BROKER_RULES: Self = Self::new(Compression, "a notification rule for a broker");
+    pub const COMPRESSION: Self = Self::new(Compression, "compression");
+    pub const KEY_SERVICES: Self = Self::new(Compression, "a key service");
 
     const fn new(level: FeatureLevel, name: &'static str) -> Self {
         Self { level, name, needs_all_sets: false }

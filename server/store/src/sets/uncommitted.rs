@@ -101,8 +101,7 @@ mod tests {
                 OPERATION,
                 place,
                 StorageClass::Standard,
-                BYTES as u64,
-                0,
+                crate::Content::uncompressed(BYTES as u64, 0),
                 &before,
             );
             let layout = layout.expect("all drives are there").expect("it is not empty");

@@ -30,13 +30,22 @@ pub(crate) fn stream_of(source: &mut impl Source) -> impl Stream<Item = Received
     stream::unfold(source, |source| async move { Some((source.next().await.transpose()?, source)) })
 }
 
+/// The result of [`Intake::look_ahead`].
+pub(crate) enum Lookahead {
+    Interrupted,
+    /// The body has this length.
+    EndsAt(u64),
+    Continues,
+}
+
 pub(crate) struct Intake<'a> {
     stager: &'a Stager,
     budget: &'a Admission,
     /// Limits the part of `budget` that spooled windows take, or queue for.
     replay_budget: Option<&'a Admission>,
-    /// The rest of the body is `spool`, then `received`, then `source`. The spool never reaches beyond
-    /// the current window.
+    /// The rest of the body is `ahead`, `spool`, `received` and then `source`. The first two never
+    /// reach beyond the current window.
+    ahead: Bytes,
     spool: Option<Box<Spool>>,
     received: Bytes,
     source: Incoming<'a>,
@@ -46,6 +55,8 @@ pub(crate) struct Intake<'a> {
     window: Option<(Pace, u64)>,
     /// Held while the spool is read.
     replay_turn: Option<Permit>,
+    /// Takes the place of the next reservation.
+    reserved: Option<Permit>,
 }
 
 impl<'a> Intake<'a> {
@@ -64,6 +75,8 @@ impl<'a> Intake<'a> {
             stager,
             budget,
             replay_budget: None,
+            ahead: Bytes::new(),
+            reserved: None,
             spool,
             received,
             source,
@@ -80,7 +93,7 @@ impl<'a> Intake<'a> {
 
     /// Whether the body is known to have no more bytes.
     pub(crate) fn is_drained(&self) -> bool {
-        self.has_ended && self.spooled() == 0
+        self.has_ended && self.spooled() == 0 && self.ahead.is_empty()
     }
 
     fn spooled(&self) -> u64 {
@@ -101,8 +114,16 @@ impl<'a> Intake<'a> {
         if self.is_slow() { None } else { self.budget.try_admit(memory_bytes) }
     }
 
+    /// Makes the next call of [`Self::reserve`] return `room`.
+    pub(crate) fn use_reservation(&mut self, room: Permit) {
+        self.reserved = Some(room);
+    }
+
     /// Waits for that memory. The caller must hold none.
     pub(crate) async fn reserve(&mut self, memory_bytes: u64, body_bytes: u64) -> Result<Permit> {
+        if let Some(room) = self.reserved.take() {
+            return Ok(room);
+        }
         let is_spare = !self.budget.is_waited_for()
             && (self.budget.has_plenty(memory_bytes) || self.budget.admitted_bytes() == 0);
         let permit = self.try_reserve(memory_bytes, body_bytes);
@@ -165,6 +186,7 @@ impl<'a> Intake<'a> {
     /// The next bytes, up to `bytes_max`; empty at the end of the body. `None` if interrupted.
     pub(crate) async fn next(&mut self, bytes_max: usize) -> Result<Option<Bytes>> {
         let bytes = match self.spool.as_mut().filter(|spool| spool.len() > 0) {
+            _ if !self.ahead.is_empty() => self.ahead.split_to(bytes_max.min(self.ahead.len())),
             Some(spool) => Box::pin(spool.pop(bytes_max)).await?,
             None => {
                 if !self.receive_in_time().await? {
@@ -178,6 +200,35 @@ impl<'a> Intake<'a> {
         }
         self.taken += bytes.len() as u64;
         Ok(Some(bytes))
+    }
+
+    /// Takes the next `length` bytes, or fewer at the end, and finds out whether the body ends with
+    /// them. `None` if interrupted; the bytes are then put back.
+    pub(crate) async fn take(&mut self, length: usize) -> Result<Option<Bytes>> {
+        let mut buffer = Vec::new();
+        while buffer.len() < length && !self.is_drained() {
+            let Some(bytes) = self.next(length - buffer.len()).await? else {
+                return self.put_back(&buffer).await.map(|()| None);
+            };
+            if buffer.capacity() - buffer.len() < bytes.len() {
+                buffer.reserve_exact((2 * (buffer.len() + bytes.len())).min(length) - buffer.len());
+            }
+            buffer.extend_from_slice(&bytes);
+        }
+        match self.receive_in_time().await? {
+            true => Ok(Some(buffer.into())),
+            false => self.put_back(&buffer).await.map(|()| None),
+        }
+    }
+
+    /// Buffers the next `length` bytes, so that taking them is never interrupted.
+    pub(crate) async fn look_ahead(&mut self, length: usize) -> Result<Lookahead> {
+        let Some(bytes) = self.take(length).await? else { return Ok(Lookahead::Interrupted) };
+        let result =
+            if self.is_drained() { Lookahead::EndsAt(self.taken) } else { Lookahead::Continues };
+        self.taken -= bytes.len() as u64;
+        self.ahead = bytes;
+        Ok(result)
     }
 
     /// Fills `out`. Returns false if interrupted.

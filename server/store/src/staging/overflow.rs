@@ -15,7 +15,7 @@ use super::Stager;
 use crate::api::StorageClass;
 use crate::error::Result;
 use crate::format::overflow;
-use crate::payload::layout;
+use crate::payload::layout::{self, Content};
 use crate::placement::KeyLocation;
 
 /// A set overflows when less than this part of a drive is free. The rest is left for records, small
@@ -167,7 +167,7 @@ impl Stager {
         let answered = registers.read_key(set, &overflow::key(key, own.payload)).await?.answered;
         let first_drive = DriveIndex(own.order[0] % self.sets().drive_count(set) as u8);
         let params = self.layout_params(KeyLocation { set, first_drive }, class, answered)?;
-        Ok(Some(layout::choose(own.payload, own.bytes, own.part, params)))
+        Ok(Some(layout::choose(own.payload, Content::of(own), params)))
     }
 
     fn data_drives(&self, set: SetIndex, class: StorageClass) -> u64 {

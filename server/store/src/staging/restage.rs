@@ -17,7 +17,7 @@ use super::Stager;
 use super::stage::{Staged, stage};
 use crate::api::{BodyDigests, Checksum, Source};
 use crate::error::{Error, Result, SourceError};
-use crate::payload::layout::{self, LayoutParams};
+use crate::payload::layout::{self, Content, LayoutParams};
 use crate::payload::read::{PayloadReader, ReadAdmission};
 use crate::span::Span;
 
@@ -42,7 +42,7 @@ pub(crate) fn restage<'a>(
             let fresh = stager.runtime().random_u128() & FRESH_BITS;
             let operation = OperationId(staged.operation.0 ^ fresh);
             let payload = PayloadId(first.payload.0 ^ fresh);
-            let layout = layout::choose(payload, first.bytes, first.part, spread);
+            let layout = layout::choose(payload, Content::of(first), spread);
             let mut body = FromDrives::new(stager, key, first);
             match stage(stager, key, operation, layout, &mut body).await {
                 Ok(again) => return Ok(Staged { operation, layout: again.layout, ..staged }),

@@ -28,6 +28,7 @@ use bytes::Bytes;
 use super::Stager;
 use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
+use super::intake::Intake;
 use super::stage::RUN_DATA_BYTES;
 use crate::error::{Error, Result};
 use crate::payload::admission::Permit;
@@ -62,6 +63,7 @@ enum Step {
     Whole(Vec<SharedBuffer>),
     Open,
     Write { run: u64, shards: Vec<SharedBuffer> },
+    Last { run: u64, shards: Vec<SharedBuffer> },
     Seal,
 }
 
@@ -129,6 +131,11 @@ impl<'a> Shards<'a> {
         shards
     }
 
+    /// Continues with the true length of a payload that was opened with an upper bound.
+    pub(crate) fn shortened(self, layout: &'a Layout) -> Self {
+        Self { layout, ..self }
+    }
+
     fn alive(&self) -> DriveSet {
         self.recipients.alive()
     }
@@ -171,6 +178,20 @@ impl<'a> Shards<'a> {
         // Nothing can be written to a drive that has not made room.
         self.leave_behind(sent.asked.sent, sent).await;
         self.require(self.alive())
+    }
+
+    /// The memory for the next window. A writer that has to wait for it holds no other.
+    pub(crate) async fn reserve(
+        &mut self,
+        intake: &mut Intake<'_>,
+        (memory_bytes, body_bytes): (u64, u64),
+        hash: &mut BodyHash,
+    ) -> Result<Permit> {
+        if let Some(room) = intake.try_reserve(memory_bytes, body_bytes) {
+            return Ok(room);
+        }
+        self.release(hash).await?;
+        intake.reserve(memory_bytes, body_bytes).await
     }
 
     /// Waits until the windows that were sent have released their memory.
@@ -229,6 +250,13 @@ impl<'a> Shards<'a> {
             self.land_oldest(hash).await?;
         }
         Ok(())
+    }
+
+    /// Sends the window with which the shards end, whatever length they were opened with.
+    pub(crate) fn write_last_window(&mut self, Window { run, shards, room, body_end }: Window) {
+        let sent = self.send(self.alive(), Step::Last { run, shards });
+        self.recipients.note_run_sent();
+        self.in_flight.push_back(InFlight { sent, body_end, room });
     }
 
     /// Has the shards made durable. Gives out the room of the last windows, whose bytes are still to be hashed: the later
@@ -333,6 +361,9 @@ impl<'a> Shards<'a> {
             }
             Step::Write { run, shards } => {
                 Request::StageWrite { payload, run: *run, buffer: shards[shard].clone() }
+            }
+            Step::Last { run, shards } => {
+                Request::StageLast { payload, run: *run, buffer: shards[shard].clone() }
             }
             Step::Seal => Request::StageSeal { payload },
         };

@@ -120,7 +120,7 @@ async fn receive_whole(stager: &Stager, body: &mut impl Source, length: usize) -
     Ok(bytes.freeze())
 }
 
-fn write_shards<'a>(
+pub(super) fn write_shards<'a>(
     target: &'a Target<'_>,
     intake: &'a mut Intake<'_>,
     mut hash: BodyHash,
@@ -184,13 +184,7 @@ async fn write_windows(
     let writing = pin!(async {
         let mut windows = Windows::new(target.layout);
         while let Some((memory, length)) = windows.next_bytes(intake) {
-            let room = match intake.try_reserve(memory, length) {
-                Some(room) => room,
-                None => {
-                    shards.release(hash).await?;
-                    intake.reserve(memory, length).await?
-                }
-            };
+            let room = shards.reserve(intake, (memory, length), hash).await?;
             let Some(window) = windows.fill(intake, hash, room).await? else { continue };
             // Space on the drives is taken only once a window has arrived, not for a mere length.
             if window.run == 0 {
@@ -241,7 +235,7 @@ impl Source for BytesSource {
 }
 
 /// Frees what was staged when a PUT ends before it proposes.
-struct DiscardOnDrop<'a> {
+pub(super) struct DiscardOnDrop<'a> {
     stager: &'a Stager,
     set: SetIndex,
     payload: PayloadId,
@@ -250,12 +244,12 @@ struct DiscardOnDrop<'a> {
 }
 
 impl<'a> DiscardOnDrop<'a> {
-    fn new(stager: &'a Stager, layout: &Layout) -> Self {
+    pub(super) fn new(stager: &'a Stager, layout: &Layout) -> Self {
         let drives = layout.order[..layout.shards()].iter().map(|&d| DriveIndex(d)).collect();
         let (set, payload) = (SetIndex(layout.set), layout.payload);
         Self { stager, set, payload, drives, armed: true }
     }
-    fn defuse(mut self) {
+    pub(super) fn defuse(mut self) {
         self.armed = false;
     }
 }
@@ -377,7 +371,7 @@ fn push_data(
 }
 
 /// Cuts the body into windows.
-struct Windows<'a> {
+pub(super) struct Windows<'a> {
     layout: &'a Layout,
     run: u64,
 }
@@ -397,13 +391,18 @@ impl AsMut<[u8]> for RunData {
 }
 
 impl<'a> Windows<'a> {
-    fn new(layout: &'a Layout) -> Self {
+    pub(super) fn new(layout: &'a Layout) -> Self {
         assert_eq!(RUN_DATA_BYTES % layout.unit_bytes as usize, 0, "runs hold whole stripes");
         Self { layout, run: 0 }
     }
 
+    /// Continues with the true length of a payload.
+    pub(super) fn shortened(self, layout: &Layout) -> Windows<'_> {
+        Windows { layout, run: self.run }
+    }
+
     /// The bytes of memory and of the body that the next window takes; `None` after the last byte.
-    fn next_bytes(&self, intake: &Intake<'_>) -> Option<(u64, u64)> {
+    pub(super) fn next_bytes(&self, intake: &Intake<'_>) -> Option<(u64, u64)> {
         let whole = RUN_DATA_BYTES as u64 * u64::from(self.layout.data_shards);
         let length = whole.min(self.layout.bytes - intake.taken());
         (length > 0).then(|| (self.run_blocks().bytes() * self.layout.shards() as u64, length))
@@ -429,7 +428,7 @@ impl<'a> Windows<'a> {
     }
 
     /// The next window, sealed. `None` if `intake` was interrupted, and has the bytes again.
-    async fn fill(
+    pub(super) async fn fill(
         &mut self,
         intake: &mut Intake<'_>,
         hash: &mut BodyHash,

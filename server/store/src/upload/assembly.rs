@@ -20,6 +20,7 @@ use crate::format::manifest;
 use crate::format::metadata::{decode_checksums, encode_checksums_and_parts};
 use crate::format::upload::Upload;
 use crate::payload::body::refuse_lost;
+use crate::payload::layout::Content;
 use crate::register::part_groups;
 use crate::register::range::Range;
 use crate::replication_queue::note_completed;
@@ -177,8 +178,8 @@ impl Uploads {
     ) -> Result<Layout> {
         let seen = self.registers().read_key(names.place.set, &names.object).await?;
         let class = StorageClass::Standard;
-        let layout =
-            self.stager().layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
+        let content = Content::uncompressed(bytes.len() as u64, 0);
+        let layout = self.stager().layout(operation, names.place, class, content, &seen)?;
         let layout = part_groups::adopt(&names.upload, layout.expect("a manifest is not empty"));
         assert!(!layout.is_co_staged(), "a manifest is long enough");
         let mut body = stage::BytesSource::new(bytes);

@@ -21,6 +21,7 @@ use crate::format::envelope::enveloped;
 use crate::format::metadata::{check_length, decode_metadata, encode_checksums, encode_metadata};
 use crate::format::upload::{State, Upload};
 use crate::object::routed::retry_moved;
+use crate::payload::layout::Content;
 use crate::register::head::KeyRead;
 use crate::register::part_groups;
 use crate::register::range::Range;
@@ -148,11 +149,13 @@ impl Uploads {
         let (stager, operation) = (self.stager(), OperationId(self.runtime().random_u128()));
         let part_number = u16::try_from(number).expect("part numbers are checked");
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), size);
-        let layout =
-            stager.layout(operation, names.place, upload.class, bytes, part_number, before)?;
+        let content = Content::uncompressed(bytes, part_number);
+        let layout = stager.layout(operation, names.place, upload.class, content, before)?;
         let layout = stager.with_room(part, upload.class, layout).await;
         let layout = layout.map(|layout| part_groups::adopt(&names.upload, layout));
-        stager.stage_body((part, operation), layout, object_key.as_ref(), body).await
+        let metadata = || decode_metadata(upload.attributes.clone()).unwrap_or_default().0;
+        let encoding = stager.encoding(names.object.name(), metadata, size, object_key.as_ref());
+        stager.stage_body((part, operation), layout, encoding, body).await
     }
 
     /// Checks that the upload accepts the part. Also returns the handle that is routed to the upload.

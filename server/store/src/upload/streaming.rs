@@ -12,7 +12,7 @@
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::record::{ObjectLockState, RecordExtension};
 use basalt_engine::seam::Spawn;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::join;
 
 use super::Uploads;
@@ -160,26 +160,14 @@ impl Pieces<'_> {
         loop {
             let room =
                 self.intake.reserve(self.piece_bytes as u64, self.piece_bytes as u64).await?;
-            let mut piece = BytesMut::new();
-            if self.fill(&mut piece).await? {
-                return Ok((piece.freeze(), room));
-            }
-            self.intake.put_back(&piece).await?;
-        }
-    }
-
-    /// Returns false if the intake was interrupted.
-    async fn fill(&mut self, piece: &mut BytesMut) -> Result<bool> {
-        while piece.len() < self.piece_bytes && !self.intake.is_drained() {
-            let Some(bytes) = self.intake.next(self.piece_bytes - piece.len()).await? else {
-                return Ok(false);
-            };
-            piece.extend_from_slice(&bytes);
+            let piece = self.intake.take(self.piece_bytes).await?;
             if self.intake.taken() > self.bytes_max {
                 return Err(SourceError::TooLarge { bytes_max: self.bytes_max }.into());
             }
+            if let Some(piece) = piece {
+                return Ok((piece, room));
+            }
         }
-        self.intake.receive_in_time().await
     }
 }
 

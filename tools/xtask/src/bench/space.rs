@@ -93,17 +93,15 @@ fn what_stays(crowd: &mut Crowd, program: &Path) -> Result<f64> {
 /// Answers the live bytes of all drives.
 fn stop_and_inspect(crowd: &mut Crowd, program: &Path) -> Result<f64> {
     crowd.stop()?;
-    let of_drive = |drive| {
-        let mut inspect = Command::new(program);
-        let told = command::output(
-            inspect.arg("inspect").arg(crowd.nodes.fleet.drive(0, drive)),
-            INSPECT_LIMIT,
-        )?;
-        let told = String::from_utf8_lossy(&told);
-        Ok(live_bytes(&told).with_context(|| format!("no live bytes of segments in: {told}"))?
-            as f64)
-    };
+    let of_drive = |drive| Ok(inspect(program, &crowd.nodes.fleet.drive(0, drive))? as f64);
     (0..Layout::FOUR.drives).map(of_drive).sum()
+}
+
+/// The live bytes of a stopped drive.
+pub(super) fn inspect(program: &Path, drive: &Path) -> Result<u64> {
+    let told = command::output(Command::new(program).arg("inspect").arg(drive), INSPECT_LIMIT)?;
+    let told = String::from_utf8_lossy(&told);
+    live_bytes(&told).with_context(|| format!("no live bytes of segments in: {told}"))
 }
 
 fn live_bytes(inspected: &str) -> Option<u64> {

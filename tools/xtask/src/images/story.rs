@@ -42,6 +42,7 @@ impl Story {
     pub(super) fn go_on(&mut self) -> Result<()> {
         self.parts()?;
         self.replicas()?;
+        self.compressed()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
         // This object's key is wrapped with a key that the drive keys protect.
         self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
@@ -199,6 +200,19 @@ impl Story {
         self.reads("replicas", "key", &[], object(&content("replicas", "key", 4)));
         self.document("replicas", "", &[("versions", "")]);
         Ok(())
+    }
+
+    fn compressed(&mut self) -> Result<()> {
+        let encrypted = [("x-amz-server-side-encryption", "AES256")];
+        for (name, headers) in [("plain", &[][..]), ("encrypted", &encrypted)] {
+            for length in [8_193, 3_000_000] {
+                self.put("objects", &format!("{name}-{length}.compressed"), headers, length)?;
+            }
+            self.upload(&format!("{name}.compressed"), headers, &[PART_BYTES, 100])?;
+        }
+        let mut lengths = [PART_BYTES; PARTS_MANY];
+        lengths[PARTS_MANY - 1] = 100_000;
+        self.upload("many-parts.compressed", &[], &lengths)
     }
 
     /// One that is gone, and one of the same name as a former one.

@@ -61,7 +61,6 @@ fn the_check_and_the_start_need_the_same_acceptance_and_a_resumed_import_none() 
 #[test]
 fn a_setting_counts_whether_it_is_stored_or_a_variable() {
     for (line, variable, expected) in [
-        ("audit_kafka enable=on", ("MINIO_AUDIT_KAFKA_ENABLE", "on"), "log-target/audit_kafka"),
         (
             "notify_redis:a_1 enable=on",
             ("MINIO_NOTIFY_REDIS_ENABLE_a_1", "true"),
@@ -93,7 +92,13 @@ fn a_setting_counts_whether_it_is_stored_or_a_variable() {
 #[test]
 fn variables_override_stored_settings_and_some_have_none() {
     let hook = "notify_webhook:a enable=on endpoint=http://a";
-    let cases: [(&[&str], Variables<'_>, &[&str]); 10] = [
+    let cases: [(&[&str], Variables<'_>, &[&str]); 12] = [
+        (
+            &["audit_webhook enable=on endpoint=http://a client_cert=a.crt"],
+            &[],
+            &["log-target/audit_webhook"],
+        ),
+        (&["audit_kafka enable=on brokers=a topic=b", "compression enable=on"], &[], &[]),
         (&["audit_kafka enable=on"], &[("MINIO_AUDIT_KAFKA_ENABLE", "False")], &[]),
         (&["api gzip_objects=on"], &[("MINIO_API_GZIP_OBJECTS", "off")], &[]),
         (&[hook], &[], &[]),

@@ -253,13 +253,17 @@ fn only_a_first_start_without_older_nodes_formats_at_the_newest_level() {
     let level = |found: &[Vec<LocationContents>], supported| {
         let mut plan = planned(found);
         plan.start_at(supported);
-        first_level(plan.set_count(), &plan.maps[1])
+        let (level, map) = first_map(plan.set_count(), plan.map_to_format(1));
+        // In a later generation, MinIO's files would count as converted.
+        assert!(map == plan.maps[1] && map.generation <= 1);
+        level
     };
     let (initial, newest) = (FeatureLevel::Initial, FeatureLevel::NEWEST);
     assert_eq!(level(&[blank(), blank()], newest), newest);
     assert_eq!(level(&[forming(0, (2, 2)), blank()], newest), newest);
+    assert_eq!(level(&[blank(), blank()], FeatureLevel::Migrations), FeatureLevel::Migrations);
     assert_eq!(level(&[blank(), blank()], FeatureLevel::Generations), initial);
     assert_eq!(level(&[formed(0, (1, 1)), blank()], newest), initial);
     // An added pool inherits its generation, even while nodes of release 0.1.0 remain.
-    assert_eq!(first_level(SetCount::new(1, 2), &SetMap { generation: 1, ..map(1) }), initial);
+    assert_eq!(first_map(SetCount::new(1, 2), SetMap { generation: 1, ..map(1) }).0, initial);
 }

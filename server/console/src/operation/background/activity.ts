@@ -54,6 +54,8 @@ interface NodeReport {
   workers: Worker[];
   webhooks: Webhook[];
   tiers: Tier[];
+  /** Release 0.2.0 has none. */
+  compression?: { inputBytes: number; outputBytes: number; skippedBytes: number };
   replicationErrors: Record<string, LastError | undefined>;
   siteErrors: Record<string, LastError | undefined>;
 }

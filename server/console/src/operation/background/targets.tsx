@@ -1,13 +1,13 @@
-// The webhooks for bucket events, audit entries and the log, with their delivery on all nodes.
+// The targets of bucket events, audit entries and the log, with their delivery on all nodes.
 
 import { Pencil, Plus, Trash2 } from "lucide-preact";
 import { type Section, helpOf, isEnabled, resetSection, sections } from "../../api/config";
 import { may } from "../../api/session";
 import { count, number } from "../../format";
-import { useLoad } from "../../state";
+import { href, useLoad } from "../../state";
 import { confirmDeletion, show } from "../../ui/dialog";
 import { Badge, Button, Card, IconButton, Page, Problem, Subsection } from "../../ui/parts";
-import { SectionForm, blank } from "../settings-form";
+import { SectionForm, blank, titleOf } from "../settings-form";
 import {
   type Activity,
   type Instance,
@@ -24,6 +24,7 @@ import { Notices } from "./notices";
 const KINDS = [
   {
     subsystem: "notify_webhook",
+    brokers: ["kafka", "nats", "amqp", "mqtt", "redis", "postgres"].map((name) => `notify_${name}`),
     title: "Bucket events",
     noun: "event target",
     about: "Receive the events that a bucket's notification rules select.",
@@ -32,6 +33,7 @@ const KINDS = [
   },
   {
     subsystem: "audit_webhook",
+    brokers: ["audit_kafka"],
     title: "Audit log",
     noun: "audit target",
     about: "Receive an entry for every S3, admin and STS request.",
@@ -39,6 +41,7 @@ const KINDS = [
   },
   {
     subsystem: "logger_webhook",
+    brokers: [],
     title: "Server log",
     noun: "log target",
     about: "Receive the warnings and errors of all nodes.",
@@ -51,7 +54,7 @@ export function Targets() {
   return (
     <Page
       title="Notification targets"
-      about="Webhooks, with the totals of all nodes since each started."
+      about="Webhooks and brokers, with the totals of all nodes since each started."
     >
       <Notices load={activity} />
       {KINDS.map((kind) => (
@@ -76,7 +79,8 @@ function Kind({ kind, activity }: { kind: (typeof KINDS)[number]; activity?: Act
   const { data: settings, error } = useLoad(() => settingsOf(kind.subsystem));
   const running = instances(
     activity,
-    ({ webhooks }) => webhooks.filter(({ name }) => name.startsWith(kind.subsystem)),
+    ({ webhooks }) =>
+      webhooks.filter(({ name }) => [kind.subsystem, ...kind.brokers].includes(name.split(":")[0])),
     ({ name }) => name,
   );
   const names = new Set(
@@ -102,7 +106,8 @@ function Kind({ kind, activity }: { kind: (typeof KINDS)[number]; activity?: Act
       {[...names].sort().map((name) => {
         const all = running.filter((one) => one.name === name);
         const section = settings?.all.find((one) => one.name === name);
-        const title = name.split(":")[1] ?? "(unnamed)";
+        const [subsystem, target = "(unnamed)"] = name.split(":");
+        const title = subsystem === kind.subsystem ? target : `${titleOf(subsystem)} ${target}`;
         const label = `${kind.noun} ${title}`;
         return (
           <Subsection
@@ -131,6 +136,14 @@ function Kind({ kind, activity }: { kind: (typeof KINDS)[number]; activity?: Act
           </Subsection>
         );
       })}
+      {settings && kind.brokers.length > 0 && (
+        <p class="card-body row">
+          <span class="muted">Add or edit a broker:</span>
+          {kind.brokers.map((of) => (
+            <a href={href("settings", { of })}>{titleOf(of)}</a>
+          ))}
+        </p>
+      )}
     </Card>
   );
 }

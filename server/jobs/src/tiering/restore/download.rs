@@ -7,6 +7,7 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId};
+use basalt_store::Content;
 use basalt_store::Span;
 use basalt_store::api::{BodyDigests, Checksum, Condition, RestoreStatus, Source, StorageClass};
 use basalt_store::error::{Error, Result, SourceError};
@@ -150,8 +151,13 @@ impl Download<'_> {
         source: &mut impl Source,
     ) -> Result<Staged> {
         let class = StorageClass::from_stored(version.record.class());
-        let layout =
-            self.stager.layout(operation, self.home.place, class, bytes, 0, &version.read)?;
+        let layout = self.stager.layout(
+            operation,
+            self.home.place,
+            class,
+            Content::uncompressed(bytes, 0),
+            &version.read,
+        )?;
         let mut layout = layout.expect("empty versions are not transitioned");
         if self.reference.stub.chunks().plain_bytes > self.segment_bytes_max {
             // One operation stages both a segment and a manifest.

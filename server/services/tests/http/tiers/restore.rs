@@ -8,7 +8,7 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_fixture::requests::{begin, complete, keyed, put_part};
+use basalt_fixture::requests::{COMPRESS_ALL, begin, complete, compressible, keyed, put_part};
 use basalt_fixture::world::{Response, World, etag, payloads, refused, world};
 use basalt_jobs::{Jobs, Restorer};
 use basalt_s3::testing::bytes;
@@ -284,4 +284,42 @@ fn a_copy_moves_to_another_set_and_expires_there() {
             assert!(read.body == body && read.header("x-amz-restore").is_empty(), "{size}");
         }
     }
+}
+
+#[test]
+fn compressed_objects_stay_compressed_on_the_tier_and_when_restored() {
+    // The restored copy of the zeros is short enough to be stored with its record.
+    for mask in [7, 0] {
+        transition_and_restore(&compressible(800_000, mask));
+    }
+}
+
+fn transition_and_restore(body: &[u8]) {
+    let world = keyed().at_newest_level();
+    world.adjust(COMPRESS_ALL);
+    let encrypted = [("x-amz-server-side-encryption", "AES256")];
+    let objects = [("a", &[][..], 0), ("b", &encrypted, 0), ("c", &[], 2), ("d", &encrypted, 20)];
+    for (key, headers, parts) in objects {
+        upload(&world, key, headers, body, parts);
+    }
+    let other = transition(&world);
+    let on_tier: usize = other.objects.borrow().values().map(|chunk| chunk.len()).sum();
+    assert!((1..2 * body.len()).contains(&on_tier), "{on_tier} bytes");
+    let read_all = || {
+        for (key, ..) in objects {
+            assert!(get(&world, key).body == body, "{key}");
+            let range = [("range", "bytes=300000-500000")];
+            let part = world.ask("GET", &format!("/bucket/{key}"), &range, b"");
+            assert!(part.body == body[300_000..=500_000], "{key}");
+            assert_eq!(part.header("x-amz-storage-class"), "COLD");
+        }
+    };
+    read_all();
+    for (key, ..) in objects {
+        assert_eq!(restore(&world, &format!("{key}?"), 1).status, 202);
+    }
+    start_restorers(&world);
+    run(&world, 60);
+    other.is_down.set(true);
+    read_all();
 }

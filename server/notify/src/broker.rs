@@ -1,0 +1,79 @@
+//! The targets that are message brokers or databases, as a core sees them. `basalt-brokers` has
+//! their clients.
+
+pub mod config;
+mod namespace;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_store::Store;
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use config::BrokerConfig;
+
+/// The error is a cause, without secrets.
+pub type BrokerCall<T> = LocalBoxFuture<'static, Result<T, String>>;
+
+/// One target's connection. A call succeeds only after the broker's acknowledgement, and has a
+/// time-out.
+pub trait BrokerClient {
+    /// Connects, logs in and finds the topic, exchange, stream or table.
+    fn check(&self) -> BrokerCall<()>;
+
+    /// Appends events or audit entries.
+    fn publish(&self, documents: Vec<Bytes>) -> BrokerCall<()>;
+
+    /// Reads the database's clock, in microseconds.
+    fn ticket(&self) -> BrokerCall<i64>;
+
+    /// Changes each row, unless a change with a later ticket has come first.
+    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<()>;
+}
+
+/// A change of one object's entry in the `namespace` format.
+#[derive(Clone, Debug)]
+pub struct RowChange {
+    /// `BUCKET/KEY`.
+    pub key: String,
+    /// `None` deletes the row.
+    pub event: Option<Bytes>,
+    pub ticket: i64,
+}
+
+/// Opens the client of a target, by its name. It connects at its first call.
+pub type OpenBroker = Rc<dyn Fn(&str, &Arc<BrokerConfig>) -> Rc<dyn BrokerClient>>;
+
+#[derive(Clone)]
+pub struct Brokers {
+    pub open: OpenBroker,
+    pub store: Store,
+}
+
+/// A target's client on one core.
+#[derive(Clone)]
+pub(crate) struct Broker {
+    pub config: Arc<BrokerConfig>,
+    pub client: Rc<dyn BrokerClient>,
+    store: Store,
+}
+
+impl Brokers {
+    pub(crate) fn broker(&self, name: &str, config: &Arc<BrokerConfig>) -> Broker {
+        Broker {
+            config: Arc::clone(config),
+            client: (self.open)(name, config),
+            store: self.store.clone(),
+        }
+    }
+}
+
+impl Broker {
+    pub(crate) async fn deliver(&self, documents: &[Bytes]) -> Result<(), String> {
+        match self.config.is_namespace() {
+            true => namespace::update(&self.store, &*self.client, documents).await,
+            false => self.client.publish(documents.to_vec()).await,
+        }
+    }
+}
