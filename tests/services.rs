@@ -5,6 +5,7 @@
 
 mod cluster;
 mod events;
+mod iceberg;
 mod initial_buckets;
 mod keys;
 mod ldap;
@@ -26,6 +27,7 @@ use basalt_tests::world::scripted::{Setting, tell};
 use futures_util::future::join;
 
 use cluster::Cluster;
+pub(crate) use iceberg::Canary as CatalogCanary;
 use objects::Objects;
 
 const ROUNDS: u64 = 3;
@@ -58,10 +60,20 @@ pub(crate) fn run_tiers(seed: u64) -> Ran {
 }
 
 pub(crate) fn run_tier_moves(seed: u64) -> Ran {
-    // A deployment of one set stores its tier references as cluster records, which never move.
-    let grow =
-        |setting| Setting { sets: 2, growth: Growth { sets: 1, after: DETECTION }, ..setting };
-    simulate_with(seed, grow, tiers::pools::run)
+    simulate_with(seed, with_added_set, tiers::pools::run)
+}
+
+pub(crate) fn run_catalog(seed: u64, canary: Option<CatalogCanary>) -> Ran {
+    simulate(seed, async move |cluster| iceberg::run(cluster, canary).await)
+}
+
+pub(crate) fn run_catalog_moves(seed: u64) -> Ran {
+    simulate_with(seed, with_added_set, iceberg::run_with_pools)
+}
+
+/// A deployment of one set stores its tier references as cluster records, which never move.
+fn with_added_set(setting: Setting) -> Setting {
+    Setting { sets: 2, growth: Growth { sets: 1, after: DETECTION }, ..setting }
 }
 
 pub(crate) fn run_keys(seed: u64) -> Ran {

@@ -401,6 +401,7 @@ fn seeds_that_were_found_stay_good() {
             "decommission" => decommission::run(seed),
             "churning" => churning(seed),
             "evicting" => evicting(seed),
+            "catalog" => services::run_catalog(seed, None),
             "services" => services::run(seed),
             "late" => late_mounts::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
@@ -484,6 +485,35 @@ fn events_are_delivered_without_one_node() {
 #[test]
 fn a_table_of_objects_never_regains_a_deleted_row() {
     hold("a_table_of_objects_never_regains_a_deleted_row", SLOW_SERVICES, services::run_tables);
+}
+
+#[test]
+fn catalog_commits_are_linearizable() {
+    hold("catalog_commits_are_linearizable", SERVICES, |seed| services::run_catalog(seed, None));
+}
+
+#[test]
+fn the_catalog_survives_pool_changes() {
+    hold("the_catalog_survives_pool_changes", SLOW_SERVICES, services::run_catalog_moves);
+}
+
+#[test]
+fn mistakes_in_the_catalog_are_noticed() {
+    use services::CatalogCanary as Canary;
+    for (canary, symptoms) in [
+        (Canary::IgnoresCondition, &["lacks"][..]),
+        (Canary::TreatsUnknownAsConflict, &["refused snapshots were committed", "found damage"]),
+        (Canary::IgnoresDecision, &["lacks"]),
+        (Canary::HidesIntents, &["overlap", "dropped namespace"]),
+    ] {
+        let is_noticed = |seed| {
+            let panic =
+                std::panic::catch_unwind(|| services::run_catalog(seed, Some(canary))).err();
+            let message = panic.and_then(|panic| panic.downcast::<String>().ok());
+            message.is_some_and(|message| symptoms.iter().any(|symptom| message.contains(symptom)))
+        };
+        assert!((0..SEEDS).any(is_noticed), "{canary:?} was not noticed");
+    }
 }
 
 #[test]

@@ -211,6 +211,10 @@ pub const KEY_PREFIX_BYTES: usize = 9;
 /// Longest [`Key`]: the longest name is a part's, which adds 22 bytes to the object's.
 pub const KEY_BYTES_MAX: usize = KEY_PREFIX_BYTES + OBJECT_KEY_BYTES_MAX + 32;
 
+/// The first byte of the names of catalog records, which are in the keyspace of objects. No object
+/// key begins with it, because it is not valid UTF-8.
+pub const CATALOG_PREFIX: u8 = 0xff;
+
 impl Key {
     pub fn new(space: Keyspace, bucket: Incarnation, name: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(KEY_PREFIX_BYTES + name.len());
@@ -219,6 +223,13 @@ impl Key {
         bytes.put_slice(name);
         assert!(bytes.len() <= KEY_BYTES_MAX, "the name of a key has {} bytes", name.len());
         Self(bytes.freeze())
+    }
+
+    /// A key after all others of this keyspace and bucket. Their names are UTF-8, perhaps after
+    /// [`CATALOG_PREFIX`].
+    #[must_use]
+    pub fn end_of_bucket(&self) -> Self {
+        Self::new(self.space(), self.bucket(), &[CATALOG_PREFIX, u8::MAX])
     }
 
     /// The key whose stored form is `bytes`, if they can be one.
@@ -240,6 +251,10 @@ impl Key {
     }
     pub fn name(&self) -> &[u8] {
         &self.0[KEY_PREFIX_BYTES..]
+    }
+    /// Whether this is a record of a bucket's table catalog. These sort after all objects.
+    pub fn is_catalog_record(&self) -> bool {
+        self.space() == Keyspace::Objects && self.name().first() == Some(&CATALOG_PREFIX)
     }
     /// The name without a copy.
     pub fn name_bytes(&self) -> Bytes {

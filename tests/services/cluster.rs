@@ -138,6 +138,7 @@ impl Cluster {
         let ldap = ownership.clone();
         core.spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
         server.site_replicator().start(&runner, ownership.clone());
+        server.catalog().start_maintenance(&runner, ownership.clone());
         server.replicator().start_until_upgraded(&runner, ownership.clone());
         start_lifecycle(Scope::Deployment, ownership);
         for set in store.sets().indexes() {

@@ -219,6 +219,7 @@ impl CounterKey {
 /// What one key adds to its bucket.
 fn usage_of(key: &Key, state: &KeyState) -> Usage {
     let is_object = match key.space() {
+        Keyspace::Objects if key.is_catalog_record() => return Usage::default(),
         Keyspace::Objects => true,
         Keyspace::Versions => false,
         Keyspace::System | Keyspace::Uploads | Keyspace::Parts => return Usage::default(),

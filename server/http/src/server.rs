@@ -31,6 +31,7 @@ use basalt_admin::status::activity::ServiceStatus;
 use basalt_cluster::takeover::gate::Gate;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
+use basalt_iceberg::{Catalog, IcebergApi};
 use basalt_notify::events::Listeners;
 use basalt_notify::trace::{Audit, TraceSubscribers};
 use basalt_notify::webhook::Webhooks;
@@ -65,6 +66,7 @@ pub struct Server {
 struct Inner {
     // The APIs that requests are routed to.
     api: S3Api,
+    iceberg: IcebergApi,
     administration: Rc<AdminApi>,
     monitoring: Monitoring,
     tokens: Rc<TokenService>,
@@ -122,6 +124,10 @@ impl Server {
 
     pub fn site_replicator(&self) -> Rc<SiteReplicator> {
         Rc::clone(&self.inner.administration.sites)
+    }
+
+    pub fn catalog(&self) -> &Rc<Catalog> {
+        &self.inner.iceberg.catalog
     }
 
     pub fn token_service(&self) -> Rc<TokenService> {

@@ -5,6 +5,7 @@
 //! changes: [`cache`] says how a change takes effect everywhere before it is acknowledged.
 
 mod cache;
+mod delegation;
 mod federated;
 mod keyring;
 mod ldap_sync;
@@ -38,6 +39,7 @@ use crate::providers::ldap;
 use cache::IamCache;
 use sessions::IssuedSessions;
 
+pub use delegation::{Delegator, TableGrant, VendedAccess};
 pub use keyring::Keys;
 pub use minio_sessions::MinioSession;
 pub use records::{

@@ -20,6 +20,7 @@ mod normalize;
 mod pattern;
 mod possible;
 mod principal;
+mod tables;
 
 pub use action::{Action, Scope};
 pub use builtin::{BUILTIN, DENIAL};
@@ -33,6 +34,7 @@ pub use minio_differences::{MinioDifference, minio_differences};
 pub use normalize::{combined, normalize_policy, without_empty_lists};
 pub use possible::{Candidates, PlannedRequest};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
+pub use tables::{FolderRequest, TableRequest};
 
 use document::Statement;
 
@@ -50,6 +52,8 @@ pub enum Resource<'a> {
     Object(&'a str, &'a str),
     /// One that encrypts others, by its name.
     MasterKey(&'a str),
+    /// A warehouse, and the path of a namespace or table in it.
+    Table(&'a str, &'a str),
 }
 
 impl Resource<'_> {
@@ -58,7 +62,7 @@ impl Resource<'_> {
         match self {
             Self::Service => String::new(),
             Self::Bucket(bucket) => bucket.to_owned(),
-            Self::Object(bucket, key) => [bucket, "/", key].concat(),
+            Self::Object(bucket, key) | Self::Table(bucket, key) => [bucket, "/", key].concat(),
             Self::MasterKey(name) => name.to_owned(),
         }
     }
@@ -114,7 +118,8 @@ impl Policy {
     /// An estimate for caches. A parsed policy takes up to some twenty times the length of its text.
     pub fn memory_bytes(&self) -> u64 {
         let of_statement = |statement: &Statement| {
-            let patterns = statement.resources.iter().chain(&statement.master_keys);
+            let patterns =
+                statement.resources.iter().chain(&statement.master_keys).chain(&statement.tables);
             2 * size_of::<Statement>()
                 + 8 * (statement.actions.len() + statement.minio_actions.len())
                 + statement.principals.as_ref().map_or(0, principal::Principals::memory_bytes)
@@ -209,6 +214,7 @@ impl Statement {
             // Whether it may be done at all, to whichever key.
             (Scope::Keys, Resource::Service) => true,
             (Scope::Keys, _) => is_among(&self.master_keys),
+            (Scope::Tables, _) => is_among(&self.tables),
             (Scope::Service | Scope::Bucket | Scope::Object, _) => is_among(&self.resources),
         };
         is_there && self.conditions.iter().all(|condition| condition.holds(question.facts))

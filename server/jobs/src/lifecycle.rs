@@ -7,6 +7,7 @@
 //! versions. A pass can therefore stop at any point, and several can run concurrently.
 
 mod bookmark;
+mod tables;
 mod transitions;
 
 use std::cell::{Cell, RefCell};
@@ -95,6 +96,7 @@ pub struct LifecyclePass {
     listed: u64,
     has_left_work: Cell<bool>,
     next_unlock_ms: Option<u64>,
+    has_kept_table_files: bool,
 }
 
 impl LifecyclePass {
@@ -137,6 +139,7 @@ impl LifecyclePass {
             listed: 0,
             has_left_work: Cell::default(),
             next_unlock_ms: None,
+            has_kept_table_files: false,
         };
         Box::pin(async move {
             // Without the bookmark the pass is only longer.
@@ -201,6 +204,7 @@ impl LifecyclePass {
         let dues = self.judge(prefix).await?;
         let looked = self.lifecycle.store.runtime().now().since(began);
         if self.includes(&Action::Expire) {
+            let dues = Box::pin(self.without_table_files(dues)).await?;
             self.expire(&dues, announce).await;
         }
         let mut transitions = self.succession.take_due_transitions();

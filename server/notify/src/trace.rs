@@ -63,6 +63,7 @@ pub struct TracedOperation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Service {
     S3,
+    Iceberg,
     Administration,
     /// Makes temporary credentials.
     Tokens,
@@ -101,9 +102,15 @@ impl Trace {
 }
 
 impl Service {
+    /// Whether `mc admin trace` shows its requests by default.
+    fn is_client_api(self) -> bool {
+        matches!(self, Self::S3 | Self::Iceberg)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::S3 => "s3",
+            Self::Iceberg => "iceberg",
             Self::Administration => "admin",
             Self::Tokens => "sts",
             Self::Health => "health",

@@ -8,6 +8,7 @@ mod authorizer;
 mod bearer;
 mod bucket_access;
 mod bucket_controls;
+mod catalog;
 mod conditions;
 pub(crate) mod decision;
 mod effect;
@@ -24,6 +25,7 @@ mod signature_fields;
 mod token;
 mod untrusted_proxy;
 pub mod users;
+mod vended;
 mod version_2;
 
 use std::borrow::Cow;
@@ -54,6 +56,7 @@ use users::Users;
 
 pub use administrator::Administrator;
 pub use authorizer::Authorizer;
+pub use catalog::CatalogCaller;
 pub use conditions::Arrival;
 pub use decision::{Authorized, PendingAuthorization, Requester, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;
@@ -446,6 +449,9 @@ impl Authenticator {
             let text =
                 format!("incorrect service \"{stated}\". This endpoint belongs to \"{service}\".");
             return Err(stands.malformed(claim.credential, text));
+        }
+        if purpose != Purpose::Objects && claimant.is_some_and(|one| one.subject.vended.is_some()) {
+            return Err(denied(vended::ONLY_FOR_FILES));
         }
         if let Some(region) = self.region()
             && purpose == Purpose::Objects

@@ -304,7 +304,7 @@ impl InFlightRequest {
     }
 
     /// Records the request's operation.
-    pub(crate) fn set_operation(&self, api: &'static str, bucket: Option<&str>) {
+    pub fn set_operation(&self, api: &'static str, bucket: Option<&str>) {
         let bucket = bucket.map_or(Bucket::None, |name| self.counters.buckets.borrow().find(name));
         if let Bucket::Counted(place) = bucket {
             self.counters.buckets.borrow_mut().counts[place]
@@ -318,7 +318,7 @@ impl InFlightRequest {
         self.counters.apis.borrow_mut().entry(api).or_default().in_flight += 1;
     }
 
-    pub(crate) fn hold_throttle_permit(&self, ticket: Option<ThrottlePermit>) {
+    pub fn hold_throttle_permit(&self, ticket: Option<ThrottlePermit>) {
         self.ticket.set(ticket);
     }
 

@@ -77,6 +77,7 @@ impl Keys {
     pub(super) fn count(&mut self, key: &Key, digest: &Digest) {
         *match key.space() {
             Keyspace::System => &mut self.system,
+            Keyspace::Objects if key.is_catalog_record() => &mut self.system,
             Keyspace::Objects => &mut self.objects,
             Keyspace::Uploads => &mut self.uploads,
             Keyspace::Parts => &mut self.parts,

@@ -261,6 +261,7 @@ fn start_deployment_services(
         .runtime()
         .spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
     server.site_replicator().start(runner, ownership.clone());
+    server.catalog().start_maintenance(runner, ownership.clone());
     server.replicator().start_until_upgraded(runner, ownership.clone());
     let adjusted = Rc::clone(adjusted);
     let pace = Setting::new(move || adjusted.borrow().expiry);

@@ -17,6 +17,7 @@
 //! | [`SetMembership`], [`Repair`] | changes of a set's drives; healing |
 //! | [`ReplicationQueue`] | replication rules and queued tasks |
 //! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
+//! | [`catalog::CatalogRecords`] | the records of the buckets' table catalogs |
 //!
 //! Below the layers are plain values, lowest first: [`rules`], [`api`] and [`mod@format`]. Above them is
 //! the crate `basalt-jobs`. Most items that are public only inside a layer's module exist for that crate.
@@ -26,6 +27,7 @@
 
 pub mod api;
 mod bucket;
+pub mod catalog;
 pub mod compression;
 pub mod encryption;
 pub mod error;

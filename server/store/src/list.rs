@@ -61,7 +61,12 @@ impl Lister {
         })
     }
 
-    fn list_in(&self, bucket: Incarnation, list: List) -> LocalBoxFuture<'_, Result<Listing>> {
+    /// Lists catalog records only if the prefix is one of theirs.
+    pub(crate) fn list_in(
+        &self,
+        bucket: Incarnation,
+        list: List,
+    ) -> LocalBoxFuture<'_, Result<Listing>> {
         Box::pin(async move {
             let key = |name: &[u8]| Key::new(Keyspace::Objects, bucket, name);
             let after = list.after.as_ref().map(|from| match from {
@@ -75,7 +80,8 @@ impl Lister {
                         .grouped_by(list.delimiter.clone())
                         .starting_small()
                 });
-                let merge = Merge::new(&registers, self.registers(), &list.bucket, ranges);
+                let mut merge = Merge::new(&registers, self.registers(), &list.bucket, ranges);
+                merge.includes_catalog = key(&list.prefix).is_catalog_record();
                 self.page(merge, list.limit as usize).await
             };
             self.registers().with_stable_assignment(scan).await

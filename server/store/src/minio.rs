@@ -172,7 +172,7 @@ impl Minio {
     }
 
     /// Whether the bucket may have keys that are only in MinIO's files.
-    pub(crate) fn backs(&self, bucket: &str, incarnation: Incarnation) -> bool {
+    pub fn backs(&self, bucket: &str, incarnation: Incarnation) -> bool {
         self.may_have_keys() && self.incarnation(bucket) == incarnation
     }
 

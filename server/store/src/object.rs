@@ -56,7 +56,7 @@ impl Objects {
         self.state.sets.runtime()
     }
 
-    fn sets(&self) -> &ErasureSets {
+    pub(crate) fn sets(&self) -> &ErasureSets {
         &self.state.sets
     }
 
@@ -64,7 +64,7 @@ impl Objects {
         self.layer(&self.state.payload_io)
     }
 
-    fn registers(&self) -> Registers {
+    pub(crate) fn registers(&self) -> Registers {
         self.layer(&self.state.registers)
     }
 

@@ -9,6 +9,7 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::bucket::{Buckets, BucketsState};
+use crate::catalog::CatalogRecords;
 use crate::event_queue::{EventQueue, EventQueueState};
 use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
@@ -236,6 +237,10 @@ impl Store {
 
     pub fn objects(&self) -> Objects {
         self.layer(&self.state.objects)
+    }
+
+    pub fn catalog_records(&self) -> CatalogRecords {
+        CatalogRecords { objects: self.objects(), lister: self.lister(), values: self.values() }
     }
 
     pub fn uploads(&self) -> Uploads {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::{Cluster, Objects};
 
 /// Includes the time for which a decommissioned set waits before it is removed.
-const MOVES_MAX: Duration = Duration::from_secs(900);
+pub(crate) const MOVES_MAX: Duration = Duration::from_secs(900);
 
 pub(crate) async fn run(cluster: &Rc<Cluster>) {
     let mut objects = Objects::configure(cluster).await;
@@ -70,7 +70,7 @@ async fn work_during_a_fault(objects: &mut Objects<'_>) {
     cluster.recover().await;
 }
 
-async fn has_moves(cluster: &Cluster) -> bool {
+pub(crate) async fn has_moves(cluster: &Cluster) -> bool {
     let store = cluster.store();
     let assignment = store.registers().current_assignment().await.expect("a quorum is online");
     assignment.sets() < store.sets().count().into() || assignment.has_moves_left()

@@ -3,6 +3,7 @@
 //! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
 mod brokers;
+mod catalog;
 mod cgroup;
 mod cluster;
 mod compare;
@@ -175,6 +176,10 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "crowd", "beside"])]
     brokers: bool,
+    /// Instead, compare the Iceberg catalog's loads and commits with Iceberg's JDBC catalog on PostgreSQL
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "crowd", "beside"])]
+    catalog: bool,
     /// Profile this server with `perf record` in the last round of each workload
     #[arg(long)]
     profile: bool,
@@ -229,6 +234,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { identities: true, .. } => identities::run,
         Options { compression, .. } if !compression.is_empty() => compression::run,
         Options { brokers: true, .. } => brokers::run,
+        Options { catalog: true, .. } => catalog::run,
         Options { start: true, .. } => start::run,
         Options { memory: Some(_), .. } => memory::run,
         _ => compare::run,

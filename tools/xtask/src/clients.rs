@@ -36,7 +36,7 @@ use crate::server::{self, Launch, Layout};
 use crate::verdict::Verdict;
 use crate::{command, proc, random};
 use catalogue::{Client, Work};
-use install::{Installed, Program};
+use install::{Installed, Origin, Program};
 use job::Job;
 use report::{Checks, Table};
 
@@ -156,13 +156,22 @@ impl Subject {
 
 /// Installs DuckDB if need be, and returns a function that makes the command of its benchmark.
 pub(crate) fn duckdb_benchmark() -> Result<impl Fn() -> Command> {
-    match catalogue::script("tables", "duckdb", "bench_duckdb.py").install()? {
+    benchmark("DuckDB", &catalogue::script("tables", "duckdb", "bench_duckdb.py"))
+}
+
+/// As [`duckdb_benchmark`], for Iceberg's Java library.
+pub(crate) fn catalog_benchmark() -> Result<impl Fn() -> Command> {
+    benchmark("Iceberg", &Origin::Java { project: "iceberg", source: "CatalogBench.java" })
+}
+
+fn benchmark(name: &str, origin: &Origin) -> Result<impl Fn() -> Command + use<>> {
+    match origin.install()? {
         Installed::Ready(Program { path, arguments, .. }) => Ok(move || {
             let mut command = Command::new(&path);
             command.args(&arguments);
             command
         }),
-        Installed::Absent(reason) => anyhow::bail!("DuckDB is needed, but {reason}"),
+        Installed::Absent(reason) => anyhow::bail!("{name} is needed, but {reason}"),
     }
 }
 

@@ -52,7 +52,9 @@ export function refusal(status: number, body: string): Refusal {
   if (status === 401) dispatchEvent(new Event("sessionend"));
   let [code, message] = ["", ""];
   if (body.startsWith("{")) {
-    ({ Code: code, Message: message } = JSON.parse(body));
+    // The Iceberg catalog has its own form.
+    const { Code, Message, error } = JSON.parse(body);
+    [code, message] = [Code ?? error?.type, Message ?? error?.message];
   } else if (body.startsWith("<?xml")) {
     const error = xml.parse(body);
     code = xml.text(error, "Code");

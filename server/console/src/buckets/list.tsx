@@ -7,6 +7,7 @@ import { isBucketName } from "../api/s3";
 import { bytes, count, moment, number, sum } from "../format";
 import { Browser } from "../objects/browser";
 import { href, route, useLoad } from "../state";
+import { Tables } from "../tables/browser";
 import { show } from "../ui/dialog";
 import { Badge, Button, Empty, Page } from "../ui/parts";
 import { List, actions } from "../ui/table";
@@ -18,6 +19,7 @@ export function Buckets() {
   const [bucket, prefix] = [query.get("bucket"), query.get("prefix") ?? ""];
   if (!bucket || !isBucketName(bucket)) return <All />;
   if (query.has("settings")) return <BucketSettings key={bucket} bucket={bucket} />;
+  if (query.has("tables")) return <Tables key={bucket} bucket={bucket} />;
   return <Browser key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} />;
 }
 

@@ -45,6 +45,7 @@ export const BucketTabs = ({ bucket, current }: Of & { current: string }) => (
     current={current}
     tabs={[
       ["Objects", href("buckets", { bucket })],
+      ["Tables", href("buckets", { bucket, tables: "" })],
       ["Settings", href("buckets", { bucket, settings: "" })],
     ]}
   />

@@ -99,6 +99,7 @@ impl Server {
         let is_administration = self.is_administration(&uri, &parts.headers);
         let is_for_token = hosted.is_none() && sts::is_sts_request(&method, &uri, &parts.headers);
         let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
+        let is_for_catalog = hosted.is_none() && basalt_iceberg::is_catalog_path(uri.path());
         let is_beside_console = self.is_at_origin_of_console(&parts.headers);
         let (bucket, drops_slash) =
             (hosted.clone(), self.inner.auth.drops_leading_slash(&parts.headers));
@@ -143,6 +144,7 @@ impl Server {
             }
             match is_administration {
                 true => self.inner.administration.error_response(&failure, uri.path(), &request_id),
+                false if is_for_catalog => basalt_iceberg::error_response(failure),
                 false if is_sign_in => pages::refusal(&failure),
                 false if is_for_token => sts::refusal(&failure, &request_id),
                 false => self.refusal(&failure, uri.path(), &request_id),
@@ -256,6 +258,14 @@ impl Server {
         if *method == Method::OPTIONS {
             let page = cors::CorsRequest::of(method, uri, &headers, &self.inner.endpoint.domains);
             return self.preflight(page.as_ref()).await;
+        }
+        if hosted.is_none() && basalt_iceberg::is_catalog_path(uri.path()) {
+            self.inner.freeze.passes().await;
+            return Ok(self
+                .inner
+                .iceberg
+                .serve((method, uri, &headers), arrival, body, watch)
+                .await);
         }
         let held = match auth::leaves_out_hash(&headers) {
             true => {

@@ -76,6 +76,9 @@ impl Server {
                 None if let Some(step) = browser::Step::of(method, uri) => {
                     return of(Service::Tokens, format!("SignIn{step:?}"));
                 }
+                None if let Some((api, bucket, key)) = basalt_iceberg::describe(method, uri) => {
+                    return TracedOperation { bucket, key, ..of(Service::Iceberg, api.to_owned()) };
+                }
                 None => {}
             }
         }

@@ -13,6 +13,7 @@ use basalt_cluster::health::{Health, HealthResponse};
 use basalt_iam::identity::{GatherSessions, Identities};
 use basalt_iam::providers::{ldap, openid};
 use basalt_iam::users_file::User;
+use basalt_iceberg::{Catalog, IcebergApi};
 use basalt_notify::broker::{Brokers, OpenBroker};
 use basalt_notify::subscription::{self, PollNodes};
 use basalt_notify::trace::TraceSubscribers;
@@ -134,6 +135,12 @@ impl Server {
         });
         let NodeServices { health, metrics, admin, part, .. } = node;
         let inner = Inner {
+            iceberg: IcebergApi {
+                catalog: Catalog::new(&store, Rc::clone(&api.events)),
+                auth: Rc::clone(&auth),
+                limit: Rc::clone(&api.limit),
+                endpoint: Rc::clone(&endpoint),
+            },
             monitoring: Monitoring { auth: Rc::clone(&auth), health, metrics, admin },
             events: Rc::clone(&api.events),
             limit: Rc::clone(&api.limit),

@@ -10,7 +10,7 @@ use basalt_wire::secret::Secret;
 use futures_util::future::{LocalBoxFuture, try_join};
 
 use super::records::{AccessKey, Group, NamedPolicy, User};
-use super::{Error, Identities, Result};
+use super::{Error, Identities, Result, VendedAccess};
 use crate::policy::{BUILTIN, ConditionValue, ConditionValues, DENIAL, Key, Policy, PolicyOwner};
 use crate::providers::FederatedUser;
 
@@ -28,6 +28,8 @@ pub struct Subject {
     pub guest: Option<Rc<FederatedUser>>,
     /// What policies may ask about it, whatever the request.
     pub facts: ConditionValues,
+    /// Set for credentials that the catalog has vended. The other fields then allow nothing.
+    pub vended: Option<Rc<VendedAccess>>,
 }
 
 /// The identity that access keys belong to.
@@ -43,7 +45,7 @@ impl Owner {
     pub(super) fn by(self, secret: Secret) -> Subject {
         let Self { name, rights, guest } = self;
         let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
-        Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts }
+        Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts, vended: None }
     }
 
     /// The subject for requests signed with a service account or temporary credentials. Policies

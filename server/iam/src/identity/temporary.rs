@@ -23,7 +23,7 @@ use super::records::User;
 use super::session_table::Session;
 use super::sign_ins::{UNRECORDED_LIFETIME_SECONDS, abridged};
 use super::subject::{Owner, Subject, parse};
-use super::{Error, Identities, Result};
+use super::{Error, Identities, Result, delegation};
 use crate::providers::{FederatedUser, Source};
 
 /// The longest token that clients are given. It comes back in a header, and all headers of a request have 8 KiB.
@@ -184,6 +184,9 @@ impl Identities {
             if token.len() > TOKEN_BYTES_MAX {
                 return Ok(None);
             }
+            if delegation::is_vended(token) {
+                return self.look_up_vended(access_key, token).await;
+            }
             let keys = self.keys().await?;
             let token = match verified(&keys, token) {
                 None => match Box::pin(self.verify_site_token(token)).await? {
@@ -291,7 +294,7 @@ pub(super) fn verified(keys: &Keys, token: &str) -> Option<VerifiedToken> {
     Some(VerifiedToken { claims, secret, is_from_peer: false })
 }
 
-fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {
+pub(super) fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {
     let mut text = BASE64.encode(keys.sign(key, &format!("secret of {access_key}"))?);
     text.truncate(SECRET_CHARACTERS);
     Some(Secret::new(text))

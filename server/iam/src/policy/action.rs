@@ -1,4 +1,4 @@
-//! The S3, admin and KMS actions and their resource types. Policies may also name actions that this
+//! The S3, table, admin and KMS actions and their resource types. Policies may also name actions that this
 //! server never checks, because existing policies contain them.
 
 use std::collections::BTreeSet;
@@ -21,6 +21,8 @@ pub enum Scope {
     Keys,
     /// Temporary credentials.
     Tokens,
+    /// The warehouses, namespaces, tables and views of the Iceberg catalog.
+    Tables,
 }
 
 impl Scope {
@@ -31,6 +33,7 @@ impl Scope {
             Self::Administration => "admin",
             Self::Keys => "kms",
             Self::Tokens => "sts",
+            Self::Tables => "s3tables",
         }
     }
 
@@ -260,6 +263,21 @@ actions! {
     Tokens {
         AssumeRoleWithWebIdentity,
     }
+    Tables {
+        CreateNamespace,
+        CreateTable,
+        DeleteNamespace,
+        DeleteTable,
+        GetNamespace,
+        GetTable,
+        GetTableData,
+        ListNamespaces,
+        ListTables,
+        PutTableData,
+        RenameTable,
+        UpdateNamespaceProperties,
+        UpdateTable,
+    }
 }
 
 impl fmt::Display for Action {
@@ -337,7 +355,7 @@ pub(super) fn named(pattern: &str, home: PolicyOwner<'_>) -> Result<BTreeSet<Act
         }
     };
     if actions.is_empty() {
-        let of = if home.is_identity() { "S3, admin, kms or sts" } else { "S3" };
+        let of = if home.is_identity() { "S3, s3tables, admin, kms or sts" } else { "S3" };
         return Err(format!("the action {pattern:?} is not a known {of} action"));
     }
     Ok(actions)

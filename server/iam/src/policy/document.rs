@@ -17,6 +17,8 @@ pub const POLICY_BYTES_MAX: usize = 20 << 10;
 const RESOURCE_PREFIXES: [&str; 2] = ["arn:aws:s3:::", "arn:aws:s3::*:"];
 /// The prefix before the name of a master key.
 const MASTER_KEY_PREFIX: &str = "arn:minio:kms:::";
+/// The prefix before a warehouse of the Iceberg catalog.
+const WAREHOUSE_PREFIX: &str = "arn:aws:s3tables:::bucket/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
@@ -58,6 +60,7 @@ pub(super) struct Statement {
     /// See [`PolicyOwner::User`]. A bucket is among them also where its name with a slash behind it is.
     pub(super) is_read_as_by_minio: bool,
     pub(super) master_keys: Vec<Pattern>,
+    pub(super) tables: Vec<Pattern>,
     /// Everything but these.
     pub(super) not_resources: bool,
     pub(super) conditions: Vec<Condition>,
@@ -205,7 +208,9 @@ impl Statement {
             }
         }
         let of_resource = PolicyError::of("Policy has invalid resource");
-        let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
+        let needs_resource = |action: &Action| {
+            not_actions || action.scope().is_of_s3() || action.scope() == Scope::Tables
+        };
         let everything = Json::Text("*".to_owned());
         let (given, not_resources) = match either("Resource", "NotResource")? {
             Some(given) => given,
@@ -218,11 +223,15 @@ impl Statement {
         // So MinIO writes a single star.
         let listed: Vec<&str> =
             listed.iter().map(|one| if *one == "**" { "*" } else { one }).collect();
-        let (mut resources, mut master_keys) = (Vec::new(), Vec::new());
+        let (mut resources, mut master_keys, mut tables) = (Vec::new(), Vec::new(), Vec::new());
         let mut has_aws_keys = false;
         for (text, item) in listed.iter().zip(given.items()) {
             if home.is_identity() && is_of_aws_kms(text) {
                 has_aws_keys = true;
+                continue;
+            }
+            if home.is_identity() && text.starts_with("arn:aws:s3tables:") {
+                tables.push(table(text, variables).map_err(|why| of_resource(why).at(item))?);
                 continue;
             }
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
@@ -237,6 +246,17 @@ impl Statement {
                 master_keys.extend(resources.last().cloned());
             }
         }
+        let covers_all = resources.iter().any(|one| one.matches("/", &ConditionValues::default()));
+        let names_table_actions = !not_actions
+            && (patterns.iter().zip(&named)).any(|(pattern, named)| {
+                *pattern != "*" && named.iter().any(|action| action.scope() == Scope::Tables)
+            });
+        // A table action reaches objects. A statement that was written for S3 must not allow one,
+        // but one that denies everything denies them too.
+        let denies_everywhere = effect == Effect::Deny && covers_all && !not_resources;
+        if denies_everywhere || (names_table_actions && listed.contains(&"*")) {
+            tables.push(Pattern::parse("*", Syntax { wildcards: true, variables: false })?);
+        }
         match home {
             PolicyOwner::Bucket(bucket) if !not_actions && !not_resources => {
                 check_application(&named, &resources, bucket).map_err(PolicyError::of(
@@ -244,13 +264,13 @@ impl Statement {
                 ))?;
             }
             PolicyOwner::User | PolicyOwner::Declared if !not_actions => {
-                check_kinds(&named, &resources, has_aws_keys || !master_keys.is_empty())?;
+                let has_keys = has_aws_keys || !master_keys.is_empty();
+                check_kinds(&named, &resources, has_keys, !tables.is_empty())?;
             }
             _ => {}
         }
         // Allowing all actions on S3 resources allows only S3 actions. A denial applies wherever it
         // does in MinIO.
-        let covers_all = resources.iter().any(|one| one.matches("/", &ConditionValues::default()));
         let denies_all =
             home == PolicyOwner::User && effect == Effect::Deny && covers_all != not_resources;
         let speaks_of_all =
@@ -260,6 +280,7 @@ impl Statement {
         let is_meant = |action: &Action| match action.scope() {
             Scope::Service | Scope::Bucket | Scope::Object => true,
             Scope::Keys => speaks_of_keys,
+            Scope::Tables => !tables.is_empty(),
             Scope::Administration | Scope::Tokens => speaks_of_all,
         };
         let mut actions: BTreeSet<Action> = if not_actions {
@@ -300,6 +321,7 @@ impl Statement {
             resources,
             is_read_as_by_minio: home == PolicyOwner::User,
             master_keys,
+            tables,
             not_resources,
             conditions,
         };
@@ -344,15 +366,29 @@ fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String
     Pattern::parse(name, Syntax { wildcards: true, variables })
 }
 
+/// Parses the path in the ARN of a warehouse, namespace or table.
+fn table(text: &str, variables: bool) -> Result<Pattern, String> {
+    let path = text.strip_prefix(WAREHOUSE_PREFIX);
+    let path = path.filter(|path| path.contains('/') || path.ends_with('*')).ok_or_else(|| {
+        format!(
+            "the resource {text:?} is not valid: it must be of the form \
+             {WAREHOUSE_PREFIX}warehouse/namespace/table, or end in /*"
+        )
+    })?;
+    Pattern::parse(path, Syntax { wildcards: true, variables })
+}
+
 /// As [`check_application`], for the policy of an identity: by the kind of its resources.
 fn check_kinds(
     named: &[BTreeSet<Action>],
     resources: &[Pattern],
     has_keys: bool,
+    has_tables: bool,
 ) -> Result<(), String> {
     let applies = |action: &Action| match action.scope() {
         Scope::Service | Scope::Bucket | Scope::Object => !resources.is_empty(),
         Scope::Keys => has_keys,
+        Scope::Tables => has_tables,
         Scope::Administration | Scope::Tokens => true,
     };
     check_each(named, applies)
@@ -367,7 +403,7 @@ fn check_application(
     let nothing = ConditionValues::default();
     let applies = |action: &Action| {
         resources.iter().any(|resource| match action.scope() {
-            Scope::Administration | Scope::Keys | Scope::Tokens => false,
+            Scope::Administration | Scope::Keys | Scope::Tokens | Scope::Tables => false,
             // Policies for MinIO name `s3:ListAllMyBuckets` beside a bucket's actions. No bucket is asked about it.
             Scope::Service | Scope::Bucket => resource.matches(bucket, &nothing),
             Scope::Object => resource.may_hold_slash(),

@@ -124,6 +124,15 @@ const EXISTING_TAG: &str = "s3:ExistingObjectTag/";
 const REQUEST_TAG: &str = "s3:RequestObjectTag/";
 
 impl Key {
+    /// Whether its value differs between the objects or the S3 requests of one caller.
+    pub(super) fn depends_on_request(&self) -> bool {
+        match self {
+            Self::Named(name) => name.text().starts_with("s3:"),
+            Self::ExistingObjectTag(_) | Self::RequestObjectTag(_) => true,
+            Self::TypeOfCredentials => false,
+        }
+    }
+
     /// Parses a key name case-insensitively. The part after a slash is a tag key.
     pub fn parse(text: &str) -> Option<Self> {
         let tag_of = |prefix: &str| {

@@ -133,6 +133,16 @@ impl Pattern {
         self.pieces.last() == Some(&Piece::Any) && self.matches(prefix, facts)
     }
 
+    /// Whether it could match `prefix` followed by some text. In doubt, it could.
+    pub(super) fn may_match_with_prefix(&self, prefix: &str) -> bool {
+        let fixed = self.pieces.iter().map_while(|piece| match piece {
+            Piece::Character(one) => Some(*one),
+            Piece::One | Piece::Any | Piece::Variable(_) => None,
+        });
+        let fixed = String::from_iter(fixed);
+        fixed.starts_with(prefix) || (!self.is_fixed() && prefix.starts_with(&fixed))
+    }
+
     /// Whether it matches `folder` followed by some name without a slash.
     pub(super) fn matches_some_in_folder(&self, folder: &str, facts: &ConditionValues) -> bool {
         let last_slash = self.pieces.iter().rposition(|piece| *piece == Piece::Character('/'));

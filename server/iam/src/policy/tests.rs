@@ -367,6 +367,7 @@ fn identities_are_allowed_administration_beside_s3() {
             let resource = match action.scope() {
                 Scope::Object => Resource::Object(BUCKET, "key"),
                 Scope::Bucket => Resource::Bucket(BUCKET),
+                Scope::Tables => Resource::Table(BUCKET, ""),
                 Scope::Service | Scope::Administration | Scope::Keys | Scope::Tokens => {
                     Resource::Service
                 }

@@ -60,7 +60,9 @@ impl Converter {
         after: &[u8],
     ) -> Result<(Vec<Key>, Option<Bytes>)> {
         let after = Key::new(Keyspace::Objects, bucket, after);
-        let is_within = |key: &Key| key.space() == Keyspace::Objects && key.bucket() == bucket;
+        let is_within = |key: &Key| {
+            key.space() == Keyspace::Objects && key.bucket() == bucket && !key.is_catalog_record()
+        };
         let (mut keys, mut ends) = (BTreeSet::new(), BTreeSet::new());
         for set in self.store.sets().indexes() {
             let request = || Request::Scan { after: Some(after.clone()), limit: PAGE_KEYS as u32 };

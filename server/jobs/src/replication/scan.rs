@@ -83,18 +83,13 @@ impl PendingItem {
     }
 }
 
-/// Follows all keys of the same keyspace and bucket: no UTF-8 name begins with this byte.
-fn end_of_range(key: &Key) -> Key {
-    Key::new(key.space(), key.bucket(), &[0xff])
-}
-
 /// Follows the keys of the same keyspace and bucket that are due at `now_ms`.
 fn end_of_due(key: &Key, now_ms: u64) -> Key {
     match key.space() {
         Keyspace::System => {
             Key::new(key.space(), key.bucket(), repeated_removals_at(now_ms).as_bytes())
         }
-        _ => end_of_range(key),
+        _ => key.end_of_bucket(),
     }
 }
 
@@ -139,7 +134,7 @@ impl Replication {
             let now_ms = self.store.runtime().wall().0;
             buckets
                 .extend(page.keys().filter(|key| **key < end_of_due(key, now_ms)).map(Key::bucket));
-            after = page.keys().next_back().filter(|_| has_more).map(end_of_range);
+            after = page.keys().next_back().filter(|_| has_more).map(Key::end_of_bucket);
             if after.is_none() {
                 return buckets;
             }

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 
-use super::{Headers, Service, Trace};
+use super::{Headers, Trace};
 
 /// Kinds of events, each a bit.
 const OF_S3: u32 = 4;
@@ -25,7 +25,7 @@ impl Trace {
         let received_bytes = self.head_bytes + self.received_bytes;
         let ended_ms = self.began_ms + self.lasted.as_millis() as u64;
         let mut event = json!({
-            "type": if self.asked.of == Service::S3 { OF_S3 } else { INTERNAL },
+            "type": if self.asked.of.is_client_api() { OF_S3 } else { INTERNAL },
             "nodename": node,
             "funcname": format!("{}.{}", self.asked.of.name(), self.asked.api),
             "time": began,

@@ -83,7 +83,7 @@ impl TraceSubscribers {
         }
         let event = trace.event(&self.node);
         let seen = BufferedTrace {
-            is_of_s3: trace.asked.of == Service::S3,
+            is_of_s3: trace.asked.of.is_client_api(),
             has_failed: trace.has_failed(),
             lasted: trace.lasted,
             event,

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_iam::identity::Rights;
+use basalt_iam::identity::{Rights, VendedAccess};
 use basalt_iam::policy::{
     AccessRequest, Action, Caller, ConditionValue, ConditionValues, Dialect, Key, Name, Policy,
     Resource, Verdict, decide_part,
@@ -41,6 +41,8 @@ pub struct Requester {
     pub(super) dialect: Dialect,
     /// `None` for a POST upload, and outside the S3 API.
     pub(super) operation: Option<Operation>,
+    /// Set for vended credentials. `identity` is then the caller who obtained them.
+    pub(super) vended: Option<Rc<VendedAccess>>,
 }
 
 /// An authenticated request with its policies loaded. It is not authorized yet.
@@ -120,7 +122,8 @@ impl Requester {
     /// The same caller with different condition values.
     pub(super) fn with_facts(&self, facts: ConditionValues) -> Self {
         let (identity, caller) = (self.identity.clone(), self.caller.clone());
-        Self { identity, caller, facts, policies: self.policies.clone(), ..*self }
+        let (policies, vended) = (self.policies.clone(), self.vended.clone());
+        Self { identity, caller, facts, policies, vended, ..*self }
     }
 
     /// Adds condition values for tags from the request body.
@@ -141,7 +144,7 @@ impl Requester {
         let mut of_buckets = self.policies.values().flatten();
         let has_policy = !self.own().is_empty()
             || of_buckets.any(|policy| policy.allows_anything_to(&self.caller));
-        if self.has_all_rights() || has_policy {
+        if self.has_all_rights() || has_policy || self.vended.is_some() {
             return Ok(());
         }
         Err(self.refusal("Access denied: no policy allows it.".to_owned()))
@@ -184,6 +187,10 @@ impl Requester {
 
     /// Whether only the session policy restricts the caller.
     pub(super) fn has_all_rights(&self) -> bool {
+        self.vended.is_none() && self.belongs_to_root()
+    }
+
+    pub(super) fn belongs_to_root(&self) -> bool {
         match &self.identity {
             Identity::Root => true,
             Identity::Anonymous => false,
@@ -201,6 +208,9 @@ impl Requester {
         bucket: Option<&str>,
         whole: Option<Action>,
     ) -> Verdict {
+        if let Some(vended) = &self.vended {
+            return self.verdict_on_vended(&vended.grant, question, whole);
+        }
         let own = match self.has_all_rights() {
             true => Verdict::Allowed,
             false => decide_part(self.policies(bucket), question, whole, self.dialect),
@@ -249,7 +259,8 @@ impl Requester {
     fn verdict_on(&self, need: &RequiredPermission, tags: Option<&Tags>) -> Verdict {
         match self.identity {
             Identity::Root => Verdict::Allowed,
-            _ if self.follows_minio() => self.verdict_of_minio(need, tags),
+            // MinIO's rules would treat an action on a version as one on the object.
+            _ if self.follows_minio() && self.vended.is_none() => self.verdict_of_minio(need, tags),
             Identity::User(_) | Identity::Anonymous => self.evaluate(need, tags),
         }
     }
@@ -542,11 +553,27 @@ fn refuse_overrides(request: &Request) -> Result<(), S3Error> {
 }
 
 pub(super) fn new_requester(authenticated: &Authenticated, arrival: Arrival) -> Requester {
+    if let Identity::User(subject) = &authenticated.identity
+        && let Some(vended) = &subject.vended
+    {
+        let identity = Identity::User(Rc::clone(&vended.caller));
+        let (proof, payload) = (authenticated.proof, Payload::Unsigned);
+        let caller = Authenticated { identity, proof, payload, hoisted: Vec::new() };
+        return Requester { vended: Some(Rc::clone(vended)), ..new_requester(&caller, arrival) };
+    }
     let identity = authenticated.identity.clone();
     let (caller, policies) = (authenticated.caller(), BTreeMap::new());
     let facts = match identity {
         Identity::Root => ConditionValues::default(),
         Identity::User(_) | Identity::Anonymous => authenticated.facts(arrival),
     };
-    Requester { identity, caller, facts, policies, dialect: Dialect::S3, operation: None }
+    Requester {
+        identity,
+        caller,
+        facts,
+        policies,
+        dialect: Dialect::S3,
+        operation: None,
+        vended: None,
+    }
 }

@@ -49,12 +49,14 @@ impl Authorizer {
         self.look_up(Some(ClaimedKey { access_key, token: None })).await
     }
 
-    /// Returns the secret that verifies signatures for this access key and session token.
+    /// Returns the secret that verifies signatures for this access key and session token. Vended
+    /// credentials count as unknown, because nobody signs in with them.
     pub async fn secret_of(
         &self,
         (access_key, token): (&str, Option<&str>),
     ) -> Result<Option<Credential>, S3Error> {
         let claimant = self.look_up(Some(ClaimedKey { access_key, token })).await?;
+        let claimant = claimant.filter(|one| one.subject.vended.is_none());
         let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
         let found = self.authenticator.users.find(access_key, claimant.as_ref(), token.is_some());
         let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();

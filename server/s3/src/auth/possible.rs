@@ -18,7 +18,9 @@ impl<'a> Location<'a> {
     /// `None` for actions that are not S3's.
     fn candidates(self, action: Action) -> Option<Candidates<'a>> {
         Some(match (action.scope(), self.bucket) {
-            (Scope::Administration | Scope::Tokens | Scope::Keys, _) => return None,
+            (Scope::Administration | Scope::Tokens | Scope::Keys | Scope::Tables, _) => {
+                return None;
+            }
             (Scope::Service, _) => Candidates::Exactly(Resource::Service),
             (Scope::Bucket, None) => Candidates::AnyBucket,
             (Scope::Bucket, Some(bucket)) => Candidates::Exactly(Resource::Bucket(bucket)),

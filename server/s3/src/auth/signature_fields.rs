@@ -97,6 +97,8 @@ impl<'a> SignatureClaim<'a> {
         let service = match service {
             "s3" => "s3",
             "sts" => "sts",
+            "s3tables" => "s3tables",
+            "execute-api" => "execute-api",
             other => {
                 let text = "This endpoint belongs to \"s3\".";
                 return Err(malformed(format!("incorrect service \"{other}\". {text}")));

@@ -62,6 +62,7 @@ impl Users {
                 expires_ms: None,
                 guest: None,
                 facts: ConditionValues::default(),
+                vended: None,
             };
             (user.name, Rc::new(subject))
         });
@@ -92,7 +93,8 @@ impl Users {
         let claimed = claimant.map(|claimant| &claimant.subject);
         let subject =
             self.declared.get(access_key).or(claimed).ok_or_else(|| unknown_key(access_key))?;
-        if matches!(subject.rights, Rights::All) {
+        let holder = subject.vended.as_ref().map_or(subject, |vended| &vended.caller);
+        if matches!(holder.rights, Rights::All) {
             self.check_root_access(access_key)?;
         }
         let identity = match (&subject.rights, &subject.bounds) {

@@ -1,4 +1,5 @@
-//! Publishes the events of background work: expiry, replication, transition and restore.
+//! Publishes the events of background work: expiry, replication, transition and restore. Also those
+//! of the files that the Iceberg catalog writes and deletes.
 
 use std::rc::Rc;
 
@@ -43,9 +44,33 @@ impl Notifier {
         self.publish(&context, subject, version).await;
     }
 
+    /// Publishes a write or deletion by the Iceberg catalog.
+    pub fn announce_catalog_file<'a>(
+        self: &'a Rc<Self>,
+        subject: EventSubject<'a>,
+        version: Version,
+    ) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(context) = self.context_if_wanted(subject).await else { return };
+            let (host, agent) = (self.node.clone(), "Internal: [Iceberg]");
+            let source = EventSource { host, agent, ..EventSource::default() };
+            self.publish_from(source, &context, subject, version).await;
+        })
+    }
+
     async fn publish(&self, context: &EventContext, subject: EventSubject<'_>, version: Version) {
+        self.publish_from(self.background_source(subject.0), context, subject, version).await;
+    }
+
+    async fn publish_from(
+        &self,
+        source: EventSource<'_>,
+        context: &EventContext,
+        subject: EventSubject<'_>,
+        version: Version,
+    ) {
         let (kind, bucket, _) = subject;
-        self.send_event(context, subject, version, self.background_source(kind));
+        self.send_event(context, subject, version, source);
         if let Err(error) = context.pending.stored().await {
             tracing::warn!(bucket, event = kind.name(), %error, "event is queued only on this node");
         }

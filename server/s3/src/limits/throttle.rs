@@ -91,10 +91,7 @@ pub struct RequestLimit {
 
 impl RequestLimit {
     /// Admits one request. Without a limit it needs no permit.
-    pub(crate) fn admit(
-        &self,
-        is_anonymous_upload: bool,
-    ) -> Result<Option<ThrottlePermit>, S3Error> {
+    pub fn admit(&self, is_anonymous_upload: bool) -> Result<Option<ThrottlePermit>, S3Error> {
         self.requests_max
             .get()
             .map(|max| self.throttle.ticket(max, is_anonymous_upload))

@@ -146,7 +146,7 @@ impl ConnectionWatchdog {
     }
 
     /// Waits until the current request may hold `bytes` in total.
-    pub(crate) async fn reserve(&self, bytes: u64) -> Result<(), S3Error> {
+    pub async fn reserve(&self, bytes: u64) -> Result<(), S3Error> {
         match &self.memory {
             Some(memory) => memory.reserve(bytes, &self.runtime).await,
             None => Ok(()),

@@ -16,6 +16,7 @@ use http_body::Body;
 
 use super::checksum;
 use super::chunked::Decoder;
+use super::incoming::Incoming;
 use super::payload::Payload;
 use super::request::Request;
 use super::target::parse_decimal;
@@ -186,6 +187,20 @@ pub(crate) async fn document_within<B: Body<Data = Bytes> + Unpin>(
 ) -> Result<Bytes, S3Error> {
     let expected = BodyExpectations::new(payload, &request.headers, ChecksumScope::BODY)?;
     RequestBody::new(body, watch, expected).document_within(bytes_max, long).await
+}
+
+/// A body of up to `bytes_max` as it arrives. The caller verifies it.
+pub async fn raw_document(
+    headers: &HeaderMap,
+    (body, bytes_max): (&mut Incoming<'_>, usize),
+    watch: &ConnectionWatchdog,
+) -> Result<Bytes, S3Error> {
+    let framing = [CONTENT_LENGTH, TRANSFER_ENCODING].into_iter();
+    let headers = HeaderMap::from_iter(
+        framing.filter_map(|name| headers.get(&name).cloned().map(|value| (name, value))),
+    );
+    let expected = BodyExpectations::new(Payload::Unsigned, &headers, ChecksumScope::Object)?;
+    RequestBody::new(body, watch, expected).document_within(bytes_max, || too_long(bytes_max)).await
 }
 
 /// The checksum that a trailer will carry.

@@ -48,7 +48,10 @@ impl ActiveTrace {
     }
 
     pub fn fails(&self, failure: &S3Error) {
-        let error = format!("{}: {}", failure.code.name(), failure.message);
+        self.fails_with(format!("{}: {}", failure.code.name(), failure.message));
+    }
+
+    pub fn fails_with(&self, error: String) {
         let mut trace = self.trace.borrow_mut();
         trace.error = Some(error);
         // An anonymous request that fails may be a presigned URL that was encoded twice, and is still valid.

@@ -48,6 +48,8 @@ pub(crate) struct Merge<'a, S: Source> {
     has_read: bool,
     /// A set returns a prefix again if its page has ended among deleted keys under it.
     last_prefix: Option<Key>,
+    /// Otherwise the entries end before the first catalog record.
+    pub(crate) includes_catalog: bool,
 }
 
 struct Input<S: Source> {
@@ -83,6 +85,7 @@ impl<'a, S: Source> Merge<'a, S> {
             advanced,
             has_read: false,
             last_prefix: None,
+            includes_catalog: false,
         };
         sources.into_iter().for_each(|source| merge.add(source));
         merge
@@ -105,6 +108,10 @@ impl<'a, S: Source> Merge<'a, S> {
                 Box::pin(self.read(wanted)).await?;
             }
             self.queue_fronts();
+            let is_hidden = |Reverse(least): &Reverse<Front>| least.key.is_catalog_record();
+            if !self.includes_catalog && self.fronts.peek().is_some_and(is_hidden) {
+                return Ok(None);
+            }
             let Some(Reverse(least)) = self.fronts.pop() else { return Ok(None) };
             let entry = self.take(least.input);
             if least.is_prefix {

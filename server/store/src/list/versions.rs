@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 
 use self::walk::{Entry, Walk};
 use super::Lister;
-use super::merge::Merge;
+use super::merge::{Merge, Source};
 use crate::api::{ListVersions, VersionListing};
 use crate::error::Result;
 use crate::register::skipped::{SkippedItems, or_skip};
@@ -98,6 +98,9 @@ impl Lister {
             .starting_small();
         let this = &self.for_records();
         while let Some(entry) = walk.next(this).await? {
+            if <Walk as Source>::position(&entry).0.is_catalog_record() {
+                break;
+            }
             let Entry::Forwarded(key) = entry else { return Ok(true) };
             if Walk::of_key(this, set, key, 1000, None).await?.next(this).await?.is_some() {
                 return Ok(true);

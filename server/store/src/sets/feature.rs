@@ -57,6 +57,7 @@ impl Feature {
     pub const REBALANCE_STOP: Self = Self::new(Migrations, "stopping a rebalance");
 
     pub const BROKER_RULES: Self = Self::new(Compression, "a notification rule for a broker");
+    pub const CATALOG: Self = Self::new(Compression, "the Iceberg catalog");
     pub const COMPRESSION: Self = Self::new(Compression, "compression");
     pub const KEY_SERVICES: Self = Self::new(Compression, "a key service");
 

@@ -54,10 +54,8 @@ impl ErasureSets {
                 let Some(entry) = entries.first().filter(|entry| entry.key.space() == space) else {
                     break;
                 };
-                let incarnation = entry.key.bucket();
-                found.push(incarnation);
-                // No name, being UTF-8, begins with this byte.
-                after = Key::new(space, incarnation, &[0xff]);
+                found.push(entry.key.bucket());
+                after = entry.key.end_of_bucket();
             }
         }
         Some(found)

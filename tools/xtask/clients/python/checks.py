@@ -7,8 +7,10 @@ server speaks HTTPS. Each check is one PASS or FAIL line, and `done` ends them.
 """
 import os
 import random
+import subprocess
 import sys
 import traceback
+from pathlib import Path
 from urllib.parse import urlsplit
 
 ENDPOINT, BUCKET = sys.argv[1], sys.argv[2]
@@ -45,6 +47,16 @@ def aws_client(service, **credentials):
     """botocore's client of a service of the store; with the credentials of the environment unless others are given."""
     import botocore.session
     return botocore.session.get_session().create_client(service, REGION, endpoint_url=ENDPOINT, **credentials)
+
+
+def java_trust():
+    """Java's options for trusting the server's certificate authority."""
+    if not AUTHORITY:
+        return ""
+    store, password = Path("trust.p12").resolve(), "no-secrets-inside"
+    subprocess.run(["keytool", "-importcert", "-noprompt", "-file", AUTHORITY, "-keystore", store,
+                    "-storepass", password], check=True, capture_output=True)
+    return f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword={password}"
 
 
 def run(*checks):

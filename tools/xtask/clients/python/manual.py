@@ -20,3 +20,11 @@ def substitute(text: str, replacements: dict[str, str]) -> str:
         assert old in text, f"the example no longer contains {old!r}"
         text = text.replace(old, new)
     return text
+
+
+def catalog_example(heading: str, language: str, place: tuple[str, str], keys: tuple[str, str]) -> str:
+    """Returns an example of the Iceberg page, for another endpoint and bucket, and another access key and secret."""
+    text = substitute(block("getting-started/iceberg.md", heading, language), {"http://127.0.0.1:9000": place[0]})
+    # The access key comes first. The bucket's name is quoted, ends a URL or is a value; the catalog's alias is not.
+    text = substitute(text.replace("minioadmin", keys[0], 1), {"minioadmin": keys[1]})
+    return re.sub(r"""(?<=['"/=])lake\b""", place[1], text)

@@ -1,12 +1,11 @@
 """Spark with Hadoop's S3A on a bucket with default encryption. S3A is not told about the encryption."""
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 from pyspark.sql import SparkSession, functions
 
-from checks import ACCESS, AUTHORITY, BUCKET, ENDPOINT, REGION, SECRET, SHORT, aws_client, run
+from checks import ACCESS, BUCKET, ENDPOINT, REGION, SECRET, SHORT, aws_client, java_trust, run
 
 ROWS = 10_000 if SHORT else 200_000
 # Of 128 hexadecimal digits each: three parts of 5 MiB.
@@ -17,16 +16,6 @@ JARS = Path(sys.prefix).parent / "maven-s3a"
 s3 = aws_client("s3")
 
 
-def trust():
-    """Java's options for trusting the server's certificate authority."""
-    if not AUTHORITY:
-        return ""
-    store, password = Path("trust.p12").resolve(), "no-secrets-inside"
-    subprocess.run(["keytool", "-importcert", "-noprompt", "-file", AUTHORITY, "-keystore", store,
-                    "-storepass", password], check=True, capture_output=True)
-    return f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword={password}"
-
-
 os.environ.update(SPARK_LOCAL_IP="127.0.0.1", PYSPARK_PYTHON=sys.executable)
 spark = SparkSession.builder.master("local[2]").config(map={
     "spark.ui.enabled": "false",
@@ -35,7 +24,7 @@ spark = SparkSession.builder.master("local[2]").config(map={
     "spark.local.dir": str(Path("scratch").resolve()),
     "spark.sql.shuffle.partitions": "2",
     "spark.driver.extraClassPath": f"{JARS}/*",
-    "spark.driver.extraJavaOptions": trust(),
+    "spark.driver.extraJavaOptions": java_trust(),
     "spark.hadoop.fs.s3a.endpoint": ENDPOINT,
     "spark.hadoop.fs.s3a.endpoint.region": REGION,
     "spark.hadoop.fs.s3a.path.style.access": "true",

@@ -60,7 +60,7 @@ impl Step {
     }
 }
 
-const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc";
+const SHORT_CLIENTS: &str = "--only boto3 --only minio-py --only mc --only iceberg";
 const SHORT_PROGRAMS_ON_EPOLL: &str = "--test cli --test devices --test exhaustion --test hung_device --test storage --test system_calls --test volumes";
 /// The unit tests that use the production runtime.
 const ON_REAL_CORES: &str =
@@ -81,7 +81,7 @@ const SHORT_FORMS: &[(&str, &str)] = &[
     ("clients", "--drives 4 --scheme https"),
     ("minio", "--short"),
     ("containers", "--short"),
-    ("console", "--only operation --only session --only versions"),
+    ("console", "--only operation --only session --only versions --only tables"),
     (
         "unit",
         "--skip a_locked_null_version_outlasts --skip no_request_fails_and_no_write_is_repeated",

@@ -77,7 +77,12 @@ const OPENLDAP: Origin = Origin::Beside {
 const SPARK: Origin =
     Origin::Maven { project: "s3a", client: &script("spark", "pyspark", "use_spark.py") };
 
-static CLIENTS: [Client; 25] = [
+const ICEBERG_SPARK: Origin = Origin::Maven {
+    project: "iceberg-spark",
+    client: &script("spark", "pyspark", "use_catalog_spark.py"),
+};
+
+static CLIENTS: [Client; 28] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
     library("minio-py", true, script("aws", "minio", "use_minio.py")),
@@ -103,6 +108,13 @@ static CLIENTS: [Client; 25] = [
     library("zarr", false, script("tables", "zarr", "use_zarr.py")),
     library("spark", false, SPARK),
     library("data-tools", true, script("tables", "pyarrow", "use_data_tools.py")),
+    library("iceberg", true, script("tables", "pyiceberg", "use_catalog.py")),
+    library(
+        "iceberg-java",
+        true,
+        Origin::Java { project: "iceberg", source: "CatalogSuites.java" },
+    ),
+    library("iceberg-spark", true, ICEBERG_SPARK),
 ];
 
 /// Those of the form that was asked for, or those named.

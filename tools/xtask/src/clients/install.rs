@@ -32,6 +32,11 @@ pub(crate) enum Origin {
         project: &'static str,
         client: &'static Origin,
     },
+    /// A Java program of ours in one source file. Its version is that of the first dependency of its Maven `project`.
+    Java {
+        project: &'static str,
+        source: &'static str,
+    },
     /// Our Go test program for `package`; `part` selects the part to run.
     GoLibrary {
         package: &'static str,
@@ -113,7 +118,19 @@ impl Origin {
             Self::Beside { program, package, .. } => Ok(Installed::Absent(format!(
                 "there is no {program}: install the package {package}"
             ))),
-            Self::Maven { project, client } => install_maven(&folder, project, client),
+            Self::Maven { project, client } => {
+                install_maven(&folder, project, |_| client.install())
+            }
+            Self::Java { project, source } => install_maven(&folder, project, |pom| {
+                let version = pom.split("<version>").nth(2).and_then(|rest| rest.split_once('<'));
+                let version = version.context("the project has no dependency")?.0.to_owned();
+                let (jars, source) = (
+                    folder.join(format!("maven-{project}/*")),
+                    sources().join("java").join(source),
+                );
+                let arguments = vec!["-cp".into(), jars.into(), source.into()];
+                Ok(Installed::Ready(Program { path: "java".into(), arguments, version }))
+            }),
             Self::Go(go) => go.install(&folder),
             Self::GoLibrary { package, part } => install_go_library(&folder, package, part),
             Self::Node { package, script } => install_node(&folder, package, script),
@@ -244,20 +261,26 @@ fn install_node(folder: &Path, package: &str, script: &str) -> Result<Installed>
     Ok(Installed::Ready(Program { path: node, arguments: vec![copy.into_os_string()], version }))
 }
 
-fn install_maven(folder: &Path, project: &str, client: &Origin) -> Result<Installed> {
+/// Copies the project's dependencies, and then calls `client` with the text of its POM.
+fn install_maven(
+    folder: &Path,
+    project: &str,
+    client: impl FnOnce(&str) -> Result<Installed>,
+) -> Result<Installed> {
     let (Some(_), Some(mvn)) = (command::find_program("java"), command::find_program("mvn")) else {
         return Ok(Installed::Absent("it needs java and mvn on PATH".to_owned()));
     };
     let pom = sources().join(format!("maven/{project}.xml"));
     let place = folder.join(format!("maven-{project}"));
-    once(&place, &fs::read_to_string(&pom)?, || {
+    let text = fs::read_to_string(&pom)?;
+    once(&place, &text, || {
         let mut copy = Command::new(mvn);
         copy.args(["--batch-mode", "--quiet", "--file"]).arg(&pom);
         copy.args([COPY_DEPENDENCIES, "-DincludeScope=runtime"]);
         copy.arg(format!("-DoutputDirectory={}", place.display()));
         command::output(&mut copy, LIMIT).map(|_| ())
     })?;
-    client.install()
+    client(&text)
 }
 
 fn install_cargo(folder: &Path, package: &str) -> Result<Installed> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::json;
 
 use super::answers::{self, Expected, Read};
 use crate::random;
@@ -43,6 +44,7 @@ impl Story {
         self.parts()?;
         self.replicas()?;
         self.compressed()?;
+        self.catalog()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
         // This object's key is wrapped with a key that the drive keys protect.
         self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
@@ -199,6 +201,38 @@ impl Story {
         }
         self.reads("replicas", "key", &[], object(&content("replicas", "key", 4)));
         self.document("replicas", "", &[("versions", "")]);
+        Ok(())
+    }
+
+    /// A table, a view, and the removal record that a rename leaves for the worker.
+    fn catalog(&mut self) -> Result<()> {
+        self.client.make_bucket("lake")?;
+        let schema = json!({"type": "struct", "fields": []});
+        let version = json!({"timestamp-ms": 1, "summary": {}, "default-namespace": [], "representations": []});
+        let name = |name: &str| json!({"namespace": ["a"], "name": name});
+        for (path, document) in [
+            ("namespaces", json!({"namespace": ["a"], "properties": {"owner": "stores"}})),
+            ("namespaces", json!({"namespace": ["a", "b"]})),
+            ("namespaces/a/tables", json!({"name": "first", "schema": schema})),
+            (
+                "namespaces/a/views",
+                json!({"name": "view", "schema": schema, "view-version": version}),
+            ),
+            ("tables/rename", json!({"source": name("first"), "destination": name("table")})),
+        ] {
+            self.ask(
+                "POST",
+                "_iceberg",
+                &format!("v1/lake/{path}"),
+                &[],
+                &[],
+                document.to_string().as_bytes(),
+            )?;
+        }
+        for path in ["", "/a", "/a/tables", "/a/tables/table", "/a/views/view"] {
+            self.document("_iceberg", &format!("v1/lake/namespaces{path}"), &[]);
+        }
+        self.document("_iceberg", "v1/lake/namespaces", &[("parent", "a")]);
         Ok(())
     }
 

@@ -24,6 +24,7 @@ const PURPOSES: Record<string, string> = {
   conversion: "Converts MinIO's files",
   events: "Delivers queued bucket events",
   healing: "Rebuilds missing and corrupt shards",
+  iceberg: "Finishes table purges and exports catalogs",
   lifecycle: "Expires and transitions objects",
   "orphan-sweep": "Frees the shards of unfinished writes",
   overflow: "Returns data that was written while another pool was full",

@@ -37,6 +37,15 @@ pub struct DueExpiry {
     pub name: VersionName,
     pub operation: OperationId,
     pub standing: VersionPosition,
+    pub is_marker: bool,
+}
+
+impl DueExpiry {
+    /// Whether a GET without a version ID no longer finds the object afterwards.
+    pub fn removes_object(&self) -> bool {
+        !self.is_marker
+            && matches!(self.standing, VersionPosition::Current | VersionPosition::Alone)
+    }
 }
 
 /// A version's position among the versions of its key.
@@ -189,7 +198,8 @@ impl ScannedVersion {
     }
 
     fn due(self, standing: VersionPosition) -> DueExpiry {
-        DueExpiry { key: self.key, name: self.name, operation: self.operation, standing }
+        let is_marker = self.size.is_none();
+        DueExpiry { key: self.key, name: self.name, operation: self.operation, standing, is_marker }
     }
 }
 

@@ -1,0 +1,112 @@
+//! Checks the locations of tables and files, and chooses those of new tables.
+//!
+//! A folder is a key prefix that ends in a slash. Paths that clients would normalise or cut short
+//! are refused, so the server and every client agree on which objects a location means.
+
+use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
+use basalt_store::catalog::{EXPORT_FOLDER, LOCATION_BYTES_MAX, LOCATION_DEPTH_MAX};
+use basalt_wire::hex::hex_into;
+use sha2::{Digest, Sha256};
+
+use crate::error::{Result, invalid};
+use crate::names::TableName;
+
+const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
+/// The most bytes that a default location takes from a namespace's levels, and from a table's name.
+const READABLE_BYTES: (usize, usize) = (28, 64);
+
+/// The object key that `uri` names in the warehouse.
+pub(crate) fn key_of<'a>(bucket: &str, uri: &'a str) -> Result<&'a str> {
+    let shown = String::from_iter(uri.chars().take(OBJECT_KEY_BYTES_MAX));
+    let refuse = |why: &str| invalid(format!("The location {shown:?} is not valid: {why}."));
+    let path = SCHEMES.iter().find_map(|scheme| uri.strip_prefix(scheme));
+    let key = path.and_then(|path| path.strip_prefix(bucket)?.strip_prefix('/'));
+    let key = key.ok_or_else(|| refuse(&format!("it must be below s3://{bucket}/")))?;
+    let key = key.trim_end_matches('/');
+    if key.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+        return Err(refuse("its path must not be empty, or have an empty segment, `.` or `..`"));
+    }
+    if key.contains(|one: char| one.is_control() || "?#%\\\"".contains(one)) {
+        return Err(refuse("it must not contain control characters or any of ? # % \\ \""));
+    }
+    if key.len() > OBJECT_KEY_BYTES_MAX {
+        return Err(refuse(&format!("its key may have {OBJECT_KEY_BYTES_MAX} bytes")));
+    }
+    Ok(key)
+}
+
+/// The folder that a table's location names.
+pub(crate) fn folder_of(bucket: &str, uri: &str) -> Result<String> {
+    let folder = format!("{}/", key_of(bucket, uri)?);
+    if folder.len() > LOCATION_BYTES_MAX || folder.matches('/').count() > LOCATION_DEPTH_MAX {
+        return Err(invalid(format!(
+            "The location {uri} is too long: its path may have {LOCATION_DEPTH_MAX} segments and {LOCATION_BYTES_MAX} bytes."
+        )));
+    }
+    if folder.starts_with(EXPORT_FOLDER) {
+        return Err(invalid(format!(
+            "The location {uri} is in {EXPORT_FOLDER}, which the catalog uses; choose another."
+        )));
+    }
+    Ok(folder)
+}
+
+pub(crate) fn is_inside(folders: &[String], key: &str) -> bool {
+    folders.iter().any(|folder| key.starts_with(folder))
+}
+
+/// The location of a table that names none. It ends in a hash of the name and the UUID, so a client
+/// that chooses a UUID cannot make it equal to any folder but that of a former table with this name.
+pub(crate) fn default_location(bucket: &str, table: &TableName, uuid: &str) -> String {
+    let readable = |name: &str, bytes| {
+        let plain = |one: char| if one.is_ascii_alphanumeric() || one == '-' { one } else { '_' };
+        String::from_iter(name.chars().map(plain).take(bytes))
+    };
+    let levels = table.namespace.levels().iter();
+    let folders = String::from_iter(levels.map(|level| readable(level, READABLE_BYTES.0) + "/"));
+    let name = readable(table.name.as_str(), READABLE_BYTES.1);
+    let mut location = format!("s3://{bucket}/{folders}{name}-");
+    hex_into(&Sha256::digest(format!("{}\0{uuid}", table.key()))[..10], &mut location);
+    location
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::Namespace;
+
+    #[test]
+    fn a_location_stays_in_its_bucket_and_means_one_folder() {
+        assert_eq!(folder_of("lake", "s3a://lake/a b/*/").expect("valid"), "a b/*/");
+        let deep = format!("s3://lake/{}", "a/".repeat(17));
+        for wrong in [
+            "s3://lake",
+            "s3://lake/",
+            "s3://lake2/t",
+            "file:/tmp/t",
+            "s3://lake/a/../b",
+            "s3://lake//t",
+            "s3://lake/t#x",
+            "s3://lake/a/%2e%2e/b",
+            "s3://lake/.iceberg",
+            &deep,
+        ] {
+            assert!(folder_of("lake", wrong).is_err(), "{wrong}");
+        }
+        let folders = ["a/t/".to_owned()];
+        assert_eq!(
+            ["a/t/", "a/t/x", "a/t2", "a/t"].map(|key| is_inside(&folders, key)),
+            [true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn every_name_has_a_valid_default_location() {
+        let long = "é".repeat(35);
+        for levels in ["../".to_owned(), ".iceberg".to_owned(), [&long[..]; 10].join("\x1f")] {
+            let namespace = Namespace::parse(&levels).expect("valid");
+            let table = TableName { namespace, name: "#".repeat(255).try_into().expect("valid") };
+            folder_of("lake", &default_location("lake", &table, "uuid")).expect("valid");
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Iceberg's table and view metadata: creates it, checks requirements and applies updates.
+//! This code does no I/O and reads no clock. Fields that it does not know are preserved.
+
+mod json;
+mod layout;
+mod requirement;
+mod schema;
+mod snapshots;
+mod table;
+#[cfg(test)]
+mod tests;
+mod update;
+mod view;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::error::{Result, invalid};
+use crate::names::{Name, TableName};
+use crate::records::{Kind, Properties};
+use json::Fields;
+use requirement::Requirement;
+use table::Table;
+use view::View;
+
+pub(crate) use json::parse;
+
+pub(crate) const METADATA_BYTES_MAX: usize = 32 << 20;
+/// The properties that redirect a table's files. The first is for its metadata.
+const PATH_PROPERTIES: [&str; 4] = [
+    "write.metadata.path",
+    "write.data.path",
+    "write.object-storage.path",
+    "write.folder-storage.path",
+];
+
+/// The request that creates a table or a view.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct CreateRequest {
+    pub(crate) name: Name,
+    location: Option<String>,
+    schema: Value,
+    partition_spec: Option<Value>,
+    write_order: Option<Value>,
+    view_version: Option<Value>,
+    stage_create: Option<bool>,
+    properties: Option<Properties>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct CommitRequest {
+    pub(crate) identifier: Option<TableName>,
+    #[serde(default)]
+    requirements: Vec<Requirement>,
+    updates: Vec<Box<RawValue>>,
+}
+
+/// What an operation takes from its surroundings.
+pub(crate) struct Context<'a> {
+    pub(crate) now_ms: i64,
+    /// For a new table that names none.
+    pub(crate) uuid: String,
+    /// The location of a new table that names none, given its UUID.
+    pub(crate) default_location: &'a dyn Fn(&str) -> String,
+}
+
+/// The metadata that a commit starts from.
+#[derive(Clone, Copy)]
+pub(crate) struct Base<'a> {
+    pub(crate) text: &'a [u8],
+    pub(crate) file: &'a str,
+}
+
+/// The content of a metadata file, and the locations in it that the catalog must check.
+pub(crate) struct Metadata {
+    pub(crate) text: Bytes,
+    pub(crate) uuid: String,
+    pub(crate) location: String,
+    /// Where its metadata files go, without a final slash.
+    pub(crate) directory: String,
+    /// Locations that may still hold files of the table.
+    pub(crate) former_locations: Vec<String>,
+    /// The paths that must be inside the table. Those of directories end in a slash.
+    pub(crate) paths: Vec<String>,
+    /// Earlier metadata files that the table wants deleted.
+    pub(crate) obsolete_files: Vec<String>,
+}
+
+impl CreateRequest {
+    pub(crate) fn is_staged(&self) -> bool {
+        self.stage_create == Some(true)
+    }
+}
+
+impl CommitRequest {
+    pub(crate) fn creates(&self) -> bool {
+        self.requirements.contains(&Requirement::Create)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.updates.is_empty()
+    }
+
+    /// Calls `apply` with the action and the fields of each update.
+    fn for_each_update(&self, mut apply: impl FnMut(&str, Fields<'_>) -> Result<()>) -> Result<()> {
+        self.updates.iter().try_for_each(|update| {
+            let mut fields = Fields::parse(update.get().as_bytes(), "An update")?;
+            apply(&fields.require::<String>("action")?, fields)
+        })
+    }
+}
+
+impl Metadata {
+    fn new(text: Bytes, (uuid, location): (&str, &str), properties: &Properties) -> Result<Self> {
+        if text.len() > METADATA_BYTES_MAX {
+            let text = format!(
+                "The metadata would have more than {METADATA_BYTES_MAX} bytes; expire some snapshots."
+            );
+            return Err(invalid(text));
+        }
+        let directory = match properties.get(PATH_PROPERTIES[0]) {
+            Some(path) => path.trim_end_matches('/').to_owned(),
+            None => format!("{}/metadata", location.trim_end_matches('/')),
+        };
+        let paths = PATH_PROPERTIES
+            .iter()
+            .filter_map(|name| Some(format!("{}/", properties.get(*name)?)))
+            .collect();
+        Ok(Self {
+            text,
+            uuid: uuid.into(),
+            location: location.into(),
+            directory,
+            paths,
+            former_locations: Vec::new(),
+            obsolete_files: Vec::new(),
+        })
+    }
+}
+
+pub(crate) fn create(
+    kind: Kind,
+    request: &CreateRequest,
+    context: &Context<'_>,
+) -> Result<Metadata> {
+    match kind {
+        Kind::Table => update::create(request, context),
+        Kind::View => view::create(request, context),
+    }
+}
+
+/// Without a `base`, the commit creates a table.
+pub(crate) fn commit(
+    kind: Kind,
+    base: Option<Base<'_>>,
+    request: &CommitRequest,
+    context: &Context<'_>,
+) -> Result<Metadata> {
+    match (kind, base) {
+        (Kind::Table, base) => update::commit(base, request, context),
+        (Kind::View, Some(base)) => view::commit(base, request, context),
+        (Kind::View, None) => Err(invalid("A commit cannot create a view.")),
+    }
+}
+
+/// Checks a metadata file that was written elsewhere.
+pub(crate) fn inspect(kind: Kind, text: Bytes) -> Result<Metadata> {
+    if kind == Kind::View {
+        let view = View::parse(&text)?;
+        return Metadata::new(text, (&view.uuid, &view.location), &view.properties);
+    }
+    let table = Table::parse(&text)?;
+    let mut metadata = Metadata::new(text, (&table.uuid, &table.location), &table.properties)?;
+    metadata.former_locations = table.former_locations;
+    // Another catalog may have moved the table, which then shows only in its snapshots.
+    for file in table.history.manifest_lists()? {
+        let directory = file.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let location = directory.strip_suffix("/metadata").unwrap_or(directory);
+        let holds_file =
+            |known: &String| file.starts_with(&format!("{}/", known.trim_end_matches('/')));
+        if !holds_file(&metadata.location) && !metadata.former_locations.iter().any(holds_file) {
+            metadata.former_locations.push(location.to_owned());
+        }
+    }
+    Ok(metadata)
+}
+
+/// A table that shares its data files with another has `gc.enabled` set to `false`.
+pub(crate) fn allows_purge(text: &[u8]) -> Result<bool> {
+    let properties: Properties = Fields::parse(text, "The metadata")?.or_default("properties")?;
+    Ok(flag(&properties, "gc.enabled").unwrap_or(true))
+}
+
+fn flag(properties: &Properties, name: &str) -> Option<bool> {
+    properties.get(name).map(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// A property that limits the length of a history. At least one entry always remains.
+fn history_length(properties: &Properties, name: &str, default: usize) -> Result<usize> {
+    let Some(value) = properties.get(name) else { return Ok(default) };
+    let length = value
+        .parse::<i32>()
+        .map_err(|_| invalid(format!("The property {name} must be an integer, not {value:?}.")))?;
+    Ok(length.max(1) as usize)
+}
+
+/// Applies `assign-uuid`. A UUID is assigned once.
+fn assign_uuid(uuid: &mut String, new: String) -> Result<()> {
+    if !basalt_store::version::is_uuid(&new)
+        || !(uuid.is_empty() || uuid.eq_ignore_ascii_case(&new))
+    {
+        return Err(invalid(format!(
+            "Cannot assign the UUID {new:?}: it is malformed, or another is already assigned."
+        )));
+    }
+    *uuid = new;
+    Ok(())
+}
+
+/// Applies the updates that tables and views have in common.
+fn apply_common(
+    action: &str,
+    mut fields: Fields<'_>,
+    (uuid, location, properties): (&mut String, &mut String, &mut Properties),
+) -> Result<()> {
+    match action {
+        "assign-uuid" => assign_uuid(uuid, fields.require("uuid")?)?,
+        "set-location" => {
+            fields.require::<String>("location")?.trim_end_matches('/').clone_into(location)
+        }
+        "set-properties" => properties.extend(fields.require::<Properties>("updates")?),
+        "remove-properties" => {
+            fields
+                .require::<Vec<String>>("removals")?
+                .iter()
+                .for_each(|name| drop(properties.remove(name)));
+        }
+        _ => return Err(invalid(format!("The update {action:?} is not supported here."))),
+    }
+    Ok(())
+}
+
+/// Resolves an ID in an update, where -1 means the one that the same commit has added last.
+fn id_or_last_added(id: i32, last_added: Option<i32>, what: &str) -> Result<i32> {
+    match id {
+        -1 => last_added
+            .ok_or_else(|| invalid(format!("Cannot use the last added {what}: none was added."))),
+        id => Ok(id),
+    }
+}
+
+/// The ID after the highest of `ids`, and at least `first`.
+fn next_id(ids: impl Iterator<Item = i32>, first: i32) -> Result<i32> {
+    let next = ids.max().map_or(Some(first), |highest| highest.checked_add(1));
+    next.map(|next| next.max(first)).ok_or_else(|| invalid("The metadata has used up its IDs."))
+}

@@ -1,0 +1,292 @@
+//! A table's snapshots, with their branches, tags, log and statistics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::json::{Fields, Verbatim, Writer};
+use crate::error::{ErrorKind, Result, invalid};
+use crate::records::Properties;
+
+const MAIN: &str = "main";
+/// Times in the metadata never decrease, so one from a wrong clock would stay for good.
+const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1000;
+
+#[derive(Default)]
+pub(super) struct History {
+    snapshots: Vec<Verbatim<Snapshot>>,
+    refs: BTreeMap<String, Verbatim<Reference>>,
+    log: Vec<Verbatim<LogEntry>>,
+    last_sequence_number: i64,
+    next_row_id: i64,
+    statistics: Vec<Verbatim<Statistics>>,
+    partition_statistics: Vec<Verbatim<Statistics>>,
+    /// The times of the snapshots that this commit has added.
+    added: BTreeMap<i64, i64>,
+    /// The files that this commit has added.
+    pub(super) new_paths: Vec<String>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Snapshot {
+    snapshot_id: i64,
+}
+
+/// The fields of a snapshot that are checked once, when it is added.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct NewSnapshot {
+    parent_snapshot_id: Option<i64>,
+    sequence_number: Option<i64>,
+    timestamp_ms: i64,
+    manifest_list: String,
+    first_row_id: Option<i64>,
+    added_rows: Option<i64>,
+    #[serde(rename = "summary")]
+    _summary: Option<Properties>,
+    #[serde(rename = "schema-id")]
+    _schema_id: Option<i32>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Reference {
+    snapshot_id: i64,
+    r#type: String,
+    max_ref_age_ms: Option<i64>,
+    max_snapshot_age_ms: Option<i64>,
+    min_snapshots_to_keep: Option<i32>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct LogEntry {
+    timestamp_ms: i64,
+    snapshot_id: i64,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Statistics {
+    snapshot_id: i64,
+    statistics_path: String,
+    #[serde(rename = "file-size-in-bytes")]
+    _bytes: i64,
+}
+
+#[derive(Deserialize)]
+struct TableStatistics {
+    #[serde(rename = "file-footer-size-in-bytes")]
+    _footer_bytes: i64,
+    #[serde(rename = "blob-metadata")]
+    _blobs: Vec<Blob>,
+}
+
+#[derive(Deserialize)]
+struct Blob {
+    #[serde(rename = "type")]
+    _type: String,
+    #[serde(rename = "snapshot-id")]
+    _snapshot_id: i64,
+    #[serde(rename = "sequence-number")]
+    _sequence_number: i64,
+    #[serde(rename = "fields")]
+    _fields: Vec<i32>,
+}
+
+impl History {
+    pub(super) fn take(fields: &mut Fields<'_>) -> Result<Self> {
+        let mut refs: BTreeMap<String, Verbatim<Reference>> = fields.or_default("refs")?;
+        if let Some(id) = fields.take::<i64>("current-snapshot-id")?.filter(|id| *id != -1)
+            && !refs.contains_key(MAIN)
+        {
+            refs.insert(
+                MAIN.into(),
+                Verbatim::of(&json!({"snapshot-id": id, "type": "branch"}), "A branch")?,
+            );
+        }
+        Ok(Self {
+            refs,
+            snapshots: fields.or_default("snapshots")?,
+            log: fields.or_default("snapshot-log")?,
+            last_sequence_number: fields.or_default("last-sequence-number")?,
+            next_row_id: fields.or_default("next-row-id")?,
+            statistics: fields.or_default("statistics")?,
+            partition_statistics: fields.or_default("partition-statistics")?,
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn write(&self, json: &mut Writer, format: u8) {
+        if format >= 2 {
+            json.field("last-sequence-number", &self.last_sequence_number);
+        }
+        if format >= 3 {
+            json.field("next-row-id", &self.next_row_id);
+        }
+        // Readers of formats 1 and 2 expect -1 where format 3 has null.
+        json.field("current-snapshot-id", &self.snapshot_of(MAIN).or((format < 3).then_some(-1)));
+        json.field("refs", &self.refs);
+        json.field("snapshots", &self.snapshots);
+        json.field("statistics", &self.statistics);
+        json.field("partition-statistics", &self.partition_statistics);
+        json.field("snapshot-log", &self.log);
+    }
+
+    /// Early snapshots of format 1 have none.
+    pub(super) fn manifest_lists(&self) -> Result<Vec<String>> {
+        let lists = self.snapshots.iter().map(|snapshot| snapshot.fields()?.take("manifest-list"));
+        lists.filter_map(Result::transpose).collect()
+    }
+
+    pub(super) fn snapshot_of(&self, reference: &str) -> Option<i64> {
+        self.refs.get(reference).map(|it| it.snapshot_id)
+    }
+
+    /// Applies an update. Returns `false` if the action is not about snapshots.
+    pub(super) fn apply(
+        &mut self,
+        action: &str,
+        fields: &mut Fields<'_>,
+        (format, now_ms): (u8, i64),
+    ) -> Result<bool> {
+        let of_partitions = action.contains("-partition-");
+        let statistics =
+            if of_partitions { &mut self.partition_statistics } else { &mut self.statistics };
+        match action {
+            "add-snapshot" => self.add(
+                fields.require::<Verbatim<Snapshot>>("snapshot")?.without_nulls()?,
+                format,
+                now_ms,
+            )?,
+            "set-snapshot-ref" => self.set_ref(fields.require("ref-name")?, fields)?,
+            "remove-snapshot-ref" => drop(self.refs.remove(&fields.require::<String>("ref-name")?)),
+            "remove-snapshots" => self.remove(&fields.require("snapshot-ids")?),
+            "set-statistics" | "set-partition-statistics" => {
+                let file: Verbatim<Statistics> = fields.require(&action["set-".len()..])?;
+                if !of_partitions {
+                    file.read::<TableStatistics>("The statistics file")?;
+                }
+                statistics.retain(|other| other.snapshot_id != file.snapshot_id);
+                self.new_paths.push(file.statistics_path.clone());
+                statistics.push(file);
+            }
+            "remove-statistics" | "remove-partition-statistics" => {
+                let id: i64 = fields.require("snapshot-id")?;
+                statistics.retain(|file| file.snapshot_id != id);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn has(&self, id: i64) -> bool {
+        self.snapshots.iter().any(|snapshot| snapshot.snapshot_id == id)
+    }
+
+    /// A stale sequence number or row ID means that another commit came first, perhaps on another
+    /// branch. That is a conflict, which clients retry.
+    fn add(&mut self, snapshot: Verbatim<Snapshot>, format: u8, now_ms: i64) -> Result<()> {
+        let (id, new) = (snapshot.snapshot_id, snapshot.read::<NewSnapshot>("The snapshot")?);
+        let stale = |what: &str, given: i64, current: i64| {
+            ErrorKind::CommitFailed.with(format!(
+                "Cannot add snapshot {id} with {what} {given}: the table is at {current}"
+            ))
+        };
+        if self.has(id) || id == -1 {
+            return Err(invalid(format!("The snapshot ID {id} already exists or is not valid.")));
+        }
+        if new.timestamp_ms > now_ms + AHEAD_MS_MAX {
+            return Err(invalid(format!(
+                "Snapshot {id} is dated more than a day ahead; check the client's clock."
+            )));
+        }
+        match (format, new.sequence_number) {
+            (1, None | Some(0)) => {}
+            (1, Some(_)) => {
+                return Err(invalid(format!(
+                    "Snapshot {id} has a sequence number, which needs format 2."
+                )));
+            }
+            // The table may have been upgraded since the client read it.
+            (_, number) => {
+                let (number, last) = (number.unwrap_or(0), self.last_sequence_number);
+                if number <= last && new.parent_snapshot_id.is_some() {
+                    return Err(stale("sequence number", number, last));
+                }
+                self.last_sequence_number = last.max(number);
+            }
+        }
+        if format >= 3 {
+            let rows = new.first_row_id.zip(new.added_rows.filter(|rows| *rows >= 0));
+            let range = rows.and_then(|(first, rows)| Some(first..first.checked_add(rows)?));
+            let range = range.ok_or_else(|| {
+                invalid(format!("Snapshot {id} needs first-row-id and added-rows in format 3."))
+            })?;
+            if range.start < self.next_row_id {
+                return Err(stale("first-row-id", range.start, self.next_row_id));
+            }
+            self.next_row_id = range.end;
+        }
+        self.added.insert(id, new.timestamp_ms);
+        self.new_paths.push(new.manifest_list);
+        self.snapshots.push(snapshot);
+        Ok(())
+    }
+
+    fn set_ref(&mut self, name: String, fields: &mut Fields<'_>) -> Result<()> {
+        let reference = Verbatim::<Reference>::of(&fields.rest(), "The reference")?;
+        let of_branch =
+            [reference.max_snapshot_age_ms, reference.min_snapshots_to_keep.map(i64::from)];
+        let is_valid = match &reference.r#type[..] {
+            "branch" => true,
+            "tag" => name != MAIN && of_branch == [None, None],
+            _ => false,
+        };
+        if !is_valid
+            || of_branch
+                .into_iter()
+                .chain([reference.max_ref_age_ms])
+                .flatten()
+                .any(|limit| limit <= 0)
+        {
+            return Err(invalid(format!(
+                "The reference {name} is not valid: it must be a branch or a tag, with positive limits. Only a branch can be main or retain snapshots."
+            )));
+        }
+        if !self.has(reference.snapshot_id) {
+            return Err(invalid(format!(
+                "Cannot set {name} to the unknown snapshot {}.",
+                reference.snapshot_id
+            )));
+        }
+        self.refs.insert(name, reference);
+        Ok(())
+    }
+
+    fn remove(&mut self, ids: &BTreeSet<i64>) {
+        self.snapshots.retain(|it| !ids.contains(&it.snapshot_id));
+        self.refs.retain(|_, it| !ids.contains(&it.snapshot_id));
+        self.statistics.retain(|it| !ids.contains(&it.snapshot_id));
+        self.partition_statistics.retain(|it| !ids.contains(&it.snapshot_id));
+        // With a gap, the log would give time travel the wrong snapshot.
+        let last_removed = self.log.iter().rposition(|entry| ids.contains(&entry.snapshot_id));
+        self.log.drain(..last_removed.map_or(0, |at| at + 1));
+    }
+
+    /// Logs the snapshot that the commit has made current. Returns the time of the log's last entry.
+    pub(super) fn finish(&mut self, now_ms: i64) -> Result<i64> {
+        let (last_id, last_ms) =
+            self.log.last().map(|it| (it.snapshot_id, it.timestamp_ms)).unzip();
+        let last_ms = last_ms.unwrap_or(0);
+        let Some(snapshot_id) = self.snapshot_of(MAIN).filter(|id| Some(*id) != last_id) else {
+            return Ok(last_ms);
+        };
+        // Readers refuse a log that is out of order, and the clocks of clients differ.
+        let timestamp_ms = self.added.get(&snapshot_id).copied().unwrap_or(now_ms).max(last_ms);
+        self.log.push(Verbatim::of(&LogEntry { timestamp_ms, snapshot_id }, "A log entry")?);
+        Ok(timestamp_ms)
+    }
+}

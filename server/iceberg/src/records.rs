@@ -1,0 +1,229 @@
+//! What the catalog stores, and how a record is read while a transaction changes it.
+//!
+//! A record has a value, and perhaps an intent: the value that it takes if a transaction commits.
+//! The transaction's own record decides that. It is created before any intent, and deleted either to
+//! abort or after all intents are resolved. An intent that outlives it was therefore aborted.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::record::Etag;
+use basalt_store::catalog::{CatalogRecord, LOCATIONS, VALUE_BYTES_MAX};
+use futures_util::future::LocalBoxFuture;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, ErrorKind, Result, invalid, raced};
+use crate::names::TableName;
+use crate::warehouse::Warehouse;
+
+pub(crate) const TRANSACTIONS: &str = "transaction/";
+pub(crate) const REMOVALS: &str = "removal/";
+pub(crate) const PAGE_RECORDS: u32 = 1000;
+/// A record with an intent holds two values.
+const ONE_VALUE_BYTES_MAX: usize = (VALUE_BYTES_MAX - 200) / 2;
+
+pub(crate) type Properties = BTreeMap<String, String>;
+/// Records, and the key after which the next page begins.
+type Page = (Vec<Result<Read>>, Option<String>);
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Value {
+    Namespace(Properties),
+    Entry(Entry),
+    /// Reserves a folder for the entry with this ID.
+    Location(String),
+    Removal(Removal),
+    Transaction {
+        is_committed: bool,
+        started_ms: u64,
+    },
+}
+
+/// A table or view.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) kind: Kind,
+    /// The catalog chooses it, unlike the UUID in the metadata. It survives a rename.
+    pub(crate) id: String,
+    pub(crate) metadata_location: String,
+    /// The CRC-64 of the metadata, which reveals a file that was overwritten through S3.
+    pub(crate) checksum: u64,
+    /// All folders that it has had, since old snapshots keep their files. The current one is last.
+    pub(crate) folders: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Kind {
+    Table,
+    View,
+}
+
+/// The work that remains after a name was dropped or renamed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    /// The record whose exported copy is to be deleted.
+    pub(crate) key: String,
+    /// The folders to purge. They stay reserved until they are empty.
+    pub(crate) folders: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    value: Option<Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    intent: Option<Intent>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Intent {
+    pub(crate) transaction: String,
+    pub(crate) value: Option<Value>,
+}
+
+/// The committed value of a record at one moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Read {
+    pub(crate) key: String,
+    pub(crate) value: Option<Value>,
+    /// `None` if nothing is stored.
+    pub(crate) etag: Option<Etag>,
+    /// The intent of a transaction that was not decided.
+    pub(crate) pending: Option<Intent>,
+    /// The record still holds the intent of a decided transaction.
+    pub(crate) is_unresolved: bool,
+}
+
+impl Read {
+    pub(crate) fn absent(key: String) -> Self {
+        Self { key, value: None, etag: None, pending: None, is_unresolved: false }
+    }
+
+    pub(crate) fn entry(&self) -> Option<&Entry> {
+        match &self.value {
+            Some(Value::Entry(entry)) => Some(entry),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn entry_of(&self, kind: Kind, name: &TableName) -> Result<&Entry> {
+        let error =
+            if kind == Kind::Table { ErrorKind::NoSuchTable } else { ErrorKind::NoSuchView };
+        let entry = self.entry().filter(|entry| entry.kind == kind);
+        entry.ok_or_else(|| error.with(format!("{kind:?} does not exist: {name}")))
+    }
+
+    /// Fails if a transaction is about to change the record.
+    pub(crate) fn unblocked(self) -> Result<Self> {
+        match &self.pending {
+            Some(intent) => Err(raced(Some(&intent.transaction))),
+            None => Ok(self),
+        }
+    }
+}
+
+pub(crate) fn location_key(folder: &str) -> String {
+    [LOCATIONS, folder].concat()
+}
+
+/// The stored form; `None` if the record is to be deleted.
+pub(crate) fn encode(value: Option<&Value>, intent: Option<Intent>) -> Option<String> {
+    let stored =
+        (value.is_some() || intent.is_some()).then(|| Stored { value: value.cloned(), intent });
+    let text = serde_json::to_string(&stored?).expect("texts and numbers");
+    assert!(text.len() <= VALUE_BYTES_MAX, "a catalog record has {} bytes", text.len());
+    Some(text)
+}
+
+/// Only the properties of a namespace can make a value too long.
+pub(crate) fn check_size(value: &Value) -> Result<()> {
+    match serde_json::to_string(value).expect("texts and numbers").len() {
+        ..=ONE_VALUE_BYTES_MAX => Ok(()),
+        bytes => Err(invalid(format!(
+            "The properties take {bytes} bytes; {ONE_VALUE_BYTES_MAX} are allowed."
+        ))),
+    }
+}
+
+fn decode(key: &str, record: &CatalogRecord) -> Result<Stored> {
+    serde_json::from_str(&record.value).map_err(|error| {
+        ErrorKind::Internal.with(format!(
+            "The catalog record {key:?} cannot be read: {error}. A later release may have written it; upgrade this node."
+        ))
+    })
+}
+
+impl Warehouse<'_> {
+    pub(crate) fn read<'a>(&'a self, key: &'a str) -> LocalBoxFuture<'a, Result<Read>> {
+        Box::pin(
+            async move { self.resolve(key, self.records.read(&self.bucket, key).await?).await },
+        )
+    }
+
+    pub(crate) async fn read_to_change(&self, key: &str) -> Result<Read> {
+        self.read(key).await?.unblocked()
+    }
+
+    /// The records after a key. A record that cannot be read does not fail the page.
+    pub(crate) fn list<'a>(
+        &'a self,
+        range: (&'a str, Option<&'a str>),
+        limit: u32,
+    ) -> LocalBoxFuture<'a, Result<Page>> {
+        Box::pin(async move {
+            let page = self.records.list(&self.bucket, range, limit).await?;
+            let next = page.records.last().filter(|_| page.has_more).map(|(key, _)| key.clone());
+            let mut reads = Vec::with_capacity(page.records.len());
+            for (key, record) in page.records {
+                reads.push(self.resolve(&key, Some(record)).await);
+            }
+            Ok((reads, next))
+        })
+    }
+
+    async fn resolve(&self, key: &str, mut record: Option<CatalogRecord>) -> Result<Read> {
+        loop {
+            let Some(found) = record else { return Ok(Read::absent(key.to_owned())) };
+            let Stored { value, intent } = decode(key, &found)?;
+            let read = Read { value, etag: Some(found.etag), ..Read::absent(key.to_owned()) };
+            let Some(intent) = intent else { return Ok(read) };
+            match self.is_committed(&intent.transaction).await? {
+                Some((true, _)) => {
+                    return Ok(Read { value: intent.value, is_unresolved: true, ..read });
+                }
+                Some((false, _)) => return Ok(Read { pending: Some(intent), ..read }),
+                // The transaction was aborted, or it has finished since the record was read.
+                None => record = self.records.read(&self.bucket, key).await?,
+            }
+            if record.as_ref() == Some(&found) {
+                return Ok(Read { is_unresolved: true, ..read });
+            }
+        }
+    }
+
+    /// The state of a transaction and the ETag of its record; `None` if it has none.
+    pub(crate) async fn is_committed(&self, transaction: &str) -> Result<Option<(bool, Etag)>> {
+        let Some(record) = self.records.read(&self.bucket, transaction).await? else {
+            return Ok(None);
+        };
+        match decode(transaction, &record)?.value {
+            Some(Value::Transaction { is_committed, .. }) => Ok(Some((is_committed, record.etag))),
+            _ => Err(ErrorKind::Internal
+                .with(format!("The catalog record {transaction} is no transaction."))),
+        }
+    }
+
+    /// Writes a value without an intent. Returns `false` if the record no longer has that ETag.
+    pub(crate) async fn overwrite(
+        &self,
+        key: &str,
+        etag: Etag,
+        value: Option<&Value>,
+    ) -> Result<bool> {
+        match self.records.replace(&self.bucket, key, Some(etag), encode(value, None)).await {
+            Ok(_) => Ok(true),
+            Err(basalt_store::Error::Conflict) => Ok(false),
+            Err(error) => Err(Error::from(error)),
+        }
+    }
+}

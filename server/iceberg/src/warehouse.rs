@@ -1,0 +1,104 @@
+//! The catalog's state on one core, and the context of one operation on one warehouse.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::Random;
+use basalt_iam::policy::Action;
+use basalt_s3::auth::CatalogCaller;
+use basalt_s3::events::Notifier;
+use basalt_s3::limits::timeouts::ConnectionWatchdog;
+use basalt_store::rules::replication::uuid;
+use basalt_store::{Bucket, Store};
+use futures_util::lock::Mutex;
+
+use crate::error::{ErrorKind, Result};
+use crate::files::FileCache;
+use crate::record_store::RecordStore;
+
+pub struct Catalog {
+    pub(crate) store: Store,
+    pub(crate) events: Rc<Notifier>,
+    pub(crate) files: FileCache,
+    records: RefCell<Rc<dyn RecordStore>>,
+    /// This core's commits to a table take turns, since all but one would lose their race. Safety
+    /// does not depend on it.
+    turns: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
+}
+
+pub(crate) struct Warehouse<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) records: Rc<dyn RecordStore>,
+    pub(crate) bucket: Rc<Bucket>,
+    /// Counts a request's memory. Background work has none.
+    pub(crate) watch: Option<&'a ConnectionWatchdog>,
+}
+
+impl Catalog {
+    pub fn new(store: &Store, events: Rc<Notifier>) -> Rc<Self> {
+        Rc::new(Self {
+            store: store.clone(),
+            events,
+            files: FileCache::new(&store.shared_memory()),
+            records: RefCell::new(Rc::new(store.catalog_records())),
+            turns: RefCell::default(),
+        })
+    }
+
+    #[cfg(feature = "testing")]
+    pub fn set_record_store(&self, records: Rc<dyn RecordStore>) {
+        self.records.replace(records);
+    }
+
+    /// Reads the warehouse's bucket from the erasure set of the record `key`.
+    pub(crate) async fn open<'a>(
+        &'a self,
+        name: &str,
+        key: &str,
+        watch: Option<&'a ConnectionWatchdog>,
+    ) -> Result<Warehouse<'a>> {
+        let bucket = self.store.catalog_records().bucket_for(name, key).await?;
+        Ok(Warehouse { catalog: self, records: self.records.borrow().clone(), bucket, watch })
+    }
+}
+
+/// Fails unless the caller may do a table action on a path.
+pub(crate) fn require(caller: &CatalogCaller, action: Action, path: &str) -> Result<()> {
+    match caller.may(action, path) {
+        true => Ok(()),
+        false => Err(ErrorKind::Forbidden.with(format!(
+            "Access denied: {action} is not allowed on arn:aws:s3tables:::bucket/{}/{path}.",
+            caller.warehouse()
+        ))),
+    }
+}
+
+impl Warehouse<'_> {
+    pub(crate) fn store(&self) -> &Store {
+        &self.catalog.store
+    }
+
+    pub(crate) fn runtime(&self) -> &RuntimeHandle {
+        self.store().runtime()
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.bucket.name
+    }
+
+    pub(crate) fn new_uuid(&self) -> String {
+        uuid(self.runtime().random_u128())
+    }
+
+    pub(crate) fn turn_of(&self, key: &str) -> Rc<Mutex<()>> {
+        let (mut turns, name) = (self.catalog.turns.borrow_mut(), [self.name(), key].join("/"));
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        turns.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let turn = Rc::default();
+            turns.insert(name, Rc::downgrade(&turn));
+            turn
+        })
+    }
+}
