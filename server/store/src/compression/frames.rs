@@ -11,6 +11,7 @@ use std::mem::take;
 
 use bytes::{Buf, BufMut, Bytes};
 use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::CParameter;
 
 use super::looks_compressible;
 use crate::error::{Error, Result};
@@ -20,6 +21,8 @@ pub(crate) const FRAME_BYTES: u64 = 64 << 10;
 const HEADER_BYTES: usize = 2;
 const OFFSET_BYTES: u64 = 8;
 const LEVEL: i32 = 1;
+/// One more than the level's own. CSV then decodes a quarter faster, and takes 2 % more space.
+const MATCH_BYTES_MIN: u32 = 7;
 /// Reading a shorter payload whole costs less than reading its index first.
 const INDEXED_BYTES_MIN: u64 = 128 << 10;
 /// What a reader decodes in one step.
@@ -28,10 +31,15 @@ const OUTPUT_BYTES_MAX: u64 = 4 * FRAME_BYTES;
 thread_local! {
     // Frames are independent, so all bodies of a core share zstd's tables, and a buffer for its output.
     static COMPRESSOR: RefCell<(Compressor<'static>, Vec<u8>)> = RefCell::new((
-        Compressor::new(LEVEL).expect("zstd has this level"),
+        new_compressor().expect("zstd has these parameters"),
         Vec::with_capacity(zstd::zstd_safe::compress_bound(FRAME_BYTES as usize)),
     ));
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+fn new_compressor() -> std::io::Result<Compressor<'static>> {
+    let mut compressor = Compressor::new(LEVEL)?;
+    compressor.set_parameter(CParameter::MinMatch(MATCH_BYTES_MIN)).map(|()| compressor)
 }
 
 /// The length of a payload in which no frame has become shorter.
