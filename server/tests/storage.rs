@@ -116,7 +116,7 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     let (is_sound, said) = inspected(&cluster, "d");
     assert!(is_sound && said.contains(&format!("data files   {}", files.len())), "{said}");
     assert!(
-        ["4", "5", "6"].iter().any(|at| said.contains(&format!("format       {at}"))),
+        ["4", "5", "6", "7"].iter().any(|at| said.contains(&format!("format       {at}"))),
         "{said}"
     );
 

@@ -81,15 +81,23 @@ fn bytes_that_are_no_record_are_refused() {
         (93, 1),
         (94, 1),
         (95, 4),
-        (96 + 27, 1),
         (96 + 36, 1),
-        (96 + 39, 128),
         (96 + 24, 7),
         (96 + 25, 0),
     ] {
         let mut bytes = record.bytes().to_vec();
         bytes[at] = wrong;
         assert!(Record::decode(bytes.into()).is_err(), "byte {at} set to {wrong}");
+    }
+}
+
+#[test]
+fn the_original_length_of_a_payload_has_40_bits() {
+    for (at, value, length) in [(27, 1, 1 << 32), (39, 128, 1 << 31)] {
+        let mut bytes = Record::encode(&sample()).bytes().to_vec();
+        bytes[96 + at] = value;
+        let record = Record::decode(bytes.into()).expect("a compressed payload");
+        assert_eq!(record.fields().payloads[0].original_bytes, length);
     }
 }
 

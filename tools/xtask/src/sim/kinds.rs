@@ -90,6 +90,7 @@ mod tests {
         let others = tests.filter(|test| KINDS.iter().all(|kind| kind.test != *test));
         let with_fixed_seeds = [
             "seeds_that_were_found_stay_good",
+            "mistakes_in_the_catalog_are_noticed",
             "a_change_that_does_not_bind_yet_is_noticed",
             "stale_caches_and_a_special_first_set_are_noticed",
         ];
