@@ -166,14 +166,18 @@ impl Setup {
     }
 
     /// Waits for these statuses of the SSE-S3 object and the tenant's. The plain one never fails.
+    /// Returns the tenant's response, because a further request may reach a core that still caches the key.
     #[track_caller]
-    fn await_statuses(&self, expected: [u16; 2]) {
+    fn await_statuses(&self, expected: [u16; 2]) -> String {
+        let mut response = String::new();
         self.cluster.wait_until(&format!("statuses {expected:?}"), || {
             assert_eq!(self.get("plain").body, BODY);
             let answers = ["s3", "tenant"].map(|key| self.get(key));
             assert!(answers.iter().all(|answer| answer.status != 200 || answer.body == BODY));
+            response = text(&answers[1].body).into();
             answers.map(|answer| answer.status) == expected
         });
+        response
     }
 }
 
@@ -184,8 +188,8 @@ fn only_encrypted_objects_wait_for_a_vault_that_is_sealed_hung_or_stopped() {
     setup.fill();
 
     setup.post("sys/seal", json!({}));
-    setup.await_statuses([503, 503]);
-    assert!(text(&setup.get("tenant").body).contains("sealed"));
+    let response = setup.await_statuses([503, 503]);
+    assert!(response.contains("sealed"), "{response}");
     setup.unseal();
     setup.await_statuses([200, 200]);
 
@@ -245,8 +249,8 @@ fn keys_move_from_the_master_key_and_are_rotated_and_deleted() {
     assert_eq!(again.status, 409);
 
     setup.request("DELETE", "transit/keys/tenant", &json!({})).unwrap();
-    setup.await_statuses([200, 400]);
-    assert!(text(&setup.get("tenant").body).contains("KMS.NotFoundException"));
+    let response = setup.await_statuses([200, 400]);
+    assert!(response.contains("KMS.NotFoundException"), "{response}");
 }
 
 /// `vault.tar.gz` has the drives of the first server with format 7, and its Vault. Never regenerate it.
