@@ -243,11 +243,11 @@ impl Warehouse<'_> {
     }
 
     async fn read_export<T: for<'a> Deserialize<'a>>(&self, key: &str) -> Result<T> {
-        let text = self
+        let file = self
             .read_file(key)
             .await?
             .ok_or_else(|| invalid("The object was deleted meanwhile."))?;
-        parse(&text, "The object")
+        parse(&file.text, "The object")
     }
 
     async fn import_table(&self, caller: &CatalogCaller, table: ExportedTable) -> Result<()> {

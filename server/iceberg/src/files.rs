@@ -1,16 +1,12 @@
-//! Reads, writes and deletes the catalog's objects, and caches metadata files on each core.
+//! Reads, writes and deletes the catalog's objects.
 //!
 //! They are ordinary objects, with the bucket's versioning, encryption, quota, replication and events.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io::Read;
-use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::seam::Clock;
 use basalt_notify::events::{Kind as EventKind, Version};
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
 use basalt_store::{
     Body, BytesSource, Condition, Deletion, Error as StoreError, List, ListFrom, Listed,
     ListedObject, ObjectInfo, Put, Span, StorageClass, VersionName,
@@ -20,6 +16,7 @@ use flate2::read::GzDecoder;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::error::{ErrorKind, Result, invalid};
+use crate::file_cache::Encryption;
 use crate::location::key_of;
 use crate::metadata::METADATA_BYTES_MAX;
 use crate::records::Entry;
@@ -27,49 +24,13 @@ use crate::warehouse::Warehouse;
 
 /// A commit holds the old file, its parsed form, the new file and the response.
 const COPIES_IN_MEMORY: u64 = 4;
-/// The cache is emptied this often, so that a deleted file or a disabled encryption key is noticed.
-const CACHE_LIFETIME: Duration = Duration::from_secs(10);
-const CACHE_ENTRY_BYTES: usize = 200;
 const PAGE_OBJECTS: u32 = 1000;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The latest metadata of each entry, by the entry's ID.
-pub(crate) struct FileCache(RefCell<CachedFiles>);
-
-struct CachedFiles {
-    files: BTreeMap<String, (u64, Bytes)>,
-    since: Moment,
-    memory: Charge,
-}
-
-impl FileCache {
-    pub(crate) fn new(pool: &SharedMemory) -> Self {
-        let memory = pool.for_purpose(Purpose::ManifestCaches).charge(0);
-        Self(RefCell::new(CachedFiles { files: BTreeMap::new(), since: Moment::default(), memory }))
-    }
-
-    fn get(&self, entry: &Entry, now: Moment) -> Option<Bytes> {
-        let mut cache = self.0.borrow_mut();
-        if now.since(cache.since) >= CACHE_LIFETIME {
-            cache.files.clear();
-            cache.memory.resize(0);
-            cache.since = now;
-        }
-        let cached = cache.files.get(&entry.id).filter(|(checksum, _)| *checksum == entry.checksum);
-        cached.map(|(_, text)| text.clone())
-    }
-
-    pub(crate) fn insert(&self, entry: &Entry, text: &Bytes) {
-        let size = |text: &Bytes| (CACHE_ENTRY_BYTES + text.len()) as u64;
-        let mut cache = self.0.borrow_mut();
-        let freed = cache.files.remove(&entry.id).map_or(0, |(_, former)| size(&former));
-        let kept = cache.memory.bytes() - freed;
-        cache.memory.resize(kept);
-        if cache.memory.try_grow(size(text)) {
-            cache.files.insert(entry.id.clone(), (entry.checksum, text.clone()));
-        }
-    }
+pub(crate) struct File {
+    pub(crate) text: Bytes,
+    encryption: Encryption,
 }
 
 impl Warehouse<'_> {
@@ -80,22 +41,22 @@ impl Warehouse<'_> {
             return Ok(text);
         }
         let location = &entry.metadata_location;
-        let text = self.read_file(key_of(self.name(), location)?).await?;
-        let Some(text) = text.filter(|text| crc64(text) == entry.checksum) else {
+        let file = self.read_file(key_of(self.name(), location)?).await?;
+        let Some(file) = file.filter(|file| crc64(&file.text) == entry.checksum) else {
             // Not 404: a client would conclude that the table is gone, and might create it again.
             return Err(ErrorKind::Internal.with(format!(
                 "The metadata file {location} was deleted or overwritten. Restore it, or register an earlier one with `overwrite`."
             )));
         };
-        self.catalog.files.insert(entry, &text);
-        Ok(text)
+        self.catalog.files.insert(entry, &file.text, file.encryption, self.runtime().now());
+        Ok(file.text)
     }
 
     /// The content of a JSON file, which may be compressed with gzip; `None` if it does not exist.
     pub(crate) fn read_file<'a>(
         &'a self,
         key: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Option<Bytes>>> {
+    ) -> LocalBoxFuture<'a, Result<Option<File>>> {
         Box::pin(async move {
             let too_large = || {
                 invalid(format!(
@@ -131,7 +92,8 @@ impl Warehouse<'_> {
                 }
             }
             let start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
-            Ok(Some(Bytes::from(text).slice(start..)))
+            let encryption = info.envelope.map_or(Encryption::None, |_| Encryption::Possible);
+            Ok(Some(File { text: Bytes::from(text).slice(start..), encryption }))
         })
     }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, OptionFuture, join_all};
 
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
+use crate::file_cache::Encryption;
 use crate::location::{default_location, folder_of, is_inside, key_of};
 use crate::metadata::{self, Base, CommitRequest, Context, CreateRequest, Metadata};
 use crate::names::TableName;
@@ -119,7 +120,7 @@ impl Warehouse<'_> {
             let missing =
                 || invalid(format!("The metadata file {metadata_location} does not exist."));
             let metadata =
-                metadata::inspect(kind, self.read_file(key).await?.ok_or_else(missing)?)?;
+                metadata::inspect(kind, self.read_file(key).await?.ok_or_else(missing)?.text)?;
             let (mut plan, subject) = (Plan::default(), Subject { caller, kind, name, before });
             let file = metadata_location.to_owned();
             plan.registered = Some(key.to_owned());
@@ -383,7 +384,9 @@ impl Warehouse<'_> {
             tracing::debug!(warehouse = self.name(), %error, "an unused metadata file remains");
         }
         outcome?;
-        plan.results.iter().for_each(|it| self.catalog.files.insert(&it.entry, &it.text));
+        for Loaded { entry, text, .. } in &plan.results {
+            self.catalog.files.insert(entry, text, Encryption::Possible, self.runtime().now());
+        }
         Ok(plan.results)
     }
 }

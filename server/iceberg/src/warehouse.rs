@@ -15,7 +15,7 @@ use basalt_store::{Bucket, Store};
 use futures_util::lock::Mutex;
 
 use crate::error::{ErrorKind, Result};
-use crate::files::FileCache;
+use crate::file_cache::FileCache;
 use crate::record_store::RecordStore;
 
 pub struct Catalog {
