@@ -12,13 +12,13 @@ mod conversion;
 mod crowd;
 mod deployment;
 mod healing;
-mod history;
 mod identities;
 mod keys;
 mod load;
 mod memory;
 mod messages;
 mod overwrites;
+mod page;
 mod patterns;
 mod profile;
 mod program;
@@ -53,9 +53,8 @@ pub(crate) struct Options {
     /// Use fewer keys and shorter rounds, as a smoke test
     #[arg(long)]
     short: bool,
-    /// Append the figures to benches/history.ndjson; with --beside also write the chart and
-    /// tables of docs/reference/performance.md and README.md
-    #[arg(long, conflicts_with_all = ["short", "server", "drives", "work"])]
+    /// Write the chart and tables into docs/reference/performance.md
+    #[arg(long, requires = "beside", conflicts_with_all = ["short", "server", "drives", "work"])]
     record: bool,
     /// 4 directories (2+2) or 16 (12+4) [default: 16; with --memory and --rebuild: both]
     #[arg(long, value_name = "4|16")]
@@ -66,8 +65,7 @@ pub(crate) struct Options {
     /// Number of rounds [default: 3; with --start: 9]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Number of connections, except for listing and single-stream workloads; the history uses the
-    /// default
+    /// Number of connections, except for listing and single-stream workloads
     #[arg(long, default_value_t = work::CONNECTIONS, conflicts_with = "record")]
     connections: usize,
     /// Length of each measurement [default: 8, short: 2, by size or scenario: 6, short: 1.5]

@@ -60,7 +60,6 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// The history names its metrics after the titles, so a title must keep its meaning.
     pub(super) fn case(self, connections: usize) -> Case {
         use Verb::{Get, GetRange, Head, List, Put, PutSigned};
         let large = Case::new(Get, LARGE_BYTES, 48, connections);

@@ -1,4 +1,4 @@
-//! Turns the measurements of a comparison into its tables, chart and history.
+//! Turns the measurements of a comparison into its tables and chart.
 //!
 //! Figures are medians over the rounds. A ratio divides the first server's median by another's.
 
@@ -6,11 +6,10 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
-use serde_json::{Value, json};
 
 use super::chart::{self, Panel};
 use crate::bench::MIB;
-use crate::bench::history::{PERFORMANCE, Page, README, Run, SCENARIOS, SIZES};
+use crate::bench::page::{PERFORMANCE, Page, Run, SCENARIOS, SIZES};
 use crate::bench::table::{Table, median};
 use crate::bench::work::{Case, Setup, Work};
 use crate::command;
@@ -40,9 +39,8 @@ pub(super) struct Results {
     cells: Vec<Turn>,
 }
 
-pub(super) fn pages() -> Result<[Page; 3]> {
-    let scenarios = Page::open(PERFORMANCE, SCENARIOS)?;
-    Ok([Page::open(README, SIZES)?, Page::open(PERFORMANCE, SIZES)?, scenarios])
+pub(super) fn pages() -> Result<[Page; 2]> {
+    Ok([Page::open(PERFORMANCE, SIZES)?, Page::open(PERFORMANCE, SCENARIOS)?])
 }
 
 impl Results {
@@ -133,14 +131,10 @@ impl Results {
         Ok(())
     }
 
-    /// Appends to the history. A run with several servers also replaces the published tables.
+    /// Replaces the published tables.
     pub(super) fn record(&self, schedule: &str, versions: &[String]) -> Result<()> {
         let run = Run::now()?;
-        run.append(self.cells.iter().flat_map(|cell| [CPU, RATE].map(|at| self.line(cell, at))))?;
-        if self.names.len() == 1 {
-            return Ok(());
-        }
-        let ([readme, sizes, scenarios], tables) = (pages()?, self.tables());
+        let ([sizes, scenarios], tables) = (pages()?, self.tables());
         if !self.is_by_size {
             let method = format!("{run}.\nA non-root user; 16 directories, 12+4; {schedule}.");
             return scenarios.write(&format!("{}\n{method}\n", tables.trim_start()));
@@ -150,7 +144,6 @@ impl Results {
         let (count, caveats) = (self.connections, self.caveats());
         let method =
             format!("{run}.\nA non-root user on {count} connections; {schedule}.\n{caveats}");
-        readme.write(&format!("{image}({CHART_FOLDER}/{CHART})\n{}\n{method}", self.table(CPU)))?;
         sizes.write(&format!("{image}({CHART})\n{tables}\n{method}\n- {}\n", versions.join("\n- ")))
     }
 
@@ -163,26 +156,6 @@ impl Results {
             _ => "",
         });
         caveats.collect()
-    }
-
-    /// The history's entry for one figure.
-    fn line(&self, &Turn { case, server, figures, .. }: &Turn, at: usize) -> Value {
-        let mut line = match case.scenario {
-            Some(_) => json!({"drives": 16}),
-            None => json!({
-                "drives": null, "method": case.method(), "bytes": case.bytes,
-                "connections": case.connections, "just_written": case.is_just_written,
-            }),
-        };
-        line["metric"] = format!("{} {}", case.scenario.unwrap_or("request"), FIGURES[at]).into();
-        line["unit"] = case.units()[at].into();
-        // No measurement is repeatable to more than three decimals.
-        line["value"] = ((figures[at] * 1e3).round() / 1e3).into();
-        line["root"] = false.into();
-        if server != 0 {
-            line["server"] = self.names[server].as_str().into();
-        }
-        line
     }
 }
 

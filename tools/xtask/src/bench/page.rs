@@ -1,26 +1,19 @@
-//! The history of recorded figures, and the pages that show them.
+//! Writes generated tables into the performance page, with the build and machine that they are from.
 //!
-//! `benches/history.ndjson` holds one line per metric and run; lines are only ever appended. Those
-//! of another program name it as `server`, and those of an ordinary user have `root: false`. The
-//! tables of a page are between two markers; the text around them is not generated.
+//! The tables are between two markers; the text around them is not generated.
 
-use std::fmt::{self, Write as _};
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 use time::OffsetDateTime;
 
 use crate::command::{self, repository};
 use crate::proc;
 
-const HISTORY: &str = "benches/history.ndjson";
 pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
-pub(super) const README: &str = "README.md";
 pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
 pub(super) const SCENARIOS: &str =
     "<!-- tables: written by `cargo xtask bench --record --scenarios` -->";
@@ -50,20 +43,6 @@ impl Run {
         let (year, month, day) = (now.year(), u8::from(now.month()), now.day());
         let date = format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}Z", now.hour(), now.minute());
         Ok(Self { commit, date, machine: proc::machine() })
-    }
-
-    /// Appends JSON objects to the history, with the fields that identify this run.
-    pub(super) fn append(&self, entries: impl Iterator<Item = Value>) -> Result<()> {
-        let mut lines = String::new();
-        for mut line in entries {
-            line["commit"] = self.commit.as_str().into();
-            line["date"] = self.date.as_str().into();
-            line["machine"] = self.machine.as_str().into();
-            writeln!(lines, "{line}")?;
-        }
-        let path = repository().join(HISTORY);
-        let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
-        file.write_all(lines.as_bytes()).with_context(|| format!("appending to {}", path.display()))
     }
 }
 
