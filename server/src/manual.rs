@@ -19,7 +19,7 @@ use crate::cli::{self, Cli};
 const FLAGS: &str = "\
 # Settings
 
-<!-- Made by `basalt manual settings > docs/reference/settings.md`; a test compares the two. -->
+<!-- Made by `basalt manual settings`; a test compares the two. -->
 
 A flag overrides its variable, and a variable overrides a value stored by `mc admin config set`. Drives are the exception: the
 environment overrides the command line. The [file of `--config`](../operating/pools.md#list-pools-in-a-file) overrides both.
@@ -63,6 +63,15 @@ const STORED: &str = "
 ## Runtime settings
 
 `mc admin config set ALIAS SUBSYSTEM KEY=VALUE` stores these settings for all nodes ([Administration](../operating/administration.md#settings)).
+Message brokers and databases have [their own page](broker-settings.md).
+";
+
+const BROKERS: &str = "\
+# Broker settings
+
+<!-- Made by `basalt manual settings`; a test compares the two. -->
+
+These [runtime settings](settings.md#runtime-settings) configure [message brokers and databases](../operating/brokers.md).
 ";
 
 pub fn print_completion(shell: Shell) {
@@ -96,6 +105,7 @@ fn print(text: &[u8]) {
     let _ = io::stdout().lock().write_all(text);
 }
 
+/// Two pages of the manual, one after the other.
 fn settings() -> String {
     let server = cli::server_command();
     let shown =
@@ -108,7 +118,9 @@ fn settings() -> String {
     page += &sentence(about, WITH_FILE.into_iter().map(str::to_owned));
     page += &unsupported();
     page += STORED;
-    page.extend(subsystems().iter().map(section));
+    page.extend(subsystems().iter().filter(|one| !one.is_broker()).map(section));
+    page += BROKERS;
+    page.extend(subsystems().iter().filter(|one| one.is_broker()).map(section));
     page
 }
 

@@ -30,8 +30,13 @@ fn help_is_as_reviewed() {
 fn the_reference_of_settings_is_current() {
     let cluster = Cluster::new(BASALT, 1);
     let made = text(&cluster.run(&["manual", "settings"], &[]).stdout);
-    let is_current = made == include_str!("../../docs/reference/settings.md");
-    assert!(is_current, "after a review: basalt manual settings > docs/reference/settings.md");
+    let pages = concat!(
+        include_str!("../../docs/reference/settings.md"),
+        include_str!("../../docs/reference/broker-settings.md")
+    );
+    let split =
+        r#"awk '/^# Broker/ { p = "broker-" } { print > ("docs/reference/" p "settings.md") }'"#;
+    assert!(made == pages, "after a review: basalt manual settings | {split}");
 }
 
 #[test]
