@@ -1,15 +1,15 @@
 //! The budget for hedged requests, which are sent because a reply is late. Hedging worsens an
 //! overload, so it is limited to a small share of all requests.
 
-/// One request in so many may be an extra one.
+/// One hedged request is allowed for this many required ones.
 const SHARE: usize = 20;
-/// Extra requests that may come at once, when there were none for a while.
+/// The most hedged requests that the budget can save up.
 const BURST: usize = 200;
 
-/// The budget of one core. It begins with the burst.
+/// The budget of one core, a token bucket that starts full.
 #[derive(Clone, Copy, Debug)]
 pub struct HedgeBudget {
-    /// Extra requests that are left, in parts of `1 / SHARE`.
+    /// The remaining hedged requests, in units of `1 / SHARE`.
     left: usize,
 }
 

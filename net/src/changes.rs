@@ -1,5 +1,5 @@
-//! Tells a node's cores whether anything in the cluster has changed, so that they need not poll an
-//! idle cluster.
+//! Tracks whether anything in the cluster has changed, so that a node's cores need not poll an idle
+//! cluster.
 //!
 //! Each node sends every other node a *beacon* every [`BEACON_INTERVAL`]. It says whether the
 //! node's drives or connections have changed since the previous one. The first change after an
@@ -31,7 +31,7 @@ pub struct Changes {
 struct Shared {
     /// This node has a change that it has not announced.
     is_pending: AtomicBool,
-    /// The [`Moment`] until which announced changes may go on without a further announcement.
+    /// The [`Moment`] until which announced changes may continue without a further announcement.
     changing_until: AtomicU64,
     /// By node, including this one: the [`Moment`] at which its next beacon is overdue.
     overdue_at: Box<[AtomicU64]>,
@@ -47,7 +47,7 @@ impl Changes {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Has the next beacon announce a change of this node.
+    /// Makes the next beacon announce a change on this node.
     #[inline]
     pub fn note_change(&self) {
         // Under load the flag is nearly always set, and the cores only read its cache line.
@@ -114,7 +114,8 @@ impl BeaconSchedule {
     }
 }
 
-/// Sleeps until the clock's next multiple of 100 ms. All tasks that do so share one wake-up of their core.
+/// Sleeps until the clock's next multiple of 100 ms. All tasks that do so share one wake-up of
+/// their core.
 pub async fn next_tick(clock: &impl Clock) {
     let period = CLIENT_CHECK_INTERVAL.as_nanos() as u64;
     clock.sleep(Duration::from_nanos(period - clock.now().0 % period)).await;

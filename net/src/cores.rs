@@ -1,9 +1,9 @@
 //! The production mailbox, which routes drive requests to other cores and nodes.
 //!
-//! A core sends each other core one envelope per turn of its runnable tasks, with all its requests
-//! and replies for that core. Replies return as they complete, so a slow drive delays no other.
-//! Requests for this core's drives stay on the core. A request that has to wait may be overtaken by
-//! a later one.
+//! A core sends each other core one envelope per turn (one pass over its runnable tasks), with all
+//! its requests and replies for that core. Replies return as they complete, so a slow drive delays
+//! no other. Requests for this core's drives stay on the core. A request that has to wait may be
+//! overtaken by a later one.
 //!
 //! Every queue is bounded. On a full queue, a request fails as unavailable and a reply waits.
 
@@ -36,7 +36,7 @@ thread_local! {
     static MESSAGES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How many envelopes for or from drives this core got from other cores.
+/// The number of envelopes with drive requests or replies that this core has received.
 pub fn messages_received() -> u64 {
     MESSAGES.get()
 }
@@ -78,7 +78,7 @@ type Unfinished = Vec<(DriveIndex, LocalBoxFuture<'static, Reply>, ReplyTo)>;
 /// Serves the requests to a drive that this core owns. It may do so within the call.
 pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request, &ReplyTo) -> DriveResponse>;
 
-/// Sends requests for the drives that another node has of a set.
+/// Sends requests to another node's drives of one set.
 pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, ReplySender)>;
 
 /// The core or node that serves a drive.
@@ -92,7 +92,8 @@ pub enum Owner {
 /// The owner of each drive: by set, then by position. Fixed when the node starts.
 pub type Owners = Vec<Vec<Owner>>;
 
-/// The cores among the `owners` of a set, by their first drives. Several of them make the set a divided one.
+/// The cores among the `owners` of a set, in the order of their first drives. A set with more than
+/// one is *divided*.
 pub fn cores_among(owners: &[Owner]) -> Vec<CoreId> {
     let core = |owner: &Owner| match owner {
         Owner::Core(core) => Some(*core),
@@ -111,9 +112,9 @@ pub struct CoreMailbox {
 struct Shared {
     runtime: CoreRuntime,
     core: CoreId,
-    /// A drive of another node may move to a third one.
+    /// Mutable because a remote drive may move to another remote node.
     owners: Vec<Vec<Cell<Owner>>>,
-    /// By set.
+    /// For each set, whether its local drives belong to several cores.
     is_divided: Vec<bool>,
     queueing_delay: Rc<QueueingDelay>,
     outbox: Outbox<Envelope>,
@@ -123,7 +124,7 @@ struct Shared {
     /// Whether the open envelopes will be posted without a further call.
     will_post: Cell<bool>,
     batches: RefCell<PendingBatches>,
-    /// Requests to drives, wherever they are.
+    /// The number of requests sent to local and remote drives.
     asked: Cell<u64>,
 }
 
@@ -155,12 +156,12 @@ impl CoreMailbox {
         Self { shared: Rc::new(shared) }
     }
 
-    /// How many requests this core has sent to drives; those of other nodes are theirs.
+    /// How many requests this core has sent to drives, excluding those that it serves for peers.
     pub fn asked(&self) -> u64 {
         self.shared.asked.get()
     }
 
-    /// For another node: as [`Mailbox::send`], to drives of this node alone.
+    /// Like [`Mailbox::send`], for a peer's requests. It refuses those for drives on other nodes.
     pub fn send_to_own(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let owners = self.shared.owners.get(usize::from(set.0)).map_or(&[][..], |owners| owners);
         let is_own = |drive: &DriveIndex| {
@@ -185,7 +186,7 @@ impl CoreMailbox {
         self.shared.asked.set(self.shared.asked.get() + requests.len() as u64);
     }
 
-    /// Takes what another core sent here.
+    /// Handles an envelope from another core.
     pub fn receive(&self, Envelope { from, opened, mut messages }: Envelope) {
         MESSAGES.set(MESSAGES.get() + 1);
         let now = self.shared.runtime.now();
@@ -231,7 +232,7 @@ impl CoreMailbox {
         }
     }
 
-    /// Runs requests to their end in one task, even if their callers have stopped waiting.
+    /// Runs requests to completion in one task, even if their callers have stopped waiting.
     fn finish(&self, unfinished: Unfinished) {
         let Some((.., ReplyTo(to))) = unfinished.first() else { return };
         let is_for_other_core = matches!(to, Destination::OtherCore { .. });
@@ -248,7 +249,7 @@ impl CoreMailbox {
         }));
     }
 
-    /// Gives each request to the owner of its drive.
+    /// Dispatches each request to the owner of its drive.
     fn hand_out(
         &self,
         set: SetIndex,
@@ -281,7 +282,8 @@ impl CoreMailbox {
         self.finish(unfinished);
     }
 
-    /// Adds a message to the envelope for core `to`, which is posted after the tasks that are runnable now.
+    /// Adds a message to the envelope for core `to`, which is posted after the tasks that are
+    /// runnable now.
     fn enclose(&self, to: CoreId, message: Message) {
         let full = self.shared.envelopes.borrow_mut().add(to, message, &self.shared.runtime);
         if let Some(envelope) = full {

@@ -1,5 +1,5 @@
-//! The decisions of consensus across erasure sets, which holds the cluster records: buckets, their
-//! settings, users and keys (`docs/internals/cluster-records.md`).
+//! The pure logic of consensus across erasure sets, which stores the cluster records: buckets,
+//! their settings, users and keys (`docs/internals/cluster-records.md`).
 //!
 //! Each set keeps one copy of a record, and can compare-and-swap it. The sets thus act as the
 //! acceptors of a CASPaxos register with flexible quorums. A ballot needs promises from a write
@@ -11,8 +11,8 @@ const TOLERATED_MAX: usize = 2;
 /// How many changes a [`History`] remembers.
 pub const HISTORY_MAX: usize = 16;
 
-/// The sets that hold the records: the first `target` ones. While the members change, `source` is
-/// their previous number, and a quorum must be one of both groups. Later memberships sort higher.
+/// The sets that hold the records: the first `target` ones. During a membership change, `source` is
+/// their previous number, and a quorum is needed in both groups. Later memberships sort higher.
 ///
 /// The caller numbers the sets without gaps, and those of a pool that is being removed last.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -101,7 +101,7 @@ pub struct Ballot {
     pub proposer: u64,
 }
 
-/// The latest changes of a record. An interrupted writer finds out here whether its change applied.
+/// The latest changes of a record. An interrupted writer checks here whether its change applied.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct History {
     /// The number of changes so far.
@@ -179,9 +179,9 @@ impl<'a> Copies<'a> {
     /// A value that is no older than any acknowledged one, for when too few sets are online to
     /// finish an interrupted change.
     ///
-    /// A growth copies all records twice. `is_copied_once` says whether the first pass had ended after
-    /// these copies were read. A value that only the previous members have is then a late write, which
-    /// the second pass may miss.
+    /// A growth copies all records twice. `is_copied_once` says whether the first pass had ended
+    /// after these copies were read. A value that only the previous members have is then a late
+    /// write, which the second pass may miss.
     pub fn acknowledged(&self, is_copied_once: bool) -> Option<&'a CopyState> {
         let source = Members::stable(self.members.source);
         let qualifies = |copy: &&CopyState| {
@@ -213,7 +213,8 @@ impl<'a> Copies<'a> {
         self.states.iter().map(|(_, state)| state.promised).max().unwrap_or_default()
     }
 
-    /// The highest ballot, if some set awaits its value and no write quorum has accepted it.
+    /// The highest ballot, if some set has promised it but still lacks its value, and no write
+    /// quorum has accepted it.
     pub fn unfinished_ballot(&self) -> Option<Ballot> {
         let highest = self.highest_promise();
         let is_awaited =
@@ -233,7 +234,8 @@ impl<'a> Copies<'a> {
         }
     }
 
-    /// The quorums of an earlier group need not intersect those of this one.
+    /// Whether the value was accepted under this membership's target group. The quorums of an
+    /// earlier group need not intersect those of this one.
     fn is_of_members(&self, state: &CopyState) -> bool {
         state.accepted == Ballot::default()
             || state.accepted.members.group() == self.members.group()
@@ -251,7 +253,7 @@ impl<'a> Copies<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Expected {
     Anything,
-    /// This [`History::value_id`].
+    /// The record must have this [`History::value_id`].
     Value(Option<u64>),
 }
 
@@ -300,8 +302,8 @@ impl Change {
         self.fate != Fate::NotApplied
     }
 
-    /// Decides the fate of an interrupted proposal from a later chosen value, before the history
-    /// forgets it. Every future value descends from that one.
+    /// Resolves an interrupted proposal from a later chosen value, before the history forgets it.
+    /// Every future value descends from that one.
     pub fn observe(&mut self, copies: &Copies<'_>) {
         let (Fate::Proposed { ballot, .. }, Some(chosen)) = (self.fate, copies.current()) else {
             return;
@@ -337,8 +339,8 @@ impl Change {
         (is_final && !matches!(self.fate, Fate::Proposed { .. })).then_some(verdict)
     }
 
-    /// The change has created the record on a sole member. Later changes there leave no history,
-    /// so a history without this change proves nothing.
+    /// Notes that the change created the record on a sole member. Later changes there leave no
+    /// history, so a history without this change proves nothing.
     pub fn note_created_plain(&mut self) {
         self.fate = Fate::Proposed { position: 0, ballot: Ballot::default() };
     }

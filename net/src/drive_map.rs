@@ -7,7 +7,7 @@ use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX};
 #[derive(Clone, Debug)]
 pub struct DriveMap<T> {
     drives: DriveSet,
-    /// By drive: the index of its value.
+    /// For each drive, the index of its value.
     places: [u8; SET_DRIVES_MAX],
     values: Vec<T>,
 }

@@ -13,21 +13,23 @@ use basalt_engine::units::DriveIndex;
 /// What the driver of a machine does next.
 #[derive(Debug)]
 pub enum Step<T> {
-    /// Send these; what an earlier sending still yields no longer matters. Then wait.
+    /// Send these requests and wait. Replies to earlier requests are dropped.
     Send(Vec<(DriveIndex, Request)>),
-    /// As `Send`, to some drives of several that would do: what does not come soon is late, and others
-    /// are asked as well.
+    /// Like `Send`, but to a subset of the suitable drives. Use a short deadline, after which the
+    /// machine asks the others too.
     SendSome(Vec<(DriveIndex, Request)>),
-    /// Send these too; what an earlier sending still yields matters as before. Then wait.
+    /// Send these requests and wait. Replies to earlier requests are still delivered.
     SendMore(Vec<(DriveIndex, Request)>),
-    /// Somebody else's staged record may have been chosen: find out whether k of the shards of each of
-    /// its payloads are within reach, and say so by [`Exchange::on_payload`].
+    /// Another writer's staged record may have been chosen. Check whether k shards of each of its
+    /// payloads are reachable, and report that with [`Exchange::on_payload`].
     CheckPayload(Record),
-    /// A higher ballot was met: pause for a random while, then call [`Exchange::retry`].
+    /// A drive has promised a higher ballot. Back off for a random time, then call
+    /// [`Exchange::retry`].
     Pause,
     /// Wait for the next reply, or for the deadline.
     Wait,
-    /// As `Wait`, but enough is known to go on: what does not come soon is late.
+    /// Like `Wait`, but with a short deadline, because the machine already knows enough to
+    /// continue.
     Linger,
     Done(T),
 }
@@ -37,7 +39,7 @@ pub trait Exchange {
 
     fn start(&mut self) -> Step<Self::Outcome>;
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step<Self::Outcome>;
-    /// No reply came for a while, or no more will.
+    /// The deadline has passed, or no more replies can arrive.
     fn on_deadline(&mut self) -> Step<Self::Outcome>;
     fn on_payload(&mut self, within_reach: bool) -> Step<Self::Outcome>;
     fn retry(&mut self) -> Step<Self::Outcome>;
@@ -47,12 +49,13 @@ pub trait Exchange {
 /// by a permutation of drives. The parts must cover everything that later steps depend on, so
 /// implementations name every field.
 pub trait Parts {
-    /// Hashes what concerns `drive`; without one, what concerns none.
+    /// Hashes the state that belongs to `drive` or, for `None`, the state that belongs to no drive.
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher);
 }
 
 impl<T> Step<T> {
-    /// The same step of a machine that contains this one; `done` goes on where this one ended.
+    /// Converts this into a step of an enclosing machine, which continues with `done` if this one
+    /// ended.
     pub fn or_else<U>(self, done: impl FnOnce(T) -> Step<U>) -> Step<U> {
         match self {
             Self::Send(requests) => Step::Send(requests),

@@ -17,26 +17,27 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX};
 use smallvec::SmallVec;
 
-/// An answer is late that takes so many times as long as those of peers, longer than their longest of late, and at
-/// least `LATE_MIN`. One that takes half of that is like theirs.
+/// A reply is late if it takes this many times as long as those of the other drives, longer than
+/// their recent maximum, and at least `LATE_MIN`. A reply within half of that limit is normal.
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(1);
-/// With an answer, one part in so many of the longest is forgotten; so often at most. It is remembered for ten seconds then.
+/// A reply decays the recent maximum by `1 / REMEMBERED`, at most once per `FORGETTING`. That gives
+/// a time constant of ten seconds.
 const REMEMBERED: u32 = 256;
 const FORGETTING: Duration = Duration::from_millis(40);
 const STRIKES: u8 = 3;
-/// Reads that a drive which lags is given at a time: it may be only one of them that is stuck.
+/// Concurrent probe reads for a lagging drive. More than one, because a single read may be stuck.
 const TRIED_AT_ONCE: u32 = 2;
-/// A drive that owes as many is tried again after this: they may have been lost.
+/// A drive with that many outstanding reads is probed again after this long: they may be lost.
 const TRY_AGAIN: Duration = Duration::from_secs(16);
 
 /// An erasure set's latency and back-off state, from earlier requests and from work other than
 /// reads.
 #[derive(Clone, Copy, Debug)]
 pub struct LatencyBaseline {
-    /// What such a read takes.
+    /// The usual latency of this kind of read.
     pub usual: Duration,
-    /// For these, one strike is enough.
+    /// Backed-off drives, which lag after a single strike.
     pub backed_off: DriveSet,
 }
 
@@ -48,12 +49,12 @@ pub struct Lag {
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Reads {
-    /// Those that are not answered.
+    /// The number of unanswered reads.
     outstanding: u32,
     asked: Moment,
-    /// Since when it owes answers and gives none.
+    /// Since when the drive has had outstanding reads without replying.
     silent_since: Moment,
-    /// What the last answer took, and the longest of late.
+    /// The latency of the last reply. `longest` is the recent maximum.
     took: Duration,
     longest: Duration,
     forgot: Moment,
@@ -104,14 +105,14 @@ impl Lag {
         }
     }
 
-    /// In the place of an answer: the drive cannot be used now.
+    /// Records that a read failed because the drive is unusable.
     pub fn failed(&mut self, drive: DriveIndex) {
         let reads = self.of(drive);
         reads.outstanding -= 1;
         reads.has_failed = true;
     }
 
-    /// These drives were waited for in vain from `since` on.
+    /// Gives a strike to these drives if the wait for them, from `since` on, has reached the limit.
     pub fn waited(
         &mut self,
         drives: DriveSet,
@@ -154,7 +155,7 @@ impl Lag {
         self.those(|reads| reads.has_failed)
     }
 
-    /// The drives that are given a read now, whether or not they lag.
+    /// The drives that may get a read now even if they lag.
     pub fn to_try(&self, now: Moment) -> DriveSet {
         self.those(|reads| reads.outstanding < TRIED_AT_ONCE || now.since(reads.asked) >= TRY_AGAIN)
     }
@@ -181,7 +182,7 @@ mod tests {
         Moment(0).plus(Duration::from_millis(millis))
     }
 
-    /// Four drives are asked at `sent`, and take so many milliseconds.
+    /// Simulates reads from four drives that start at `sent` and take the given milliseconds.
     fn read(lag: &mut Lag, sent: u64, takes: [u64; 4]) {
         lag.asked(DriveSet::all(4), at(sent));
         for (drive, took) in (0..).map(DriveIndex).zip(takes) {

@@ -4,11 +4,11 @@
 //! The *usual* latency is the 95th percentile that a majority of the drives meets. It follows the
 //! load, and a few slow or offline drives do not affect it.
 //!
-//! A drive that fails, or repeatedly takes several times the usual latency, is backed off (it
-//! *rests*): other drives are preferred, and a request with enough replies does not wait for it.
-//! After the back-off the drive is used normally. If it misbehaves again within the length of that
-//! back-off, the back-off doubles. Ordinary requests thus detect recovery, and a drive that stays
-//! bad costs little.
+//! A drive that fails, or repeatedly takes several times the usual latency, is backed off: other
+//! drives are preferred, and a request with enough replies does not wait for it. After the back-off
+//! the drive is used normally. If it misbehaves again within the length of that back-off, the
+//! back-off doubles. Ordinary requests thus detect recovery, and a drive that stays bad costs
+//! little.
 //!
 //! Correctness does not depend on this module: a backed-off drive is used when the others do not
 //! suffice.
@@ -24,13 +24,13 @@ use smallvec::SmallVec;
 use crate::quantile::P95;
 use crate::quorum::Quorums;
 
-/// A drive is slow that takes so many times as long as usual, and at least `SLOW_MIN`.
+/// A drive is slow if it takes this many times the usual latency, and at least `SLOW_MIN`.
 const SLOW_FACTOR: f32 = 4.0;
 const SLOW_MIN: Duration = Duration::from_millis(1);
-/// How long a drive rests: first, and at most.
+/// The first back-off of a drive. It doubles up to [`REST_MAX`].
 const REST: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(16);
-/// Answers after which it is looked again at what is usual.
+/// The number of replies after which the usual latency is recomputed.
 const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -38,9 +38,9 @@ const SMALL_BYTES: u64 = 64 << 10;
 /// A class of requests with similar latency, measured together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LatencyClass {
-    /// To say what it knows: nothing has to be read or written for it.
+    /// A metadata lookup, which writes nothing and reads no shard.
     Look,
-    /// To make a step of the protocol durable.
+    /// A protocol step that must be made durable.
     Step,
     ReadSmall,
     ReadLarge,
@@ -70,7 +70,7 @@ impl LatencyClass {
             Request::StageWrite { buffer, .. } | Request::StageLast { buffer, .. } => {
                 sized(buffer.length_blocks().bytes(), Self::WriteSmall, Self::WriteLarge)
             }
-            // They flush what was written.
+            // These requests flush the shard's data.
             Request::StageSeal { .. } | Request::StageWhole { .. } => Self::WriteLarge,
             _ => Self::Step,
         }
@@ -81,12 +81,12 @@ impl LatencyClass {
 #[derive(Clone, Debug)]
 pub struct SetLatency {
     drives: Vec<DriveLatency>,
-    /// Drives that make a majority.
+    /// The number of drives in a majority.
     majority: usize,
     usual: [P95; LatencyClass::COUNT],
-    /// Nothing is expected in less ([`crate::queueing_delay`]).
+    /// A lower bound for the usual latency ([`crate::queueing_delay`]).
     queueing_delay: Duration,
-    /// Answers since it was looked at what is usual.
+    /// Replies since the usual latency was last recomputed.
     answers: u32,
     /// The classes with new measurements since then.
     is_changed: [bool; LatencyClass::COUNT],
@@ -96,7 +96,7 @@ pub struct SetLatency {
 struct DriveLatency {
     takes: [P95; LatencyClass::COUNT],
     backoff_until: Moment,
-    /// How long it rested last.
+    /// The length of its last back-off.
     rest: Duration,
 }
 
@@ -117,7 +117,7 @@ impl SetLatency {
         self.queueing_delay = queueing_delay;
     }
 
-    /// The drive has answered.
+    /// Records a reply's latency, and backs the drive off if it is slow.
     pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
         self.estimate_mut(drive, work).add(took);
         self.answers += 1;
@@ -133,7 +133,7 @@ impl SetLatency {
     /// Records that these drives did not reply in the time waited. Backed-off drives were not
     /// waited for.
     pub fn late(&mut self, drives: DriveSet, work: LatencyClass, waited: Duration, now: Moment) {
-        // A set may be so busy that nobody waits for as long as is usual.
+        // On a busy set, the caller may have waited for less than the usual latency.
         if self.usual(work).is_some_and(|usual| waited < usual) {
             return;
         }
@@ -143,7 +143,7 @@ impl SetLatency {
         }
     }
 
-    /// The drive cannot be used now.
+    /// Records a failure, and backs the drive off.
     pub fn failed(&mut self, drive: DriveIndex, now: Moment) {
         self.drives[usize::from(drive.0)].rest_from(now);
     }
@@ -170,15 +170,15 @@ impl SetLatency {
         known.filter(|takes| takes.is_known()).map(|takes| takes.duration()).max()
     }
 
-    /// Lets the drive rest if it is slow, by all that is known of it.
+    /// Backs the drive off if its latency estimate is far above the usual one.
     fn judge(&mut self, drive: DriveIndex, work: LatencyClass, now: Moment) {
-        // All of them may have become slow at once.
+        // Recompute the usual latency first: all drives may have become slow at once.
         self.look();
         let Some(usual) = self.usual(work) else { return };
         let drive = &mut self.drives[usize::from(drive.0)];
         let limit = P95::of(usual.mul_f32(SLOW_FACTOR).max(SLOW_MIN));
         if drive.takes[work as usize] > limit && drive.rest_from(now) {
-            // Of what it does after its rest, little is enough to judge by.
+            // Reset the estimate to the limit, so that a few replies after the back-off decide.
             drive.takes[work as usize] = limit;
             self.is_changed[work as usize] = true;
         }
@@ -210,7 +210,8 @@ impl SetLatency {
 }
 
 impl DriveLatency {
-    /// Answers whether it begins to rest now. What was asked before tells nothing new of one that rests.
+    /// Starts a back-off and returns `true`, unless one is running. A failure during a back-off
+    /// belongs to an earlier request and is no new evidence.
     fn rest_from(&mut self, now: Moment) -> bool {
         if now < self.backoff_until {
             return false;
@@ -228,7 +229,7 @@ mod tests {
 
     const MILLI: Duration = Duration::from_millis(1);
 
-    /// A set of so many drives that has answered for a while, each time in a millisecond.
+    /// A set whose drives have each replied many times, always in a millisecond.
     fn pace(drives: usize) -> SetLatency {
         let mut pace = SetLatency::new(Quorums::of(drives));
         for _ in 0..100 {

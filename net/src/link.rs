@@ -40,14 +40,15 @@ use heartbeats::{
     Action, Heartbeats, KEEPALIVE_INTERVAL, SERVER_CHECK_INTERVAL, SILENCE_MAX, Side,
 };
 
-/// Received and not yet looked at.
+/// The size of the read-ahead buffer.
 const INCOMING_BYTES: usize = 64 << 10;
-/// So much after a frame with payload: that of the next is to go straight to its buffers.
+/// The read-ahead after a frame with payload. It is small so that the next frame's payload is read
+/// directly into its buffers.
 const BETWEEN_PAYLOADS_BYTES: usize = 2 << 10;
-/// Answers of one frame, and the length from which on it takes no more of them.
+/// A frame takes no more replies once it has this many, or [`ANSWERS_BYTES`] of them.
 const ANSWERS_MAX: usize = 64;
 const ANSWERS_BYTES: usize = 4 << 20;
-/// What one call writes at most.
+/// No more frames are added to a write once it has this many bytes.
 const WRITE_BYTES: usize = 4 << 20;
 
 thread_local! {
@@ -67,7 +68,7 @@ pub fn heartbeats_sent() -> u64 {
     HEARTBEATS.get()
 }
 
-/// Bytes of all frames of this core, without TLS.
+/// The bytes that this core has sent in frames of any kind, excluding TLS overhead.
 pub fn bytes_sent() -> u64 {
     SENT.get()
 }
@@ -76,15 +77,15 @@ pub fn bytes_received() -> u64 {
     RECEIVED.get()
 }
 
-/// A connection of bytes. One task reads while another writes.
+/// A byte stream. One task reads while another writes.
 pub trait Stream: 'static {
-    /// Fills the front of `buffer` and says how much; 0 is the end.
+    /// Reads into the start of `buffer` and returns the byte count; 0 means end of stream.
     fn read(&self, buffer: &mut [u8]) -> impl Future<Output = io::Result<usize>>;
-    /// Writes the front of the slices and says how much.
+    /// Writes a prefix of the slices and returns the byte count.
     fn write(&self, slices: &[IoSlice<'_>]) -> impl Future<Output = io::Result<usize>>;
 }
 
-/// Fills `buffer`, or fails where the stream ends before.
+/// Fills `buffer`, or fails if the stream ends first.
 pub(crate) async fn read_exact(stream: &impl Stream, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match stream.read(buffer).await? {
@@ -147,7 +148,7 @@ struct Shared<R> {
     heartbeats: RefCell<Heartbeats>,
     /// A check has found the other side silent for too long.
     is_silent: Cell<bool>,
-    /// A request or call has arrived in part.
+    /// A request or call has been partly received.
     is_receiving: Cell<bool>,
     /// Part of a request or call has arrived since the last check.
     has_requests: Cell<bool>,
@@ -160,7 +161,7 @@ enum Outgoing {
 }
 
 impl<R: Runtime> Link<R> {
-    /// `version` is what the handshake agreed upon.
+    /// `version` is the message version negotiated in the handshake.
     pub fn new(runtime: R, side: Side, version: u8) -> Self {
         let now = runtime.now();
         let shared = Shared {
@@ -202,7 +203,7 @@ impl<R: Runtime> Link<R> {
         self.send(kind, packed);
     }
 
-    /// Queues a client's beacon, unless the other side does not know them.
+    /// Queues a client's beacon, unless the negotiated version has no beacons.
     pub fn send_beacon(&self, has_changed: bool) {
         if self.shared.version >= message::VERSION_BEACONS {
             let mut body = Body::new();
@@ -211,7 +212,7 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// For how long this side has waited for the other without input, while this core ran.
+    /// How long this side has waited without input, excluding time when this core was not running.
     pub fn silent_for(&self) -> Duration {
         let heartbeats = self.shared.heartbeats.borrow();
         match heartbeats.is_waiting() {
@@ -220,7 +221,8 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// A client has no timer of its own. Its owner calls this every [`heartbeats::CLIENT_CHECK_INTERVAL`].
+    /// A client has no timer of its own. Its owner calls this every
+    /// [`heartbeats::CLIENT_CHECK_INTERVAL`].
     pub fn check_client(&self, awaits_replies: bool, is_overdue: bool) {
         let (shared, now) = (&self.shared, self.shared.runtime.now());
         let action = shared.heartbeats.borrow_mut().check_client(now, awaits_replies, is_overdue);
@@ -250,7 +252,7 @@ impl<R: Runtime> Link<R> {
         self.shared.writer.wake();
     }
 
-    /// Moves frames until the connection ends, and gives each that comes to `take`.
+    /// Sends and receives frames until the connection ends. Passes each received frame to `take`.
     pub async fn run<S: Stream>(
         &self,
         stream: &S,
@@ -293,8 +295,8 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Waits for a `condition` that changes only with the reader or the writer. [`Self::run`] polls
-    /// this after them, so it needs a waker only for what wakes the writer.
+    /// Waits for a `condition` that only the reader or the writer changes. [`Self::run`] polls this
+    /// after both, so it needs to register only the writer's waker.
     async fn until(&self, condition: impl Fn() -> bool) {
         poll_fn(|context| {
             self.shared.writer.register(context.waker());
@@ -331,7 +333,7 @@ impl<R: Runtime> Link<R> {
         .await
     }
 
-    /// The bytes of the frames that wait, as many as one call may write.
+    /// Encodes queued frames for one write, until they reach [`WRITE_BYTES`].
     fn gather(&self) -> Vec<Bytes> {
         let mut outgoing = self.shared.outgoing.borrow_mut();
         let (mut parts, mut length, mut only_beacons) = (Vec::new(), 0, true);
@@ -395,7 +397,7 @@ impl<R: Runtime> Link<R> {
     }
 }
 
-/// `first` and the answers that wait behind it, as far as one frame takes them.
+/// Collects `first` and the replies queued directly behind it, up to the limits of one frame.
 fn gather_answers(
     first: (u32, DriveIndex, Reply),
     outgoing: &mut VecDeque<Outgoing>,
@@ -418,7 +420,7 @@ fn gather_answers(
     answers
 }
 
-/// About how long a reply is, where it may be long.
+/// The approximate size of a reply in bytes, or 0 for kinds that are always small.
 fn length(reply: &Reply) -> usize {
     match reply {
         Reply::Run(run) => run.buffer.len(),
@@ -434,11 +436,12 @@ fn listed_length(entry: &ListEntry) -> usize {
     entry.key.as_bytes().len() + records.map(|record| record.bytes().len()).sum::<usize>()
 }
 
-/// Adds the parts of a frame and says how long it is.
+/// Appends the parts of a frame and returns its length in bytes.
 fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: EncodedMessage) -> usize {
     let mut crc = Crc64::default();
     for part in &packed.payload {
-        // What was read may have rotted, which is no fault of the connection.
+        // Only requests reuse the run's stored CRCs. Data read from a drive may have bit rot, which
+        // must not look like a fault of the connection.
         let sealed = if kind == Kind::Ask { sealed_run(part) } else { None };
         let unknown = if sealed.is_some() { &part[..BLOCK_BYTES] } else { part };
         let known = sealed.iter().flat_map(|run| run.crcs(0..run.blocks()));
@@ -455,19 +458,19 @@ fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: EncodedMe
     length
 }
 
-/// The first block of `run`, if it has the checksums of all others.
+/// Parses the first block of `run`, if it holds the checksums of all the other blocks.
 fn sealed_run(run: &[u8]) -> Option<RunChecksums<'_>> {
     let checksums = RunChecksums::parse(&run[..BLOCK_BYTES]).ok()?;
     (BlockCount(1 + checksums.blocks()).bytes() == run.len() as u64).then_some(checksums)
 }
 
-/// Bytes that came and were not looked at yet.
+/// The buffered reading side of a connection.
 struct Incoming<'a, R, S> {
     stream: &'a S,
     shared: &'a Shared<R>,
     buffer: Box<[u8]>,
     waiting: std::ops::Range<usize>,
-    /// How much of the buffer is read into.
+    /// How many bytes one read may put into the buffer.
     ahead_bytes: usize,
 }
 
@@ -477,7 +480,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         Self { stream, shared, buffer, waiting: 0..0, ahead_bytes: INCOMING_BYTES }
     }
 
-    /// The next frame; `None` for one that only says that the other side lives.
+    /// Reads the next frame. Returns `None` for a heartbeat.
     async fn next_frame(&mut self, version: u8) -> Result<Option<Frame>, LinkError> {
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header).await?;
@@ -533,7 +536,8 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }))
     }
 
-    /// Receives payload into buffers that a drive can write. The CRCs of their blocks come along.
+    /// Receives payload into buffers that a drive can write, and returns them with their block
+    /// CRCs.
     async fn payload(
         &mut self,
         segments: &[BlockCount],
@@ -555,7 +559,8 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }
     }
 
-    /// Fills `target`: first with what waits, then, where much is missing, straight from the stream.
+    /// Fills `target` from the read-ahead buffer. A large remainder is read directly from the
+    /// stream.
     async fn fill(&mut self, mut target: &mut [u8]) -> Result<(), LinkError> {
         loop {
             let ready = self.waiting.len().min(target.len());

@@ -23,9 +23,9 @@ type Step = exchange::Step<Outcome>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FoundHead {
-    /// Nothing above it was decided when the drives gave their digests.
+    /// No higher slot was decided when the drives returned their digests.
     pub head: Option<Head>,
-    /// Under which it was read, and at least 1.
+    /// The generation under which the head was read, at least 1.
     pub generation: u32,
     /// The drives that gave a digest.
     pub answered: DriveSet,
@@ -34,7 +34,7 @@ pub struct FoundHead {
 /// The drives that a lookup asks for a small shard with their digest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardRequests {
-    /// Those beyond the read quorum reply only if that needs no index read.
+    /// Drives beyond the read quorum return a digest only if that needs no index read.
     pub from: DriveSet,
     pub bytes_max: u32,
 }
@@ -43,19 +43,19 @@ pub struct ShardRequests {
 pub struct Lookup {
     context: ProposalContext,
     key: Key,
-    /// The drives that are asked for a payload that travels with its record.
+    /// The drives that are asked to attach a co-staged payload.
     copies_from: DriveSet,
     /// Applies to the first requests only.
     shards: Option<ShardRequests>,
-    /// The drives that are asked first, where the head is enough; `None` where it matters
-    /// which drives answer.
+    /// The drives to ask first in a head-only lookup. `None` if the caller must also learn which
+    /// drives are online.
     first: Option<DriveSet>,
     /// The drives that were asked.
     asked: DriveSet,
     /// The drives' digests, including any attached copies.
     reading: QuorumRead,
     failed: DriveSet,
-    /// The subset whose map is older than this lookup's.
+    /// The failed drives whose map is older than this lookup's.
     behind: DriveSet,
     /// The proposal that decides a slot above the head.
     deciding: Option<Proposal>,
@@ -83,7 +83,7 @@ impl Exchange for Lookup {
             Reply::Digest(digest) if digest.epoch == self.context.epoch => {
                 self.reading.add(drive, digest);
             }
-            // A drive with an older map than this may not be the member that votes in its place.
+            // A drive with an older map may no longer be the voting member at its position.
             Reply::Digest(_) => {
                 self.behind.insert(drive);
                 self.failed.insert(drive);
@@ -177,8 +177,8 @@ impl Lookup {
         Self::new(context, key, Some(first), copies_from)
     }
 
-    /// Adds requests for shards to a lookup of the head. Some drive must remain for when replies
-    /// are late.
+    /// Adds shard requests to a head-only lookup. At least one drive must stay unasked, as a
+    /// fallback for late replies.
     #[must_use]
     pub fn with_shards(self, shards: ShardRequests) -> Self {
         assert!(self.first.is_some_and(|first| first | shards.from != self.all()));
@@ -211,12 +211,12 @@ impl Lookup {
         &self.reading
     }
 
-    /// The drives whose answers were of no use.
+    /// The drives that failed or returned an unusable digest.
     pub fn failed(&self) -> DriveSet {
         self.failed
     }
 
-    /// The drives whose answers would be of use if they had the map of this lookup.
+    /// The drives whose digests were unusable only because their map is older.
     pub fn behind(&self) -> DriveSet {
         self.behind
     }
@@ -231,7 +231,7 @@ impl Lookup {
         self.first.is_none() && !self.can_write()
     }
 
-    /// The certificate of the slot that this machine had decided last.
+    /// The certificate of the last slot that this lookup decided.
     pub fn certificate(&self) -> Option<Certificate> {
         self.deciding.as_ref()?.certificate()
     }
@@ -371,7 +371,7 @@ mod tests {
         Key::new(Keyspace::Objects, Incarnation(1), b"key")
     }
 
-    /// What the lookup does after this drive has said that it knows nothing of the key.
+    /// The lookup's next step after this drive returns an empty digest.
     fn after_digest(lookup: &mut Lookup, drive: u8) -> Step {
         let digest = Digest { epoch: EPOCH, ..Digest::default() };
         lookup.on_reply(DriveIndex(drive), Reply::Digest(digest))

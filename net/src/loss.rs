@@ -14,20 +14,20 @@ use crate::lookup::FoundHead;
 use crate::reader::{Head, QuorumRead, Verdict};
 use crate::update::WriteIntent;
 
-/// The newest record of a key that is decided, or else may be.
+/// The newest record of a key that is decided or possibly chosen.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct NewestRecord {
     pub head: Head,
     pub decided: bool,
-    /// The certificate of the slot before one that is not decided.
+    /// If the slot is undecided, the certificate of the slot before it.
     pub base: Option<Certificate>,
     generation: u32,
     answered: DriveSet,
 }
 
 impl NewestRecord {
-    /// `None` where a member is silent, or has another map than the one that the members are from: what
-    /// it holds is not known then.
+    /// Also returns `None` if a member has not replied or has another map than that of `epoch`,
+    /// because its contents are then unknown.
     pub fn of(reading: &QuorumRead, members: DriveSet, epoch: Epoch) -> Option<Self> {
         let same_map = reading.digests().values().all(|digest| digest.epoch == epoch);
         if !same_map || reading.answered() != members {
@@ -54,7 +54,7 @@ impl NewestRecord {
     }
 }
 
-/// Counts the shards of payloads that drives say they hold.
+/// Counts, for each payload, the shards that the drives report.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ShardCensus {
     layouts: Vec<Layout>,
@@ -104,7 +104,7 @@ impl Parts for ShardCensus {
     }
 }
 
-/// A record that was found without enough shards, and the map under which it first was.
+/// A record that was found with too few shards, and the epoch in which that was first seen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SuspectedLoss {
     slot: Slot,
@@ -113,7 +113,7 @@ pub struct SuspectedLoss {
 }
 
 impl SuspectedLoss {
-    /// The record was found so under the map of `epoch`.
+    /// Notes that the record has too few shards under the map of `epoch`.
     pub fn of((slot, record): &Head, epoch: Epoch) -> Self {
         Self { slot: *slot, operation: record.operation(), since: epoch }
     }
@@ -122,7 +122,8 @@ impl SuspectedLoss {
         (self.slot, self.operation) == (now.slot, now.operation)
     }
 
-    /// Whether the same record was found so under an older map: nobody can still be writing it.
+    /// Whether the same record had too few shards under an older map, so that no writer can still
+    /// be adding any.
     pub fn is_certain(&self, now: &Self) -> bool {
         self.is_same(now) && self.since < now.since
     }
@@ -131,9 +132,10 @@ impl SuspectedLoss {
 /// The action to take when shards are missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LossVerdict {
-    /// They may turn up, or can be read in a while.
+    /// The shards may reappear or become readable.
     Wait,
-    /// The record may have been chosen and nothing else can stand in its slot: it is decided as it is.
+    /// The record may have been chosen, so no other can take its slot. Decide it without its
+    /// payload.
     Decide,
     Lost,
 }
@@ -150,8 +152,8 @@ pub fn judge(decided: bool, is_gone: bool, is_fenced: bool, has_lasted: bool) ->
     }
 }
 
-/// The record that says that another one is lost. It names the same payloads, so that drives keep what they have
-/// of them.
+/// Builds the record that marks `record` as lost. It lists the same payloads, so that drives keep
+/// their remaining shards.
 pub fn lost_record(record: &Record, operation: OperationId) -> Record {
     Record::encode(&Fields { operation, kind: Kind::Lost, ..record.fields() })
 }

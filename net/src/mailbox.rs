@@ -1,6 +1,6 @@
-//! The interface between a core and the drives of a set: requests go out, one reply comes back for
-//! each of them, in any order. The production backend hands them to the owner cores, one message
-//! per owner core for all of its drives; the simulation delays, reorders and loses them.
+//! The interface between a core and the drives of a set. Each request gets one reply, in any order.
+//! The production backend passes requests to the owner cores, in one message per core for all of
+//! its drives. The simulation delays, reorders and loses them.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -23,11 +23,11 @@ pub trait Mailbox: Any {
     /// How many drives the set has.
     fn drive_count(&self, set: SetIndex) -> usize;
 
-    /// The other node that has the drive; `None` where it is this one.
+    /// The node that has the drive, or `None` if the drive is local.
     fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex>;
 
-    /// Sends each request to its drive. A drive that cannot answer answers
-    /// [`Reply::Failed`]. Dropping the replies abandons them; the requests still run.
+    /// Sends each request to its drive. An unreachable drive yields [`Reply::Failed`]. If the
+    /// replies are dropped, the requests still run.
     fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
     /// Like [`Self::send`], for a caller that fails without the replies. Waits a few seconds for a
@@ -48,7 +48,7 @@ pub trait Mailbox: Any {
 /// Observes every reply on arrival, even if no caller waits for it.
 pub trait ReplyObserver {
     fn answered(&self, question: &BatchInfo, drive: DriveIndex, reply: &Reply);
-    /// No answer will come.
+    /// Reports that the drive will never reply.
     fn unanswered(&self, question: &BatchInfo, drive: DriveIndex);
 }
 
@@ -64,7 +64,7 @@ pub struct BatchInfo {
 
 /// Replies as they arrive.
 pub struct Replies {
-    /// One for each question.
+    /// One channel for each request batch.
     arrivals: SmallVec<[Rc<ReplyChannel>; 1]>,
 }
 
@@ -198,14 +198,14 @@ impl Replies {
         self
     }
 
-    /// These and the replies of a later question, as they come.
+    /// Merges these replies with those of a later batch.
     #[must_use]
     pub fn and(mut self, mut later: Self) -> Self {
         self.arrivals.append(&mut later.arrivals);
         self
     }
 
-    /// A reply that has come already.
+    /// A reply that has already arrived, if any.
     #[inline]
     pub fn try_next(&mut self) -> Option<(DriveIndex, Reply)> {
         self.arrivals.iter().find_map(|arrivals| arrivals.0.borrow_mut().replies.pop_front())

@@ -3,14 +3,14 @@
 //!
 //! A request to a disconnected node fails immediately as unavailable and was not executed. A
 //! request in flight when a connection ends gets no reply and may have been executed. A node that
-//! is silent for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which bounds the
-//! wait for a hung node. An idle channel tests its node only while that node's [beacon](crate::changes)
-//! is overdue.
+//! is silent for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which bounds
+//! the wait for a hung node. An idle channel tests its node only while that node's
+//! [beacon](crate::changes) is overdue.
 //!
-//! A caller that requires a node uses [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required). Its
-//! request is held until the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any
-//! local channel reconnects to the node, all others retry immediately and hold requests again
-//! ([`Reachability`]).
+//! A caller that requires a node uses
+//! [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required). Its request is held until
+//! the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any local channel
+//! reconnects to the node, all others retry immediately and hold requests again ([`Reachability`]).
 //!
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue ([`credit`]).
@@ -52,15 +52,17 @@ use connect::Connection;
 use credit::{Account, Credit};
 use stepwise::LaterSteps;
 
-/// A node that was silent for so long is not waited for.
+/// Requests to a node that has been silent for this long are no longer awaited.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
-/// A node that was away for so long is not held anything for: it is dead, until it is connected again.
+/// Required requests are held for at most this long for an unreachable node. After that they fail
+/// immediately until the node reconnects.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Between two looks at who is silent.
+/// The interval between checks for silent nodes.
 const SUSPICION_CHECK_INTERVAL: Duration = CLIENT_CHECK_INTERVAL;
-/// Asks that wait for credit on one lane, and as many that are held for a node that is away.
+/// The most batches that may wait for credit in one queue, and the most that one channel holds for
+/// an unreachable node.
 const WAITING_MAX: usize = 1024;
-/// Between two attempts to connect: doubled from one to the other.
+/// The initial delay between connection attempts. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A disconnection is logged only after this long, because restarts cause brief ones.
@@ -70,7 +72,7 @@ const LOG_AFTER: Duration = Duration::from_secs(1);
 pub trait Dial: 'static {
     type Stream: Stream;
     fn dial(&self, to: NodeIndex) -> impl Future<Output = io::Result<Self::Stream>>;
-    /// How the operator knows the node.
+    /// The node's name in logs and error messages.
     fn name(&self, of: NodeIndex) -> String;
 }
 
@@ -90,7 +92,7 @@ struct Shared<R: Runtime, D> {
     dial: D,
     identity: Identity,
     reach: Reachability,
-    /// By node; that of this node is never used.
+    /// Indexed by node. This node's own entry is unused.
     channels: Vec<PeerChannels<R>>,
     /// Whether this core logs connection changes. One core per node does.
     logs_changes: bool,
@@ -100,9 +102,9 @@ struct Shared<R: Runtime, D> {
 struct PeerChannels<R: Runtime> {
     steps: PeerChannel<R>,
     payload: PeerChannel<R>,
-    /// Why there is no connection, as it was found out last.
+    /// The most recent reason why the node is not connected.
     connect_error: RefCell<Option<String>>,
-    /// When the lane of steps was lost, or first looked for.
+    /// When the steps channel was lost, or first failed to connect.
     lost: Cell<Moment>,
     /// Whether the disconnection was logged.
     is_logged: Cell<bool>,
@@ -111,14 +113,14 @@ struct PeerChannels<R: Runtime> {
 /// One channel, across reconnections.
 struct PeerChannel<R: Runtime> {
     state: RefCell<State<R>>,
-    /// Asks by those who cannot do without the node, while it is away.
+    /// Required requests that are held while the node is unreachable.
     held: RefCell<VecDeque<QueuedBatch>>,
-    /// Looks at the lane since the node could be asked, or came back for another lane. A time in which this
-    /// core did not run is none.
+    /// Periodic checks since the node was last reachable on this channel, or reconnected on
+    /// another. Counting checks excludes time in which this core was not running.
     checks_unreachable: Cell<u32>,
     reach: Reachability,
     node: NodeIndex,
-    /// Of the node, that this lane has taken note of.
+    /// The node's reconnection count in [`Reachability`] when this channel last read it.
     returns: Cell<u32>,
 }
 
@@ -130,7 +132,8 @@ enum State<R: Runtime> {
 /// The state of a connected channel.
 struct ConnectedChannel<R: Runtime> {
     link: Link<R>,
-    /// The node would refuse every request to a drive. It ends this connection when it has started.
+    /// The node is still starting and would refuse drive requests. It closes this connection once
+    /// it has started.
     is_starting: bool,
     view: Option<Arc<View>>,
     credit: Credit,
@@ -141,9 +144,9 @@ struct ConnectedChannel<R: Runtime> {
 
 /// A request batch in flight.
 struct InFlightBatch {
-    /// `None` once nobody waits for them any more.
+    /// `None` once the replies are no longer awaited.
     answers: Option<ReplySender>,
-    /// The drives that have not answered yet, each with what its request costs.
+    /// The drives that have not replied yet, each with the credit that its request reserves.
     open: Vec<(DriveIndex, u64)>,
     account: Account,
     set: SetIndex,
@@ -158,7 +161,7 @@ struct QueuedBatch {
 }
 
 impl<R: Runtime, D: Dial> Peers<R, D> {
-    /// To all nodes of a deployment, which the cores of this node reach together. Nothing is connected before
+    /// `reach` is shared by all cores of this node. No connection is made before
     /// [`Self::connect_all`].
     pub fn new(
         runtime: R,
@@ -240,8 +243,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         self.shared.channels[usize::from(node.0)].connect_error.borrow().clone()
     }
 
-    /// Sends requests to the drives that a node has of a set. Each is answered at most once. While the node
-    /// is away, that is at once, or later where the answers are needed.
+    /// Sends requests to `node`'s drives of one erasure set. Each gets at most one reply. If the
+    /// node is unreachable they fail immediately, unless they are required and can be held.
     pub fn ask(
         &self,
         node: NodeIndex,
@@ -256,9 +259,10 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         self.line(node, channel).ask(QueuedBatch { set, requests, answers });
     }
 
-    /// Asks the node itself. `None` where it is not connected, or the connection ended.
+    /// Sends a call to the node itself rather than to its drives. Returns `None` if the node is not
+    /// connected, or if the connection ends first.
     pub async fn call(&self, node: NodeIndex, call: &Call) -> Option<CallAnswer> {
-        // MinIO's shards must not delay protocol steps. A node that starts has no payload channel.
+        // MinIO's shards must not delay protocol steps. A starting node has no payload channel.
         let is_payload = matches!(call, Call::Minio(_))
             && matches!(*self.line(node, ChannelKind::Payload).state.borrow(), State::Up(_));
         let channel = if is_payload { ChannelKind::Payload } else { ChannelKind::Steps };
@@ -289,13 +293,14 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
                     PAUSE
                 }
                 Either::Left((None, _)) => (pause * 2).min(PAUSE_MAX),
-                // What was sent to connect while the node was away would be sent again much later.
+                // Another channel has reconnected. Start a new attempt, because a connection
+                // request sent during the outage would be retransmitted only much later.
                 Either::Right(_) => PAUSE,
             };
         }
     }
 
-    /// Tries to connect, and pauses where that fails.
+    /// Tries to connect once, and sleeps for `pause` on failure.
     async fn look_for(
         &self,
         node: NodeIndex,
@@ -312,7 +317,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         }
     }
 
-    /// Until a lane has found the node that had returned so often.
+    /// Waits until the node's reconnection count differs from `returns`.
     async fn another_return(&self, node: NodeIndex, returns: u32) {
         while self.shared.reach.returns(node) == returns {
             self.shared.runtime.sleep(SUSPICION_CHECK_INTERVAL).await;
@@ -366,7 +371,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         self.log_connect_error(node, channel, end.to_string());
     }
 
-    /// Stops waiting for a node that hangs, and for one that stays away.
+    /// Periodically checks all channels, to time out requests to hung or offline nodes.
     async fn watch(self, lanes: Vec<ChannelKind>) {
         loop {
             next_tick(&self.shared.runtime).await;
@@ -417,7 +422,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         }
     }
 
-    /// Takes note why a node is not connected, and says it once when it has been so for a while.
+    /// Records why a node is not connected. After [`LOG_AFTER`], logs each new reason once.
     fn log_connect_error(&self, node: NodeIndex, channel: ChannelKind, connect_error: String) {
         if channel != ChannelKind::Steps {
             return;
@@ -463,7 +468,7 @@ impl<R: Runtime> PeerChannel<R> {
         self.defer(ask, reason);
     }
 
-    /// What cannot be sent now is held for who needs it, while the node may be back in a moment.
+    /// Holds an unsendable batch if it is required and the node may return soon, else fails it.
     fn defer(&self, ask: QueuedBatch, reason: &'static str) {
         let mut held = self.held.borrow_mut();
         match ask.answers.are_required() && !self.is_given_up() && held.len() < WAITING_MAX {
@@ -477,7 +482,7 @@ impl<R: Runtime> PeerChannel<R> {
         SUSPICION_CHECK_INTERVAL * self.checks_unreachable.get() >= RECONNECT_WAIT_MAX
     }
 
-    /// A node that came back for another lane will be here in a moment.
+    /// Restarts the timeout if another channel has reconnected, because this one will follow soon.
     fn note_return(&self) {
         let returns = self.reach.returns(self.node);
         if self.returns.replace(returns) != returns {
@@ -485,7 +490,7 @@ impl<R: Runtime> PeerChannel<R> {
         }
     }
 
-    /// Sends what was held, if the node can be asked; gives up what has waited for too long.
+    /// Sends the held batches if the node is reachable, and otherwise fails those that timed out.
     fn look(&self) {
         self.note_return();
         let unsent = match &mut *self.state.borrow_mut() {
@@ -496,7 +501,7 @@ impl<R: Runtime> PeerChannel<R> {
                 return;
             }
             State::Up(up) => {
-                // If only one direction has failed, the beacon is how the other node learns of it.
+                // If only one direction has failed, the other node learns of it from the beacon.
                 self.reach.changes().note_change();
                 up.stop_waiting()
             }
@@ -532,7 +537,8 @@ impl<R: Runtime> ConnectedChannel<R> {
         self.link.silent_for() >= SUSPECT_AFTER
     }
 
-    /// What was sent may have been done; what waits for credit, and is given back, was not.
+    /// Stops waiting for the requests in flight, which may have been executed. Returns the batches
+    /// that were waiting for credit, which were never sent.
     fn stop_waiting(&mut self) -> VecDeque<QueuedBatch> {
         for ticket in self.tickets.values_mut() {
             (ticket.answers, ticket.later) = (None, LaterSteps::default());
@@ -627,7 +633,7 @@ impl QueuedBatch {
         self.requests.iter().map(|(_, request)| cost(request)).sum()
     }
 
-    /// Nothing of it was sent.
+    /// Fails every request of this unsent batch as unavailable.
     fn refuse(self, reason: &'static str) {
         for (drive, _) in self.requests {
             let reply = Reply::Failed(Error::Unavailable { reason });
@@ -636,7 +642,7 @@ impl QueuedBatch {
     }
 }
 
-/// Whether the request or its answer takes the lane of payload.
+/// Whether the request or its reply is large enough to belong on the payload channel.
 fn carries_payload(request: &Request) -> bool {
     matches!(
         request,
@@ -656,7 +662,7 @@ fn carries_payload(request: &Request) -> bool {
     )
 }
 
-/// Bytes that a request takes over there, or its answer here: whichever is more, about.
+/// The approximate size in bytes of a request or its reply, whichever is larger.
 fn cost(request: &Request) -> u64 {
     const STEP_BYTES: u64 = 1024;
     const ENTRY_BYTES: u64 = 256;

@@ -4,15 +4,15 @@
 //! classic round: prepare at R voting drives, choose, accept at W.
 //!
 //! Rules kept here (docs/internals/protocol.md):
-//! - a possibly chosen record is proposed again, byte for byte, but only with its copy in hand or
-//!   with k shards within reach (a part's copy may be stored under another key), and without either
-//!   only if its payload is known to be permanently lost ([`Proposal::despite_loss`]);
-//! - no quorum decides a co-staged record without a copy: where enough drives for one are to get no
-//!   copy, the copies are made durable before the record is proposed;
-//! - nothing is proposed at a classic ballot unless W drives have promised: a record that cannot
-//!   win would only be left behind;
-//! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays in one
-//!   epoch;
+//! - a possibly chosen record is proposed again byte for byte, but only if its copy is available or
+//!   k shards are reachable (a part's copy may be stored under another key), or else if its payload
+//!   is known to be permanently lost ([`Proposal::despite_loss`]);
+//! - no quorum decides a co-staged record without a copy: if the drives that get no copy could form
+//!   a quorum, the copies are made durable before the record is proposed;
+//! - nothing is proposed at a classic ballot unless W drives have promised, because a record that
+//!   cannot win would only remain as an abandoned proposal;
+//! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays
+//!   in one epoch;
 //! - a proposal knows whether any drive may hold its own record ([`Proposal::may_be_accepted`]):
 //!   until the outcome of its slot is known, the record must not be proposed in another one;
 //! - nothing is abandoned unless every drive of the set promised.
@@ -33,7 +33,7 @@ use crate::exchange::{self, Exchange, Parts};
 use crate::quorum::{self, Quorums};
 use answers::{Answer, Answers, HeldRecord};
 
-/// Classic rounds after which a proposal gives up for now.
+/// The number of classic rounds after which a proposal stops. The caller may resume it.
 pub const ROUNDS_MAX: u32 = 16;
 
 /// The erasure set configuration and proposer id under which a proposal runs.
@@ -46,12 +46,12 @@ pub struct ProposalContext {
     pub epoch: Epoch,
     /// The generation of that epoch's map, at least 1.
     pub generation: u32,
-    /// Owner of the classic ballots: drawn at random for each proposal, never for a core or a node.
-    /// Two proposals with one owner could propose two records at one ballot.
+    /// The proposer id in classic ballots. It is random for each proposal, never per core or node,
+    /// because two proposals with the same id could propose two records at one ballot.
     pub proposer: u64,
 }
 
-/// A record to have decided, with its copy where it is co-staged.
+/// A record to propose, with a copy of its payload if that is co-staged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Value {
     pub record: Record,
@@ -61,13 +61,13 @@ pub struct Value {
 /// Why a proposal ended without deciding the slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ProposalError {
-    /// This slot (or a later one) was decided before.
+    /// This slot or a later one was already decided.
     Passed(Slot, Record),
-    /// Too few drives answer, and none has accepted.
+    /// Too few drives replied, by this number, and none has accepted the record.
     Short(usize),
-    /// The record was accepted somewhere; whether it will be decided is open.
+    /// A drive may have accepted the record, so it may still be decided.
     Unknown,
-    /// Nothing can have been chosen here, and there was nothing to propose.
+    /// No record can have been chosen in this slot, and the proposal has none of its own.
     Nothing,
     /// A record that may have been chosen cannot be proposed again, because its payload is
     /// unreachable.
@@ -79,11 +79,12 @@ pub enum ProposalError {
     NewerMapAt(DriveIndex),
     /// This node has a newer map than a drive.
     NewerEpoch,
-    /// The key was read under another generation: it has to be read again. Nothing is left open.
+    /// The key was read under another generation and must be read again. No undecided record of
+    /// this proposal remains.
     OtherGeneration,
 }
 
-/// Decided, and the payload rule is met; or why not.
+/// `Ok` if the slot is decided and the payload rule is met.
 pub type Outcome = Result<(), ProposalError>;
 type Step = exchange::Step<Outcome>;
 
@@ -91,7 +92,7 @@ type Step = exchange::Step<Outcome>;
 enum Phase {
     Fast,
     Prepare,
-    /// Copies of the own record are made durable, before it is proposed to `then`.
+    /// Makes the copies of `own` durable before it is proposed to the drives in `then`.
     Stage,
     Accept,
 }
@@ -103,7 +104,8 @@ pub struct Proposal {
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
-    /// Proposed in place of `own`, unless that may have been chosen: the slot takes nothing new any more.
+    /// Proposed instead of `own` if nothing can have been chosen, because a generation change has
+    /// closed the slot to new records.
     bridge: Option<Record>,
     /// The value being proposed: `own`, or one adopted from an earlier ballot.
     value: Option<Value>,
@@ -111,17 +113,17 @@ pub struct Proposal {
     ballot: Ballot,
     /// The drives to which the value is proposed once its copies are durable.
     then: DriveSet,
-    /// The payload of this operation is gone for good: it is proposed again all the same.
+    /// An operation whose payload is permanently lost. Its record is proposed again without it.
     lost: Option<OperationId>,
     /// No drive can have accepted `value` in this slot yet.
     fresh: bool,
-    /// Highest round met so far.
+    /// The highest ballot round seen so far.
     round_met: u32,
     rounds: u32,
-    /// The drives that the present sending went to, and what they answered.
+    /// The drives to which the current phase sent requests.
     asked: DriveSet,
     answers: Answers,
-    /// Some drive accepted `own` in an earlier phase, or may have.
+    /// Some drive may have accepted `own` in an earlier phase.
     accepted_once: bool,
     /// The record decided instead, in this slot or a later one.
     passed: Option<(Slot, Record)>,
@@ -137,7 +139,8 @@ impl Exchange for Proposal {
 
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step {
         match self.take(drive, reply) {
-            // A drive of another map is not one that lacks its shard: it is asked again.
+            // A drive with another map may still have its shard, so the error is returned even for
+            // a decided slot, and the caller asks that drive again.
             Err(ended) if !self.decided || (self.proposes_own() && !self.payload_rule(false)) => {
                 Step::Done(Err(ended))
             }
@@ -158,7 +161,7 @@ impl Exchange for Proposal {
         if within_reach { self.propose() } else { self.payload_out_of_reach() }
     }
 
-    /// Begins a classic round above every ballot met so far.
+    /// Begins a classic round with a ballot above all that were seen so far.
     fn retry(&mut self) -> Step {
         self.accepted_once = self.may_be_accepted();
         if self.rounds == ROUNDS_MAX {
@@ -208,9 +211,9 @@ impl Parts for Proposal {
 }
 
 impl Proposal {
-    /// To have `own` decided in `slot`, or, without it, whatever may have been chosen there. Begins at
-    /// ballot 0 only if `fast` (F voting drives are expected to answer) and there is something to
-    /// propose.
+    /// Creates a proposal for `own` in `slot`. Without `own`, it only completes a record that may
+    /// have been chosen there. It starts at ballot 0 only if there is an `own` and `fast` is set,
+    /// which means that F voting drives are expected to reply.
     pub fn new(
         context: ProposalContext,
         key: Key,
@@ -242,14 +245,14 @@ impl Proposal {
         }
     }
 
-    /// The payload of `operation` is gone for good, from drives that the present map knows no more.
-    /// Should its record have been chosen, it is decided nevertheless.
+    /// Declares that the payload of `operation` was lost with drives that are no longer in the map.
+    /// If its record is possibly chosen, it is decided without the payload.
     #[must_use]
     pub fn despite_loss(self, operation: OperationId) -> Self {
         Self { lost: Some(operation), ..self }
     }
 
-    /// Makes ready to start once more, with a classic round on `context`.
+    /// Resets the proposal so that it starts again with a classic round under `context`.
     pub(crate) fn resume(&mut self, context: ProposalContext, bridge: Option<Record>) {
         self.bridge = bridge;
         self.accepted_once = self.may_be_accepted();
@@ -265,7 +268,7 @@ impl Proposal {
         self.slot
     }
 
-    /// Whether any drive may hold the record that this proposal was made for.
+    /// Whether any drive may hold this proposal's own record.
     pub fn may_be_accepted(&self) -> bool {
         let proposing = matches!(self.phase, Phase::Fast | Phase::Accept) && self.proposes_own();
         self.accepted_once || (proposing && !self.asked.is_subset(self.answers.refused()))
@@ -277,35 +280,35 @@ impl Proposal {
         &self.value.as_ref().expect("what was decided was proposed").record
     }
 
-    /// The certificate of the slot, once it is decided here.
+    /// The slot's certificate, once this proposal has decided it.
     pub fn certificate(&self) -> Option<Certificate> {
         self.decided.then(|| Certificate { slot: self.slot, operation: self.record().operation() })
     }
 
-    /// Whether the decided record is the one this proposal was made for.
+    /// Whether the decided record is this proposal's own.
     pub fn is_own(&self) -> bool {
         assert!(self.decided, "only a decided slot has a record");
         self.proposes_own()
     }
 
-    /// The drives that have accepted, with their shards.
+    /// The drives that have accepted the record and hold their shards.
     pub fn complete_on(&self) -> DriveSet {
         self.answers.of(Answer::AcceptedWithShards)
     }
 
-    /// Whether a drive takes the key's bucket for one that is closing or gone.
+    /// Whether a drive refused because the key's bucket is closing or deleted.
     pub fn met_closed(&self) -> bool {
         self.answers.any(Answer::BucketClosing)
     }
 
-    /// Whether too few drives have room for the record.
+    /// Whether too few drives have free space for the record.
     pub fn met_full(&self) -> bool {
         let full = self.answers.of(Answer::Full).len();
         self.context.quorums.drives - full < self.context.quorums.accept
     }
 
-    /// The requests that make every drive forget what was accepted in vain: after [`ProposalError::Nothing`],
-    /// and only if every drive of the set promised.
+    /// The requests that make every drive discard the unchosen records that it accepted. For use
+    /// after [`ProposalError::Nothing`]; `None` unless every drive of the set promised.
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {
         let all =
             self.phase == Phase::Prepare && self.promised().len() == self.context.quorums.drives;
@@ -345,7 +348,7 @@ impl Proposal {
         })
     }
 
-    /// Proposes `value` to the drives that promised, and to those that may yet.
+    /// Proposes `value` to the drives that have promised or have not replied yet.
     fn propose(&mut self) -> Step {
         let asked = self.promised_or_open();
         self.phase = Phase::Accept;
@@ -361,9 +364,9 @@ impl Proposal {
         (self.asked & promised) | self.open()
     }
 
-    /// Proposes `own` to the drives `to`. Where a quorum of them could do without any copy of it, the
-    /// copies come first: else it could be decided, supersede what was there, and be readable nowhere.
-    /// With `last`, no more promises will come.
+    /// Proposes `own` to the drives `to`. If they can form a quorum without any drive that gets a
+    /// copy, the copies are stored first. Otherwise the record could be decided and supersede its
+    /// predecessor while no drive has its payload. `last` means that no more promises will arrive.
     fn propose_own(&mut self, to: DriveSet, last: bool) -> Step {
         let own = self.own.clone().expect("the caller has something to propose");
         self.value = Some(own.clone());
@@ -437,7 +440,7 @@ impl Proposal {
             }
             Reply::Refused { refusal, .. } => self.take_refusal(refusal)?,
             Reply::Failed(basalt_engine::Error::Full { .. }) => Answer::Full,
-            // A drive that failed in the middle may find the record in its journal again.
+            // A drive that failed during the request may still recover the record from its journal.
             _ => Answer::Failed,
         };
         self.answers.insert(drive, answer);
@@ -476,7 +479,7 @@ impl Proposal {
     }
 }
 
-/// The copy that goes to `drive` with the record, where the record is co-staged and names the drive.
+/// The copy to send to `drive` with the record, if the record is co-staged and lists that drive.
 pub fn copy_for(
     record: &Record,
     drive: DriveIndex,

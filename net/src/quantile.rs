@@ -1,23 +1,22 @@
 //! A streaming estimate of the 95th percentile of latency, in four bytes.
 //!
-//! An answer that took longer than the estimate raises it by a fixed factor, any other lowers it by
-//! the nineteenth root of that factor; both are balanced where one answer in twenty is longer. This
-//! is the stochastic approximation of a quantile by H. Robbins and S. Monro ("A stochastic
-//! approximation method", 1951), on a scale of logarithms, so that the steps suit microseconds and
-//! seconds alike.
+//! A sample above the estimate raises it by a fixed factor, and any other lowers it by the
+//! nineteenth root of that factor. These balance when one sample in twenty is above. This is the
+//! stochastic approximation of a quantile by H. Robbins and S. Monro ("A stochastic approximation
+//! method", 1951), on a logarithmic scale, so that the steps suit microseconds and seconds alike.
 
 use std::time::Duration;
 
 const UP: f32 = 1.25;
 /// `UP` to the power of -1/19.
 const DOWN: f32 = 0.988_324;
-/// An answer so many times longer than the estimate raises it by `FAR_UP`: what has changed is followed.
+/// A sample of this many times the estimate raises it by `FAR_UP`, to follow a slowdown quickly.
 const FAR: f32 = 4.0;
 const FAR_UP: f32 = 2.0;
-/// Whatever takes longer takes a minute.
+/// Samples are capped at one minute, in microseconds.
 const LONGEST: f32 = 60e6;
 
-/// Microseconds; 0 while nothing is known.
+/// The estimate in microseconds; 0 before the first sample.
 #[derive(Clone, Copy, PartialEq, PartialOrd, Default, Debug)]
 pub struct P95(f32);
 
@@ -27,7 +26,7 @@ impl P95 {
     }
 
     pub fn add(&mut self, took: Duration) {
-        // What is answered within the call takes no time, but it is an answer.
+        // An immediate reply counts as 1 us, because 0 means that there is no sample.
         let took = Self::of(took).0.clamp(1.0, LONGEST);
         self.0 = match () {
             () if self.0 == 0.0 => took,
@@ -37,7 +36,7 @@ impl P95 {
         };
     }
 
-    /// An answer that has not come after `waited`: it will have taken far longer than others.
+    /// Records a reply that is still missing after `waited` as a sample far above the estimate.
     pub fn add_late(&mut self, waited: Duration) {
         self.add(waited.max(self.duration().mul_f32(FAR)));
     }
@@ -70,7 +69,7 @@ mod tests {
         })
     }
 
-    /// How many of 10,000 answers are longer than the estimate was when they came.
+    /// How many of 10,000 samples exceed the estimate at the time they are added.
     fn longer(estimate: &mut P95, answers: impl Iterator<Item = Duration>) -> usize {
         let is_longer = |took: &Duration| {
             let longer = *took > estimate.duration();

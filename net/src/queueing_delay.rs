@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 
-/// The longest wait counts half after this.
+/// The estimate halves after each such period.
 const HALF_LIFE: Duration = Duration::from_secs(2);
-/// The drives of a core that takes longer are better done without.
+/// The cap on the estimate. It is better to skip the drives of a core that is slower than this.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default, Debug)]

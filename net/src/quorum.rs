@@ -1,4 +1,4 @@
-//! The arithmetic of the slot protocol: quorums of records, what may have been chosen, and how many
+//! The arithmetic of the slot protocol: quorums for records, the possibly-chosen test, and how many
 //! shards an acknowledgement needs. Symbols and proofs: docs/internals/protocol.md.
 
 use basalt_engine::record::Record;
@@ -15,14 +15,14 @@ pub struct Quorums {
     pub accept: usize,
     /// F: to accept at ballot 0.
     pub fast: usize,
-    /// Holders, together with drives of which nothing is known, from which on a record may have been
-    /// chosen at a classic ballot, and at ballot 0: W and F.
+    /// A record is possibly chosen if its holders plus the drives of unknown state reach this
+    /// number: W at a classic ballot, and F (`chosen_fast`) at ballot 0.
     pub chosen: usize,
     pub chosen_fast: usize,
 }
 
-/// Drives that may be lost while the others still tell which of two records was chosen at ballot 0. It is what
-/// objects on many drives usually have of parity; half of the drives, where that is less.
+/// How many drives may be lost while the rest can still resolve a collision at ballot 0. This is
+/// the default parity of large sets. Small sets tolerate the loss of half of their drives.
 const LOSSES: usize = 4;
 
 impl Quorums {
@@ -33,22 +33,23 @@ impl Quorums {
         Self::with_recovery_quorum(drives, accept.min(read.max(drives.saturating_sub(LOSSES))))
     }
 
-    /// Where `recovery` voting drives, no fewer than R, are enough to tell which of two records was chosen at
-    /// ballot 0.
+    /// The quorums if `recovery` voting drives (T, at least R) must suffice to determine which of
+    /// two records was chosen at ballot 0.
     pub fn with_recovery_quorum(drives: usize, recovery: usize) -> Self {
         let read = drives.div_ceil(2);
         let accept = drives - read + 1;
         let fast = accept.max((2 * drives - recovery) / 2 + 1);
-        // A read meets every classic decision; of two values only one can look chosen at ballot 0.
+        // Every read quorum intersects every classic write quorum, and only one of two records can
+        // appear chosen at ballot 0.
         assert!(read + accept > drives && (read..=accept).contains(&recovery));
         assert!(2 * fast + recovery > 2 * drives);
         Self { drives, read, accept, fast, chosen: accept, chosen_fast: fast }
     }
 }
 
-/// Whether enough shards of every payload of the record are durable on drives that the record names,
-/// of those of `set` that hold theirs; when no more answers will come (`last`), the lower bound does. What
-/// lies on another set was durable there before anybody could name it here.
+/// Whether `holders`, the drives of `set` with durable shards, have enough of every payload of the
+/// record. If no more replies will arrive (`last`), the degraded minimum suffices. A payload on
+/// another set is skipped, because it was durable there before a record here could list it.
 pub fn payload_rule(record: &Record, set: SetIndex, holders: DriveSet, last: bool) -> bool {
     !record.needs_payload()
         || record.payloads().filter(|layout| layout.set == set.0).all(|layout| {
@@ -59,7 +60,7 @@ pub fn payload_rule(record: &Record, set: SetIndex, holders: DriveSet, last: boo
         })
 }
 
-/// Shards that may be lost from the acknowledgement on.
+/// How many shards an acknowledged write must be able to lose.
 pub fn spare_shards(parity: u8) -> usize {
     match parity {
         0 => 0,
@@ -68,17 +69,18 @@ pub fn spare_shards(parity: u8) -> usize {
     }
 }
 
-/// Durable shards that an acknowledgement asks for.
+/// The number of durable shards that an acknowledgement needs.
 pub fn shards_to_acknowledge(data: u8, parity: u8) -> usize {
     usize::from(data) + spare_shards(parity)
 }
 
-/// Durable shards that it makes do with when the others are late or fail.
+/// The number of durable shards that suffices if the other drives are late or have failed.
 pub fn shards_to_acknowledge_degraded(data: u8, parity: u8) -> usize {
     usize::from(data) + usize::from(parity.min(1))
 }
 
-/// Data shards of a payload written while `live` of `drives` drives answer; `None` below W drives.
+/// The number of data shards for a payload that is written while `live` of `drives` drives are
+/// online; `None` below W drives.
 pub fn data_shards(drives: u8, parity: u8, live: usize) -> Option<u8> {
     let quorums = Quorums::of(usize::from(drives));
     let usual = usize::from(drives - parity);
@@ -89,17 +91,18 @@ pub fn data_shards(drives: u8, parity: u8, live: usize) -> Option<u8> {
     u8::try_from(data).ok()
 }
 
-/// Which drives hold which record in one slot, and what follows from it.
+/// Which drives hold which record in one slot, and whether a record is decided or possibly chosen.
 ///
-/// *Possibly chosen.* Let q voting drives have answered; of the other D - q nothing is known. If a
-/// record was chosen at ballot 0, F voting drives accepted it there, so at least F - (D - q) of those
-/// that answered hold it still, at ballot 0 or re-proposed at a classic one. If it was chosen at a
-/// classic ballot b, W drives accepted it at b; whatever they accepted later is the same record, at a
-/// higher ballot. So at least W - (D - q) > 0 of those that answered hold it at classic ballots. Where
-/// neither count is reached, it was not chosen; where one is, it may have been. A record at a classic
-/// ballot was proposed only where no other could have been chosen below, so the one at the highest classic
-/// ballot is the only candidate of its kind, and excludes others. At ballot 0 one record at most passes the
-/// test where 2F + q > 2D. With fewer answers two may pass, of which one was chosen, or none.
+/// *Possibly chosen.* Suppose that q voting drives have replied, and the other D - q are unknown. A
+/// record chosen at ballot 0 was accepted there by F voting drives, so at least F - (D - q) of
+/// those that replied still hold it, at ballot 0 or re-proposed at a classic one. A record chosen
+/// at a classic ballot b was accepted at b by W drives, and anything that they accepted later is
+/// the same record at a higher ballot. So at least W - (D - q) > 0 of those that replied hold it at
+/// classic ballots. A record that reaches neither count was not chosen; one that reaches either may
+/// have been. A record is proposed at a classic ballot only if no other can have been chosen at a
+/// lower one, so the record at the highest classic ballot is the only classic candidate, and
+/// excludes the others. At ballot 0, at most one record passes the test if 2F + q > 2D. With fewer
+/// replies two may pass, of which at most one was chosen.
 #[derive(Clone, Debug)]
 pub struct Holders<'a> {
     quorums: Quorums,
@@ -112,8 +115,8 @@ pub struct Holders<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Candidate<'a> {
     pub record: &'a Record,
-    /// If any record was chosen, it is this one. Else it is one of those that most drives hold, and more
-    /// answers are needed to tell.
+    /// Whether this is the only candidate. If not, it is the one that most drives hold, and more
+    /// replies are needed to resolve the collision.
     pub is_only: bool,
 }
 
@@ -131,8 +134,8 @@ impl<'a> Holders<'a> {
         self.held.push((drive, ballot, record));
     }
 
-    /// The record that was decided beyond doubt: W drives hold it at one classic ballot, or F voting
-    /// drives at ballot 0.
+    /// The record that was decided beyond doubt: W drives hold it at one classic ballot, or F
+    /// voting drives at ballot 0.
     pub fn decided(&self) -> Option<&'a Record> {
         self.held
             .iter()
@@ -148,7 +151,7 @@ impl<'a> Holders<'a> {
             .map(|(_, _, record)| *record)
     }
 
-    /// What may have been chosen, if anything.
+    /// The record that may have been chosen, if any.
     pub fn possibly_chosen(&self) -> Option<Candidate<'a>> {
         let votes = (self.answered & self.voting).len();
         let unknown = self.quorums.drives - votes;
@@ -171,7 +174,7 @@ impl<'a> Holders<'a> {
         Some(Candidate { record: most, is_only })
     }
 
-    /// Voting drives that hold the record at a ballot of the kind.
+    /// The number of voting drives that hold the record at a ballot that matches `kind`.
     fn count(&self, record: &Record, kind: impl Fn(Ballot) -> bool) -> usize {
         let same = |(drive, ballot, held): &&(DriveIndex, Ballot, &Record)| {
             self.votes(*drive) && kind(*ballot) && held.operation() == record.operation()
@@ -220,7 +223,7 @@ mod tests {
         }
     }
 
-    /// What may have been chosen at ballot 0 where the drives that answer hold these.
+    /// The candidate if the drives that reply hold these operations at ballot 0.
     fn candidate(drives: usize, held: &[u128]) -> Option<(u128, bool)> {
         let record = |operation| {
             Record::encode(&Fields {
@@ -256,7 +259,7 @@ mod tests {
         assert_eq!(candidate(16, &[1, 1, 1, 1, 1, 2, 2, 2]), Some((1, true)));
         assert_eq!(candidate(16, &[1, 1, 1, 1, 2, 2, 2, 2, 2]), Some((2, true)));
         assert_eq!(candidate(16, &[1, 1, 1, 1, 2, 2, 2, 2, 3]), None);
-        // Half of few drives may be lost.
+        // Small sets resolve a collision with only half of their drives.
         assert_eq!(candidate(4, &[1, 2]), None);
         assert_eq!(candidate(8, &[1, 1, 2, 2]), None);
         assert_eq!(candidate(8, &[1, 1, 1, 2]), Some((1, true)));

@@ -15,7 +15,7 @@ use crate::wire::handshake::Identity;
 #[derive(Clone)]
 pub struct Reachability {
     nodes: Arc<[NodeReachability]>,
-    /// No connection is made in an earlier version of the messages.
+    /// The oldest message version that new connections may use.
     version_oldest: Arc<AtomicU8>,
     changes: Changes,
 }
@@ -64,7 +64,7 @@ impl Reachability {
         (0..nodes).map(NodeIndex)
     }
 
-    /// How often the node was found after nothing was connected to it.
+    /// How many times the node went from no connected channel to one.
     pub fn returns(&self, node: NodeIndex) -> u32 {
         self.of(node).returns.load(Ordering::Acquire)
     }

@@ -14,7 +14,7 @@ use crate::drive_map::DriveMap;
 use crate::exchange::Parts;
 use crate::quorum::{Candidate, Holders, Quorums};
 
-/// The digests of one key as they come in.
+/// Collects the digests of one key.
 #[derive(Clone, Debug)]
 pub struct QuorumRead {
     quorums: Quorums,
@@ -96,7 +96,7 @@ impl QuorumRead {
         epochs.max_by_key(|(_, epoch)| *epoch)
     }
 
-    /// How many voting drives are missing for a verdict.
+    /// How many more voting drives must reply before there is a verdict.
     pub fn short_by(&self) -> usize {
         let votes = (self.answered() & self.voting).len();
         self.quorums.read.saturating_sub(votes)

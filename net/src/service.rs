@@ -27,9 +27,9 @@ use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
 /// How long a handshake may take.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(2);
 
-/// What a node does for its peers.
+/// The operations that a node serves for its peers.
 pub trait Service: 'static {
-    /// Requests to drives of this node; those to any other drive are answered as unavailable.
+    /// Executes requests to this node's drives. Requests to any other drive fail as unavailable.
     fn ask(&self, asked: RequestBatch) -> Replies;
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer>;
     /// Passes a peer's [beacon](crate::changes) on. A node that is still starting ignores it.
@@ -41,7 +41,7 @@ pub trait Service: 'static {
 pub enum PeerServeError {
     #[error("{0}")]
     Refused(#[from] Refusal),
-    /// No fault yet: the peer reports it if none of its views fits either.
+    /// Not an error yet: the peer reports one if none of its views matches either.
     #[error("the peer lists other pools, and tries again without those that hold no data")]
     OtherPools,
     #[error("the handshake failed: {0}")]

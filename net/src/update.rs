@@ -1,15 +1,15 @@
-//! One write of one key, as a pure state machine: its record is proposed in the slot after the
-//! head; where another record won that slot, it is tried in the next one, if the caller still wants
-//! it there.
+//! One write of one key, as a pure state machine. It proposes its record in the slot after the
+//! head. If another record wins that slot, it tries the next one, provided that the caller's
+//! precondition still holds.
 //!
-//! Invariant (I2 of docs/internals/protocol.md): a record is decided in at most one slot. So it
-//! moves on only from a slot that is known to be decided for another record, or in which no drive
-//! can hold it; a machine that cannot learn the outcome reports that, and may continue in that slot
-//! ([`Update::resume`]), but its record must not be passed to another machine.
+//! Invariant (I2 of docs/internals/protocol.md): a record is decided in at most one slot. The write
+//! therefore leaves a slot only if that is known to be decided for another record, or if no drive
+//! can hold the record there. A machine that cannot learn the outcome reports that and may continue
+//! in the same slot ([`Update::resume`]), but its record must not be passed to another machine.
 //!
-//! It proposes in a slot only under the generation under which the key was read, and continues
-//! there only until that has expired. After that it needs a new read of the key
-//! ([`Update::reread`]). Where the slot needs a bridge, it has one decided first.
+//! A write starts in a slot only under the generation in which it read the key, and continues there
+//! only until that read expires. After that it needs a new read ([`Update::reread`]). If the slot
+//! needs a bridge, the write decides one first.
 
 use std::hash::{Hash, Hasher};
 
@@ -25,16 +25,16 @@ use crate::proposer::{Proposal, ProposalContext, ProposalError, Value, copy_for}
 use crate::quorum::payload_rule;
 use crate::reader::Head;
 
-/// Slots that one write tries before it gives the race up.
+/// The most slots that one write tries before it fails as busy.
 pub const SLOTS_MAX: u32 = 64;
 
 /// A write's decision for a given head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteIntent {
     Write,
-    /// The condition of the write does not hold: an answer in itself.
+    /// The write's precondition does not hold.
     Refuse,
-    /// There is nothing to do: a delete of what is not there.
+    /// The write is a no-op, such as the deletion of an absent key.
     Nothing,
 }
 
@@ -43,7 +43,8 @@ pub enum Outcome {
     /// Decided in this slot, and the payload rule is met. The caller may keep supplying replies
     /// until [`Update::everywhere`].
     Written(Slot),
-    /// [`WriteIntent::Refuse`] or [`WriteIntent::Nothing`], after this head.
+    /// The intent for this head was [`WriteIntent::Refuse`]. [`WriteIntent::Nothing`] gives
+    /// [`Self::Nothing`].
     Refused(Option<Head>),
     Nothing,
     /// Lost too many races. This machine has written nothing.
@@ -54,7 +55,7 @@ pub enum Outcome {
 /// The result of rereading the key for a write whose first read expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RereadOutcome {
-    /// Its slot is still the next one, or has its record: the machine may be resumed.
+    /// The write's slot is still the next one, or holds its record. The machine may be resumed.
     GoesOn,
     /// The record was not decided and never will be. It may be given to another machine.
     NotWritten,
@@ -73,7 +74,7 @@ pub struct Update<J> {
     own: Value,
     judge: J,
     head: Option<Head>,
-    /// Under which the key was read.
+    /// The generation under which the key was read.
     generation: u32,
     /// A bridge is being proposed, and no drive has this write's record.
     is_bridging: bool,
@@ -168,7 +169,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
     }
 }
 
-/// The judge is no part of the state: it is a function, and always the same.
+/// `judge` is not hashed, because it is a function that never changes.
 impl<J> Parts for Update<J> {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         #[rustfmt::skip]
@@ -193,8 +194,8 @@ impl<J> Parts for Update<J> {
 }
 
 impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
-    /// Writes `own` after what `seen` found, or after whatever comes in between, as long as `judge`
-    /// wants it there. `judge` is asked about decided heads only.
+    /// Writes `own` after the head in `seen`, or after any record that wins a slot meanwhile, as
+    /// long as `judge` allows it. `judge` is called only with decided heads.
     pub fn new(context: ProposalContext, key: Key, own: Value, seen: &FoundHead, judge: J) -> Self {
         let votes = (seen.answered & context.voting).len();
         Self {
@@ -212,15 +213,15 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         }
     }
 
-    /// Only the slot after what was seen will do. For a record that several machines may propose: of
-    /// two in different slots both could be decided.
+    /// Restricts the write to the slot after the head that was read. Use this for a record that
+    /// several machines may propose, which could otherwise be decided in two slots.
     #[must_use]
     pub fn in_next_slot_only(self) -> Self {
         Self { slots_max: 1, ..self }
     }
 
-    /// Makes ready to start once more, after an end with [`Self::may_be_accepted`]: in the same slot, on the
-    /// map in force now.
+    /// Prepares to restart in the same slot under the current map, after an outcome with
+    /// [`Self::may_be_accepted`].
     pub fn resume(&mut self, context: ProposalContext) {
         if let Stage::Proposing(proposal) = &mut self.stage {
             let slot = proposal.slot();
@@ -251,7 +252,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             self.generation = found.generation;
             return RereadOutcome::GoesOn;
         }
-        // A key that is absent again may have been written, deleted and purged. A record that is still the head never was.
+        // A key that is still absent may have been written, deleted and purged meanwhile. Only an
+        // unchanged head record rules that out.
         let is_unchanged = head.is_some() && head == base;
         let next = generation::next(&self.key, found.head.as_ref(), found.generation).slot;
         let is_taken = head.is_some_and(|(at, _)| at == slot);
@@ -307,18 +309,18 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         }
     }
 
-    /// Whether a drive takes the key's bucket for one that is closing or gone.
+    /// Whether a drive refused because the key's bucket is closing or deleted.
     pub fn met_closed(&self) -> bool {
         matches!(&self.stage, Stage::Proposing(proposal) if proposal.met_closed())
     }
 
-    /// Whether too few drives have room for the record.
+    /// Whether too few drives have free space for the record.
     pub fn met_full(&self) -> bool {
         matches!(&self.stage, Stage::Proposing(proposal) if proposal.met_full())
     }
 
-    /// After [`Outcome::Written`], or where the last slot was decided for another record by this
-    /// machine.
+    /// The last slot's certificate: after [`Outcome::Written`], or if this machine decided that
+    /// slot for another record.
     pub fn certificate(&self) -> Option<Certificate> {
         match &self.stage {
             Stage::Idle => None,
@@ -330,7 +332,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         }
     }
 
-    /// After [`Outcome::Ended`]: the record, where it is decided and all that lacks is drives that have its shards.
+    /// After [`Outcome::Ended`]: the record, if it is decided but too few drives have its shards.
     pub fn short_of_shards(&self) -> Option<&Record> {
         let record = &self.own.record;
         (self.certificate()?.operation == record.operation()).then_some(record)

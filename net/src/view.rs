@@ -1,10 +1,12 @@
 //! Lets nodes with different command lines connect while a pool is added or dropped.
 //!
-//! A *view* is this node's command line without pools that hold no data. Under a view, the node presents
-//! that shorter topology in the handshake, and translates what counts by the command line: node numbers
-//! and listed sets. Drive requests need no translation, because sets keep their numbers for good.
+//! A *view* is this node's command line without pools that hold no data. Under a view, the node
+//! presents that shorter topology in the handshake, and translates the numbers that depend on the
+//! command line: those of nodes and of listed sets. Drive requests need no translation, because
+//! they use the sets' permanent numbers.
 //!
-//! Invariant: after [`Views::raise_set_count`], no request is served under a view that lacks the added sets.
+//! Invariant: after [`Views::raise_set_count`], no request is served under a view that lacks the
+//! added sets.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
@@ -40,7 +42,7 @@ struct Shared {
 }
 
 impl Views {
-    /// No views yet, of the command line with the hash `topology`.
+    /// An empty list of views for the command line with the hash `topology`.
     pub fn of(topology: &[u8; 32]) -> Self {
         let fingerprint = u64::from_le_bytes(*topology.first_chunk().expect("it has 32 bytes"));
         Self(Arc::new(Shared { fingerprint, ..Shared::default() }))
@@ -53,7 +55,8 @@ impl Views {
         }
     }
 
-    /// Withdraws the views that were made for fewer sets. Their connections end at the next request.
+    /// Withdraws the views that were made for fewer sets. Their connections end at the next
+    /// request.
     pub fn raise_set_count(&self, set_count: u16) {
         self.0.set_count.fetch_max(set_count, Ordering::SeqCst);
     }
@@ -87,7 +90,7 @@ impl View {
         self.nodes.get(usize::from(number.0)).copied()
     }
 
-    /// The answer to a call that only nodes with equal command lines exchange.
+    /// A local answer to a call that only nodes with equal command lines may exchange.
     pub(crate) fn intercept(call: &Call) -> Option<CallAnswer> {
         match call {
             Call::Pools => Some(CallAnswer::Pools(PoolState::OtherPools)),
@@ -135,7 +138,7 @@ mod tests {
     use super::*;
     use crate::wire::message::{Description, ServedPosition};
 
-    /// Of four nodes and three sets, without the first two nodes and their set.
+    /// A view of four nodes and three sets that omits the first two nodes and their set.
     fn without_first_pool() -> View {
         let (nodes, sets) = ([2, 3].map(NodeIndex).to_vec(), [1, 2].map(SetIndex).to_vec());
         View { topology: [1; 32], nodes, sets, set_count: 3 }

@@ -12,7 +12,7 @@ const MESSAGES_MAX: usize = 32;
 /// Emptied envelopes that a core keeps for reuse.
 const SPARES_MAX: usize = 32;
 
-/// What one core sends another.
+/// A batch of messages from one core to another.
 pub struct Envelope {
     pub(super) from: CoreId,
     /// When its first message was ready.

@@ -11,7 +11,7 @@ use super::*;
 const SET: SetIndex = SetIndex(0);
 
 /// Runs `test` on core 0. Core 1 reads its queue of `capacity` envelopes only after `send` has
-/// ended. Its drive replies to a digest request at once, and to any other later.
+/// returned. Its drive replies to a digest request at once, and to any other later.
 fn on_two_cores<T: 'static>(
     capacity: usize,
     send: fn(&CoreMailbox) -> T,

@@ -1,4 +1,4 @@
-//! Decides when one side of a connection sends a heartbeat, and when it gives the other side up.
+//! Decides when one side of a connection sends a heartbeat, and when it closes the connection.
 //!
 //! Before [`VERSION_BEACONS`], both sides send heartbeats all the time. Since then, a side measures
 //! silence only while it waits for the other: the client for replies, the server for a write to
@@ -17,7 +17,7 @@ use crate::wire::message::VERSION_BEACONS;
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The time without output after which a waiting side sends a heartbeat.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// The same for an idle client. It keeps the connection in the tables of firewalls.
+/// The heartbeat interval of an idle client. It keeps firewalls from dropping the connection.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// The time without input after which an idle server closes the connection.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(90);
@@ -25,14 +25,14 @@ pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(90);
 /// beacon's age, so that a running node can respond before it is suspect.
 const OVERDUE_SILENCE: Duration = Duration::from_millis(750);
 
-/// Between two checks of a client.
+/// The interval between a client's checks.
 pub const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two checks of a server that is not idle.
+/// The interval between a server's checks, unless it is idle.
 pub const SERVER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    /// It has connected, and sends requests.
+    /// The side that opened the connection and sends requests.
     Client,
     Server,
 }
@@ -50,7 +50,7 @@ pub(super) struct Heartbeats {
     /// The other side sends heartbeats all the time, and expects the same.
     are_continuous: bool,
     received_at: Moment,
-    /// Beacons do not count.
+    /// When this side last sent a frame other than a beacon.
     sent_at: Moment,
     heartbeat_at: Moment,
     checked_at: Moment,
@@ -96,7 +96,7 @@ impl Heartbeats {
         self.waiting_since.get_or_insert(now);
     }
 
-    /// A server has not been checked while it was idle.
+    /// Keeps an idle period, in which a server runs no checks, from counting as a stall.
     pub(super) fn resume_checks(&mut self, now: Moment) {
         self.checked_at = now;
     }
@@ -107,7 +107,8 @@ impl Heartbeats {
         now.since(since.max(self.received_at)).saturating_sub(self.stalled_for(now))
     }
 
-    /// `is_overdue`: the node's beacon is late, so the connection must show that the node runs.
+    /// `is_overdue` means that the node's beacon is late, so heartbeats must test whether it is
+    /// alive.
     pub(super) fn check_client(
         &mut self,
         now: Moment,
@@ -134,7 +135,8 @@ impl Heartbeats {
         self.decide(now, became_overdue || needs_echo || self.is_heartbeat_due(now))
     }
 
-    /// `has_requests`: requests have been arriving, and the client's heartbeat may be queued behind them.
+    /// `has_requests` means that requests have been arriving, so the client's heartbeat may be
+    /// queued behind them.
     pub(super) fn check_server(
         &mut self,
         now: Moment,
@@ -167,7 +169,7 @@ impl Heartbeats {
         }
     }
 
-    /// By how much the next check is late.
+    /// How long the next check is overdue, which is how long this core was not running.
     fn stalled_for(&self, now: Moment) -> Duration {
         now.since(self.checked_at).saturating_sub(match self.side {
             Side::Client => CLIENT_CHECK_INTERVAL,

@@ -1,5 +1,5 @@
-//! Makes one connection to a node: dials it and runs the handshake, first with this node's whole command
-//! line and then under each of its [views](crate::view).
+//! Makes one connection to a node: dials it and runs the handshake, first with this node's whole
+//! command line and then under each of its [views](crate::view).
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Limits the bytes of unanswered requests on one channel, and queues the requests beyond them.
 //!
 //! Background work reads pages of a drive's tables, and each such request reserves space for a full
-//! page. These requests have a credit and a queue of their own, so that no protocol step waits for them.
+//! page. These requests have a credit and a queue of their own, so that no protocol step waits for
+//! them.
 
 use std::collections::VecDeque;
 
@@ -33,7 +34,7 @@ impl Account {
 }
 
 pub(super) struct Credit {
-    /// By [`Account`].
+    /// Indexed by [`Account`].
     windows: [Window; 2],
 }
 
@@ -44,7 +45,7 @@ struct Window {
 }
 
 impl Window {
-    /// Reserves the batch's cost if it fits. A batch beyond all credit goes alone.
+    /// Reserves the batch's cost if it fits. A batch larger than the whole credit is sent alone.
     fn reserve(&mut self, cost: u64) -> bool {
         let fits = self.outstanding_bytes == 0
             || self.outstanding_bytes + cost <= self.outstanding_bytes_max;
@@ -56,7 +57,7 @@ impl Window {
 }
 
 impl Credit {
-    /// Pages get half of `granted_bytes` in addition.
+    /// Page requests get an additional credit of half of `granted_bytes`.
     pub(super) fn new(granted_bytes: u64) -> Self {
         let window = |outstanding_bytes_max| Window {
             outstanding_bytes_max,

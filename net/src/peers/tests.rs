@@ -1,6 +1,6 @@
-//! Two nodes over simulated connections: bytes come in pieces and late, connections are cut, stall and
-//! flip bits. Whatever happens, an ask is answered at most once by each drive, with what the drive said,
-//! and nobody waits for ever.
+//! Tests two nodes over simulated connections that fragment and delay bytes, disconnect, stall and
+//! flip bits. Each drive must reply to a request at most once, the reply must arrive unchanged, and
+//! no caller may wait forever.
 
 mod idle;
 
@@ -33,15 +33,15 @@ struct Pipe {
     ended: Cell<bool>,
 }
 
-/// What is wrong with the network, and what it was asked to do.
+/// The network's injected faults, and its count of connections.
 struct Network {
     runtime: SimRuntime,
-    /// Chances in a million, for each piece that is sent.
+    /// The probability per write, in parts per million.
     cut_ppm: Cell<u32>,
     flip_ppm: Cell<u32>,
     stall_ppm: Cell<u32>,
     refuses: Cell<bool>,
-    /// Nothing comes of what is sent to connect.
+    /// Connection attempts time out.
     is_cut: Cell<bool>,
     dialed: Cell<u32>,
 }
@@ -119,7 +119,7 @@ impl Stream for SimStream {
             let bit = runtime.draw(|prng| prng.index(count * 8));
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
-        // A stalled connection takes what it is given and loses it.
+        // A stalled connection accepts bytes and discards them.
         if !self.stalled.get() {
             self.outgoing.bytes.borrow_mut().extend(bytes);
             self.outgoing.reader.wake();
@@ -167,7 +167,7 @@ impl Dial for SimDial {
 const CREDIT: u32 = 100 * 1024;
 const SLOW_CALL: Call = Call::Positions;
 
-/// Drives that answer what they are asked after a while, and count what is open.
+/// Fake drives that reply after a random delay and count the bytes of outstanding requests.
 struct Drives {
     runtime: SimRuntime,
     open_bytes: Rc<Cell<u64>>,
@@ -205,10 +205,10 @@ impl Service for Drives {
     }
 }
 
-/// What tells the asker that this very request arrived whole.
+/// A reply derived from the request, so that the client can verify that the request arrived intact.
 fn answer(request: Request) -> Reply {
     match request {
-        // Payload 0 finds no space.
+        // Payload 0 simulates a full drive.
         Request::StageOpen { payload: PayloadId(0), .. } => {
             Reply::Failed(Error::Full { free_bytes: 0, capacity_bytes: 1 })
         }
@@ -248,7 +248,7 @@ struct World {
     peers: Peers<SimRuntime, SimDial>,
     client: SimRuntime,
     server: SimRuntime,
-    /// The most that was open at the drives at a time.
+    /// The peak of outstanding request bytes at the drives.
     most_bytes: Rc<Cell<u64>>,
     dial: SimDial,
     reach: Reachability,
@@ -284,7 +284,7 @@ fn world(simulation: &Simulation, theirs: Identity) -> World {
 }
 
 impl World {
-    /// The same node as another of its cores sees it.
+    /// Another core of the same client node.
     fn another_core(&self) -> Self {
         let (client, reach) = (self.client.clone(), self.reach.clone());
         let peers = Peers::new(client, self.dial.clone(), identity(0), reach, false);
@@ -292,12 +292,12 @@ impl World {
         Self { peers, ..self.clone() }
     }
 
-    /// Asks three drives something and checks what comes. Says how many answered.
+    /// Sends requests to three drives and checks the replies. Returns how many succeeded.
     async fn ask(&self, number: u8) -> usize {
         self.ask_by(number, Replies::expect).await
     }
 
-    /// As [`Self::ask`], by somebody who cannot do without the answers.
+    /// Like [`Self::ask`], but the requests are required.
     async fn send_required(&self, number: u8) -> usize {
         self.ask_by(number, Replies::need).await
     }
@@ -447,7 +447,7 @@ fn what_was_said_while_this_core_did_not_run_is_heard() {
             world.client.spawn(async move { sum.set(asking.ask(1).await) });
             outside.sleep(outside.delay(Duration::ZERO..Duration::from_millis(10))).await;
             world.client.pause();
-            // The other side waits for no longer than it always does.
+            // The server's own timeout is unchanged, so the pause must stay below it.
             outside.sleep(outside.delay(SUSPECT_AFTER..2 * SUSPECT_AFTER)).await;
             world.client.resume();
             outside.sleep(Duration::from_secs(1)).await;
@@ -465,7 +465,7 @@ fn who_needs_a_node_waits_until_it_is_back() {
         simulation.block_on(&world.client.clone(), async move {
             let clock = world.client.clone();
             clock.sleep(Duration::from_secs(1)).await;
-            // Longer than a lane lives without a word, in half of the cases.
+            // In half of the cases the pause is long enough for the channel to be closed as silent.
             let (silent, away) = (2 * SUSPECT_AFTER, RECONNECT_WAIT_MAX - SUSPECT_AFTER);
             let pause = clock.delay(silent..away);
             world.server.pause();
@@ -506,7 +506,8 @@ fn no_protocol_step_waits_for_the_pages_of_background_work() {
     });
 }
 
-/// A node that starts takes connections before it has opened its drives, and ends them when it serves.
+/// A starting node accepts connections before it has opened its drives, and closes them once it is
+/// ready to serve.
 #[test]
 fn a_needed_request_is_held_while_the_node_is_starting() {
     let simulation = Simulation::new(1);

@@ -1,5 +1,5 @@
-//! The drives' answers in one phase of a proposal. A proposal counts them after every reply, so they
-//! are kept as one set of drives for each kind of answer.
+//! The drives' answers in one phase of a proposal. A proposal counts them after every reply, so
+//! they are kept as one set of drives for each kind of answer.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) enum Answer {
     Passed,
     BucketClosing,
     Full,
-    /// The drive may have done what it was asked.
+    /// The request failed or timed out, but the drive may have executed it.
     Failed,
 }
 

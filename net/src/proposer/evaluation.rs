@@ -38,10 +38,11 @@ impl Proposal {
             let is_enough = accepted.len() >= self.context.quorums.accept;
             return if is_enough { Step::Linger } else { Step::Wait };
         }
-        // This ballot cannot win any more. A classic one may, if enough drives are there at all.
+        // This ballot can no longer win. A new classic ballot may, if enough drives are available.
         let may_win = accepted | self.answers.of(Answer::Outbid) | self.open();
         if may_win.len() < self.context.quorums.accept {
-            // If the others are full as well, it is certain that nothing was written.
+            // Wait for the other drives: if they are full too, it is certain that nothing was
+            // written.
             if !last && self.answers.any(Answer::Full) {
                 return Step::Linger;
             }
@@ -62,11 +63,12 @@ impl Proposal {
         }
         let (chosen, is_only) = self.possibly_chosen();
         if !is_only && self.promised().len() < self.context.quorums.drives {
-            // One more drive may tell. Where every member has promised, those that could are gone for good.
+            // Two records may have been chosen, and one more voting drive may resolve that. If
+            // every member has promised, the drives that could resolve it are permanently lost.
             return self.wait_for_promises(possible_votes, voting + 1);
         }
         if chosen.is_none() && self.own.is_none() {
-            // Nothing was chosen. With the promises of all it can be abandoned.
+            // Nothing was chosen. Wait for the remaining promises, because abandoning needs all.
             return if last { Step::Done(Err(ProposalError::Nothing)) } else { Step::Linger };
         }
         let needed = self.context.quorums.accept;
@@ -87,7 +89,7 @@ impl Proposal {
         }
     }
 
-    /// Waits while `possible` promises are enough.
+    /// Waits while `needed` promises are still `possible`. Otherwise backs off if outbid, or fails.
     pub(super) fn wait_for_promises(&mut self, possible: usize, needed: usize) -> Step {
         match possible >= needed {
             true => Step::Wait,
@@ -96,7 +98,8 @@ impl Proposal {
         }
     }
 
-    /// The slot is decided. Who holds the own record waits for the word about this very slot.
+    /// Handles a slot that is already decided. If a drive may hold this proposal's own record,
+    /// waits for a reply that names the winner of this exact slot.
     pub(super) fn judge_passed(&mut self, last: bool) -> Step {
         let (slot, record) = self.passed.clone().expect("checked by the caller");
         if slot == self.slot || last || !self.may_be_accepted() {
@@ -106,7 +109,8 @@ impl Proposal {
         }
     }
 
-    /// What may have been chosen below this ballot, as far as the promises tell, and whether nothing else may.
+    /// The value that the promises show as possibly chosen below this ballot, and whether it is the
+    /// only candidate.
     pub(super) fn possibly_chosen(&self) -> (Option<Value>, bool) {
         let mut holders = Holders::new(self.context.quorums, self.context.voting);
         self.promised().iter().for_each(|drive| holders.answered(drive));
@@ -117,7 +121,7 @@ impl Proposal {
             return (None, true);
         };
         let record = record.clone();
-        // A copy that was read wrong is none: with the record it would take the place of sound ones.
+        // Ignore corrupt copies: one that is sent with the record would replace intact ones.
         let layout = record.payloads().next().filter(Layout::is_co_staged);
         let is_sound = |copy: &&SmallShard| layout.as_ref().is_some_and(|l| copy.is_copy_of(l));
         let same = self.answers.held().values().filter(|held| held.record == record);
@@ -133,7 +137,8 @@ impl Proposal {
             && own.record.operation() == value.record.operation()
         {
             if own.record != value.record {
-                // A value is proposed again byte for byte. This drive has other bytes under its name.
+                // A value must be proposed again byte for byte, but a drive returned different
+                // bytes for this operation id.
                 return Step::Done(Err(ProposalError::Unknown));
             }
             return self.propose_own(self.promised_or_open(), last);

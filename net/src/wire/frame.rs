@@ -1,4 +1,5 @@
-//! Frames: a fixed header, a body, and payload in whole blocks. docs/internals/wire.md has the table.
+//! Frames: a fixed header, a body, and payload in whole blocks. docs/internals/wire.md has the
+//! table.
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::units::BLOCK_BYTES;
@@ -13,20 +14,21 @@ pub const PAYLOAD_BYTES_MAX: usize = 16 * 257 * BLOCK_BYTES;
 
 const HEADER_CRC_AT: usize = HEADER_BYTES - 8;
 
-/// What a frame is. The numbers are sent.
+/// The type of a frame. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
     /// Requests to the drives of one set.
     Ask = 1,
-    /// What drives answered.
+    /// Replies from drives.
     Answers = 2,
-    /// The sender lives. Has neither body nor payload.
+    /// A heartbeat. It has neither body nor payload.
     Alive = 3,
-    /// A question to the node itself, and its answer.
+    /// A request to the node itself rather than to its drives.
     Call = 4,
     CallAnswer = 5,
-    /// The sending node runs. The body is one byte: whether [the node has changed](crate::changes).
+    /// Shows that the sending node is alive. The body is one byte: whether [the node has
+    /// changed](crate::changes).
     Beacon = 6,
 }
 
@@ -38,11 +40,11 @@ impl Kind {
     }
 }
 
-/// What stands before a frame's body.
+/// The fixed-size header that precedes a frame's body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
     pub kind: Kind,
-    /// The version of the messages: the one that the handshake agreed upon.
+    /// The message version negotiated in the handshake.
     pub version: u8,
     pub body_bytes: u32,
     pub payload_bytes: u32,
@@ -85,7 +87,7 @@ impl Header {
         bytes
     }
 
-    /// `version` is what the handshake agreed upon.
+    /// `version` is the message version negotiated in the handshake.
     pub fn decode(bytes: &[u8; HEADER_BYTES], version: u8) -> Result<Self, Malformed> {
         let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four"));
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
@@ -122,7 +124,7 @@ mod tests {
         Header::of(Kind::Ask, 1, b"123456789", 8192, 0x0102_0304_0506_0708)
     }
 
-    /// As docs/internals/wire.md has it.
+    /// Matches the example in docs/internals/wire.md.
     #[test]
     fn the_bytes_of_a_header() {
         #[rustfmt::skip]

@@ -23,17 +23,17 @@ use super::message::{VERSION, VERSION_OLDEST, VERSION_POOL_CHANGES};
 use crate::node::NodeIndex;
 use crate::view::{View, Views};
 
-/// What a connection of a peer begins with: neither a method of HTTP nor a record of TLS.
+/// The first bytes of a peer connection. They cannot start an HTTP request or a TLS record.
 pub const MAGIC: [u8; 8] = *b"\x00BASALT\n";
-/// Bytes of a hello and of a challenge, of a proof, and of a welcome.
+/// The size of a hello, and of a challenge.
 pub const HELLO_BYTES: usize = 128;
 pub const PROOF_BYTES: usize = 32;
 pub const WELCOME_BYTES: usize = 48;
-/// Clocks may differ by less than this.
+/// Nodes whose clocks differ by this much or more refuse to connect.
 pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 5 * 60 * 1000;
 
 const CRC_AT: usize = HELLO_BYTES - 8;
-/// What a welcome says before its proof, which covers it.
+/// The size of the welcome's fields that precede its proof, which covers them.
 const WELCOME_SAID_BYTES: usize = WELCOME_BYTES - PROOF_BYTES;
 
 /// The shared secret of a deployment's nodes.
@@ -71,18 +71,18 @@ type Mac256 = Hmac<Sha256>;
 const CONNECTING: &[u8] = b"basalt peer, connecting";
 const ACCEPTING: &[u8] = b"basalt peer, accepting";
 
-/// What a connection is for. The numbers are sent.
+/// The purpose of a connection. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum ChannelKind {
-    /// Steps of the protocol, calls, and whatever else is short.
+    /// Protocol steps, calls and other short messages.
     Steps = 0,
-    /// Payload.
+    /// Shards, listing pages and other large messages.
     Payload = 1,
 }
 
-/// The versions of the messages that a node understands. A release speaks [`Self::SUPPORTED`]; only tests give a
-/// node others, to put releases next to each other that do not exist yet.
+/// The range of message versions that a node supports. A release uses [`Self::SUPPORTED`]. Only
+/// tests use other ranges, to simulate clusters of mixed releases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
     pub oldest: u8,
@@ -92,7 +92,7 @@ pub struct Versions {
 impl Versions {
     pub const SUPPORTED: Self = Self { oldest: VERSION_OLDEST, newest: VERSION };
 
-    /// The newest that is also within `oldest` to `newest`.
+    /// The newest supported version that also lies between `oldest` and `newest`.
     fn in_common(self, oldest: u16, newest: u16) -> Option<u8> {
         let version = u8::try_from(newest).unwrap_or(u8::MAX).min(self.newest);
         (version >= self.oldest && u16::from(version) >= oldest).then_some(version)
@@ -110,16 +110,16 @@ impl fmt::Display for Versions {
 pub struct Identity {
     pub this: NodeIndex,
     pub versions: Versions,
-    /// Hash of what the arguments say: nodes, seats, set sizes, storage classes.
+    /// A hash of the command line's layout: nodes, drive positions, set sizes and storage classes.
     pub topology: [u8; 32],
-    /// Once the deployment is formed.
+    /// `None` while the node is starting.
     pub deployment: Option<DeploymentId>,
     pub secret: Secret,
     pub views: Views,
 }
 
 impl Identity {
-    /// What this node presents under `view`; `None` if the view lacks this node.
+    /// The identity that this node presents under `view`; `None` if the view lacks this node.
     pub(crate) fn under(&self, view: &View) -> Option<Self> {
         let oldest = self.versions.oldest.max(VERSION_POOL_CHANGES);
         let versions = Versions { oldest, ..self.versions };
@@ -127,8 +127,8 @@ impl Identity {
         Some(Self { this, versions, topology: view.topology, ..self.clone() })
     }
 
-    /// The view that `hello` asks for, and this node's identity under it. Nodes with equal command lines
-    /// use no view: each would wait for the other to change its command line.
+    /// The view that `hello` asks for, and this node's identity under it. Nodes with equal command
+    /// lines use no view: each would wait for the other to change its command line.
     pub(crate) fn view_for(&self, hello: &[u8; HELLO_BYTES]) -> Option<(Arc<View>, Self)> {
         let said = Hello::decode(hello).ok().filter(|said| {
             said.version >= VERSION_POOL_CHANGES.into()
@@ -145,7 +145,7 @@ pub(crate) fn offers_views(hello: &[u8; HELLO_BYTES]) -> bool {
     Hello::decode(hello).is_ok_and(|said| said.fingerprint != 0)
 }
 
-/// Why a node does not talk to another.
+/// Why a handshake was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -186,7 +186,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// As it is sent.
+    /// The reason code on the wire.
     fn code(&self) -> u16 {
         match self {
             Self::Malformed(_) => 1,
@@ -200,21 +200,22 @@ impl Refusal {
     }
 }
 
-/// The first thing each side says.
+/// The first message of each side: the client's hello or the server's challenge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Hello {
-    /// In a hello the range that is understood; in a challenge both are what was chosen.
+    /// With `version`, the supported range in a hello. In a challenge both are the negotiated
+    /// version.
     version_oldest: u16,
     version: u16,
     from: u16,
     to: u16,
-    /// Of a [`ChannelKind`].
+    /// A [`ChannelKind`] discriminant.
     channel: u8,
-    /// In a challenge: why not, or 0.
+    /// In a challenge, the code of the [`Refusal`], or 0.
     refusal: u16,
     wall_ms: u64,
     topology: [u8; 32],
-    /// Zero while there is none.
+    /// Zero while the sender is starting.
     deployment: u128,
     nonce: [u8; 32],
     /// See [`Views::fingerprint`].
@@ -288,7 +289,8 @@ impl Hello {
         common.ok_or(Refusal::Version { theirs, their_oldest, ours })
     }
 
-    /// What of the other's view is not ours, in the order in which an operator would look.
+    /// Fails with the first mismatch between the peer and this node, in the order in which an
+    /// operator would check.
     fn differs(&self, identity: &Identity, wall_ms: u64) -> Result<(), Refusal> {
         if self.topology != identity.topology {
             let (theirs, ours) = (short(&self.topology), short(&identity.topology));
@@ -338,11 +340,11 @@ pub struct Negotiated {
     /// The other node.
     pub peer: NodeIndex,
     pub channel: ChannelKind,
-    /// Of the messages.
+    /// The message version.
     pub version: u8,
-    /// Bytes that the connecting side may have sent and not have had answered.
+    /// The most bytes of unanswered requests that the connecting side may have.
     pub credit_bytes: u32,
-    /// The other node names no deployment: it answers calls about its start, and no request to a drive.
+    /// The peer sent no deployment id. It answers start-up calls, but no drive requests.
     pub is_starting: bool,
 }
 
@@ -362,7 +364,7 @@ impl Connecting {
         &self.hello
     }
 
-    /// The proof to send, if the challenge says that the nodes fit.
+    /// Checks the challenge, and returns the proof to send if the nodes are compatible.
     pub fn challenged(
         self,
         challenge: &[u8; HELLO_BYTES],
@@ -376,7 +378,7 @@ impl Connecting {
         }
         said.differs(&self.identity, wall_ms)?;
         if said.refusal != 0 {
-            // It sees something that this side does not: all that this side can see fits.
+            // The peer found a mismatch that none of this side's checks detects.
             return Err(Malformed("the peer rejected this node with an unknown reason code").into());
         }
         let mac = self.identity.secret.proof(CONNECTING, &self.hello, challenge);
@@ -416,7 +418,7 @@ pub struct Accepting {
 }
 
 impl Accepting {
-    /// The challenge to send, and why no proof is wanted, where none is.
+    /// Returns the challenge to send, and the next state or the reason for refusing the peer.
     pub fn hello(
         identity: Identity,
         hello: &[u8; HELLO_BYTES],
@@ -428,7 +430,8 @@ impl Accepting {
         let peer = said.as_ref().map_or(0, |said| said.from);
         let mut answer = Hello::of(&identity, NodeIndex(peer), 0, wall_ms, nonce);
         let agreed = said.map_err(Refusal::from).and_then(|said| {
-            // The one that is spoken, also in a refusal for another reason; else all that are understood.
+            // Send the negotiated version, even when refusing for another reason. If there is none,
+            // the challenge keeps the supported range.
             let version = said.version_for(&identity)?;
             (answer.version_oldest, answer.version) = (version.into(), version.into());
             said.differs(&identity, wall_ms)?;
@@ -446,7 +449,7 @@ impl Accepting {
         (challenge, agreed.map(|agreed| Self { identity, hello: *hello, challenge, agreed }))
     }
 
-    /// The welcome to send, and what was agreed, where the proof holds.
+    /// Returns the welcome to send and, if the proof is valid, the negotiated parameters.
     pub fn proved(
         self,
         proof: &[u8; PROOF_BYTES],
@@ -474,7 +477,7 @@ fn channel_of(number: u8) -> Result<ChannelKind, Malformed> {
         .ok_or(Malformed("unknown channel kind"))
 }
 
-/// Hash of a text that every node must have alike.
+/// Hashes the topology text, which must be the same on every node.
 pub fn topology_hash(text: &str) -> [u8; 32] {
     Sha256::digest(text).into()
 }

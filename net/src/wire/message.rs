@@ -27,18 +27,18 @@ pub use call::{
 use super::Malformed;
 use basalt_engine::request::{Reply, Request};
 
-/// The newest version of the messages, and the oldest that is still understood. Nodes that agree on
-/// one also decide by the same quorums: since 2, three quarters of 12 and 16 drives are enough at
-/// ballot 0. Since 3, a node that reopens a bucket claims its closing first. Since 4, nodes
-/// exchange traces and logs. Since 5, drives report bucket usage. Since 6, maps have generations.
-/// Since 7, nodes exchange events. Since 8, drives free superseded payloads while their set is
-/// degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket policies.
-/// Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
-/// Since 11, nodes recognise erasure sets that were given up, and drives stage a shard in one
-/// request, attach small shards to digests and keep read copies.
-/// Since 12, payloads may be compressed.
+/// The newest message version; [`VERSION_OLDEST`] is the oldest that is still supported. Nodes that
+/// agree on a version also use the same quorums: since 2, three quarters of 12 and 16 drives are
+/// enough at ballot 0. Since 3, a node that reopens a bucket claims its closing first. Since 4,
+/// nodes exchange traces and logs. Since 5, drives report bucket usage. Since 6, maps have
+/// generations. Since 7, nodes exchange events. Since 8, drives free superseded payloads while
+/// their set is degraded. Since 9, nodes keep the cluster records on all sets, and cache bucket
+/// policies. Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
+/// Since 11, nodes recognise erasure sets that were declared lost, and drives stage a shard in one
+/// request, attach small shards to digests and keep read copies. Since 12, payloads may be
+/// compressed.
 pub const VERSION: u8 = 12;
-/// The oldest version that a deployment accepts once it has given up an erasure set.
+/// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
 pub const VERSION_OVERFLOW: u8 = 11;
@@ -93,7 +93,7 @@ struct Answer {
     reply: reply::Reply,
 }
 
-/// `version` is what the other side speaks.
+/// `version` is the message version negotiated with the peer.
 pub fn pack_requests(
     version: u8,
     ticket: u32,
@@ -122,7 +122,7 @@ pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> EncodedMessage {
     EncodedMessage { body: archive(&Answers { answers }), payload }
 }
 
-/// The number of a call, and the call.
+/// Encodes a call with the number that identifies its answer.
 pub fn pack_call(number: u32, call: &Call) -> EncodedMessage {
     EncodedMessage { body: call::pack(number, call), payload: Vec::new() }
 }

@@ -40,7 +40,7 @@ fn idle_channels_stay_open_on_keepalives() {
     });
 }
 
-/// Such a peer closes a channel after three seconds of silence, and one that gets a beacon.
+/// An older peer closes a channel that is silent for three seconds, or that carries a beacon.
 #[test]
 fn an_older_peer_keeps_its_heartbeats() {
     when_idle(1, 10, async |world| {

@@ -15,41 +15,45 @@ use super::{Body, access, archive};
 use crate::node::NodeIndex;
 use crate::wire::Malformed;
 
-/// Answered with [`CallAnswer`]. A ticket ties orders to the question that they follow from.
+/// A request to a node, answered with [`CallAnswer`]. A ticket ties [`Call::Format`] and
+/// [`Call::Mark`] to the [`Call::Identify`] that they are based on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
-    /// What stands at the node's seats?
+    /// Asks for the state of each of the node's drive positions.
     Identify { ticket: u128 },
-    /// Format your drives of the sets from `first` on as their first members, forming. Answered when all
-    /// are. The sets before `first` are formed, and left alone.
+    /// Formats the node's drives in the sets from `first` on as their initial members, with the
+    /// `forming` flag set. Answered when all are done. Earlier sets are already formatted and
+    /// unchanged.
     Format {
         ticket: u128,
         deployment: DeploymentId,
         founded_sets: u16,
-        /// Counts the sets of removed pools too, unlike that of [`Call::Mark`].
+        /// This index counts the sets of removed pools too, unlike that of [`Call::Mark`].
         first: SetIndex,
-        /// Of `first` and each set behind it.
+        /// The maps of `first` and of each later set.
         maps: Vec<engine::SetMap>,
     },
-    /// Every drive of the sets from `first` on is formatted: mark yours as formed.
+    /// Clears the `forming` flag on the node's drives, once every drive of the sets from `first` on
+    /// is formatted.
     Mark { ticket: u128, deployment: DeploymentId, first: SetIndex },
-    /// How are you? For operators; nothing is decided by it.
+    /// Asks for the node's status. It is only shown to operators; no decision depends on it.
     Describe,
-    /// End, finishing what is under way; and start again, or not.
+    /// Shuts the node down gracefully, and optionally restarts it.
     End { restarts: bool },
-    /// What have you seen since then? For operators who look on.
+    /// Polls a live stream for its entries since the cursor `after`.
     Tell { topic: Topic, after: u64 },
-    /// Have requests of S3 wait, or go on.
+    /// Pauses or resumes S3 requests.
     Freeze { is_frozen: bool },
-    /// Which drive position does each of your paths serve? A starting node serves none.
+    /// Asks which drive position each of the node's paths serves. A starting node serves none.
     Positions,
     /// A request that concerns MinIO's files on the node's drives.
     Minio(MinioMessage),
     /// Requests a status report for the admin API. A node refuses a name that it does not know.
     Report { name: String },
-    /// Asks the node to rebuild shards. Answered with [`CallAnswer::Rebuilt`] when they are durable.
+    /// Asks the node to rebuild shards. Answered with [`CallAnswer::Rebuilt`] when they are
+    /// durable.
     Rebuild(RebuildJob),
-    /// Are you waiting to add a pool?
+    /// Asks whether the node is waiting to add a pool.
     Pools,
 }
 
@@ -57,11 +61,11 @@ pub enum Call {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Archive, Serialize)]
 pub enum PoolState {
     Starting,
-    /// It serves, and has no pool to add.
+    /// The node is serving, and has no pool to add.
     Settled,
-    /// It serves without its last pools, which are not formatted yet.
+    /// The node is serving without its last pools, which are not formatted yet.
     Pending,
-    /// It lists other pools than the caller. The connection gives this answer, not the node.
+    /// The node lists other pools than the caller. The connection gives this answer, not the node.
     OtherPools,
 }
 
@@ -84,7 +88,7 @@ pub struct MinioMessage {
 }
 
 impl Call {
-    /// The first version of the messages that has it.
+    /// The first message version that has this call.
     pub fn since(&self) -> u8 {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
@@ -101,20 +105,20 @@ impl Call {
 /// A live stream that an operator can subscribe to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
-    /// Requests that were answered.
+    /// Traces of completed requests.
     Traces(TraceStreamFilter),
-    /// The log.
+    /// Log lines.
     Log,
-    /// What happened to objects and buckets.
+    /// Object and bucket events.
     Events(EventStreamFilter),
 }
 
 /// A filter for bucket events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventStreamFilter {
-    /// A bit for each.
+    /// One bit for each event type.
     pub kinds: u64,
-    /// A hash of its name; `None` for all.
+    /// A hash of the bucket's name; `None` for all buckets.
     pub bucket: Option<u64>,
 }
 
@@ -122,7 +126,7 @@ pub struct EventStreamFilter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraceStreamFilter {
     pub s3: bool,
-    /// Of administration, monitoring and the token service.
+    /// Includes requests to the admin API, monitoring endpoints and STS.
     pub internal: bool,
     pub only_failed: bool,
     pub nanos_min: u64,
@@ -140,7 +144,7 @@ pub struct StreamBatch {
 pub enum CallAnswer {
     Seats(Vec<PositionReport>),
     Done,
-    /// Why not, for the operator.
+    /// The reason, for the operator.
     Refused(String),
     Description(Description),
     Told(StreamBatch),
@@ -156,13 +160,13 @@ pub enum CallAnswer {
 /// A path on the command line, and the drive position that it serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ServedPosition {
-    /// Counts the sets that the command line lists.
+    /// The position, with sets numbered as the command line lists them.
     pub listed: (SetIndex, DriveIndex),
-    /// Counts the sets of removed pools too.
+    /// The position, with sets numbered including those of removed pools.
     pub served: (SetIndex, DriveIndex),
 }
 
-/// What a node that serves says of itself.
+/// The status that a serving node reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Description {
     pub version: String,
@@ -182,7 +186,7 @@ pub struct PositionReport {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PositionState {
     Blank,
-    /// A formatted drive and who it says it is.
+    /// A formatted drive and its stored identity.
     Drive {
         drive: DriveId,
         deployment: DeploymentId,

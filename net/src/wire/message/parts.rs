@@ -73,7 +73,7 @@ impl From<units::Slot> for Slot {
 }
 
 impl ArchivedSlot {
-    /// None is the last: a slot is decided with the proof of the one before, so each has a next one.
+    /// Rejects the highest sequence number, because every slot must have a successor.
     pub(super) fn get(&self) -> Result<units::Slot, Malformed> {
         let (generation, sequence) = (self.generation.to_native(), self.sequence.to_native());
         match sequence {
@@ -255,8 +255,9 @@ impl Open for ArchivedDigest {
 #[derive(Archive, Serialize, Clone)]
 pub(super) struct SetMap {
     epoch: u64,
-    /// Each drive, and whether it votes. A map with a generation has one entry more than any set has drives, so
-    /// that no node of a version before 6 takes it: behind zeros, the generation times 256 plus the number of drives.
+    /// Each drive, and whether it votes. A map with a generation has one entry more than the
+    /// largest set has drives, so that nodes before version 6 reject it. That entry follows zero
+    /// padding, and holds the generation times 256 plus the number of drives.
     drives: Vec<(u128, bool)>,
 }
 
@@ -297,7 +298,7 @@ impl Open for ArchivedSetMap {
     }
 }
 
-/// Where a listing goes on.
+/// The position after which a listing continues.
 #[derive(Archive, Serialize)]
 pub(super) enum ListAfter {
     Key(Bytes),

@@ -38,7 +38,7 @@ pub(super) enum Reply {
     },
     Done,
     Run {
-        /// Of the frame's payload: the data blocks alone.
+        /// The number of blocks in the frame's payload, which holds only the data blocks.
         blocks: u32,
         checksums: Vec<u64>,
     },
@@ -144,7 +144,8 @@ pub(super) struct Status {
     free_bytes: u64,
     keys: u64,
     unsettled: u64,
-    /// Whole blocks. The remainder is the number of unreadable index pages: older nodes take it for a few bytes more.
+    /// A multiple of the block size, plus the number of unreadable index pages. Older nodes read
+    /// that remainder as a few more used bytes.
     journal_used_bytes: u64,
     payload_bytes: u64,
     scrubbed_bytes: u64,
@@ -172,7 +173,7 @@ pub(super) enum Failure {
 }
 
 impl Reply {
-    /// What is payload goes to `payload`.
+    /// Encodes a reply, and appends its shard data to `payload`.
     pub(super) fn pack(reply: engine::Reply, payload: &mut Vec<Bytes>) -> Self {
         use engine::Reply as From;
         match reply {

@@ -70,7 +70,7 @@ pub(super) enum Request {
     StageWrite {
         payload: u128,
         run: u64,
-        /// Of the frame's payload.
+        /// The number of blocks in the frame's payload.
         blocks: u32,
     },
     StageSeal {
@@ -182,7 +182,7 @@ pub(super) enum Request {
         payload: u128,
         key: Bytes,
         operation: u128,
-        /// Of the frame's payload.
+        /// The number of blocks in the frame's payload.
         blocks: u32,
     },
     DigestWithShard {
@@ -208,7 +208,7 @@ pub(super) enum Request {
     StageLast {
         payload: u128,
         run: u64,
-        /// Of the frame's payload.
+        /// The number of blocks in the frame's payload.
         blocks: u32,
     },
 }
@@ -224,7 +224,7 @@ pub(super) struct ListRequest {
 }
 
 impl Request {
-    /// What is payload goes to `payload`.
+    /// Encodes a request for a peer of `version`, and appends its shard data to `payload`.
     pub(super) fn pack(version: u8, request: engine::Request, payload: &mut Vec<Bytes>) -> Self {
         use engine::Request as From;
         match request {
@@ -240,7 +240,7 @@ impl Request {
             {
                 Self::Status
             }
-            // An older node frees what was superseded when the record is settled.
+            // An older node frees superseded payloads only when the record is settled.
             From::Trim { key, certificate } if version < 8 => {
                 let certify =
                     From::Certify { key, certificate, settled: false, listed: Vec::new() };
@@ -257,7 +257,7 @@ impl Request {
             From::DigestWithShard { key, payload, shard_bytes_max, if_cached } => {
                 Self::DigestWithShard { key: pack_key(&key), payload, shard_bytes_max, if_cached }
             }
-            // The sender takes the reply for an absent copy.
+            // The sender interprets the reply as an absent copy.
             From::ReadCopy { .. } | From::OfferReadCopy { .. } if version < VERSION_READ_COPIES => {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
             }
@@ -317,7 +317,7 @@ impl Request {
             From::StageWrite { payload: id, run, buffer } => {
                 Self::StageWrite { payload: id.0, run, blocks: push_run(payload, &buffer) }
             }
-            // Its drive then cannot seal a shard of another length than it has opened.
+            // An older drive can then seal the shard only at the length with which it was opened.
             From::StageLast { payload: id, run, buffer } if version < VERSION_STAGE_LAST => {
                 Self::pack(version, From::StageWrite { payload: id, run, buffer }, payload)
             }
@@ -351,7 +351,7 @@ impl Request {
             From::DoubtShard { payload, key } => {
                 Self::DoubtShard { payload: payload.0, key: pack_key(&key) }
             }
-            // An older drive would list nothing. The sender takes this reply for a failure.
+            // An older drive would list nothing. The sender interprets this reply as a failure.
             From::List(list) | From::Fingerprint(list)
                 if version < VERSION_ANY_BUCKET && list.prefix.bucket() == Incarnation::ANY =>
             {
@@ -394,7 +394,8 @@ impl Request {
                 epoch: epoch.0,
                 keys: keys.iter().map(|(key, slot)| (pack_key(key), (*slot).into())).collect(),
             },
-            // An older node is connected only if it lists the same sets, which its open drives have recorded.
+            // An older node is connected only if it lists the same sets, which its open drives have
+            // recorded.
             From::RecordSetCount { .. } if version < super::VERSION_POOL_CHANGES => Self::Status,
             From::RecordSetCount { formed } => Self::RecordSetCount(formed),
             From::RecordRemovedPools(removed) => Self::RecordRemovedPools(removed.encode()),

@@ -263,7 +263,7 @@ fn received(segments: &[BlockCount], payload: &[Bytes]) -> Vec<Buffer> {
 
 #[test]
 fn every_request_arrives_as_it_was_sent() {
-    // More than any set has drives, so by one and one.
+    // There are more requests than fit in one batch, so each is sent alone.
     for request in requests() {
         let sent = format!("{request:?}");
         let asked = through_ask(vec![(DriveIndex(5), request)]).expect("sound");
@@ -296,7 +296,7 @@ fn every_reply_arrives_as_it_was_sent() {
     assert_eq!(sent, arrived);
 }
 
-/// Errors of which only the kind arrives.
+/// Errors whose text is not sent, so that only their kind and numbers arrive.
 pub(in crate::wire) fn errors_in_words() -> [Error; 4] {
     [
         Error::Io { operation: "read", at: BlockIndex(3), errno: 5 },
@@ -330,7 +330,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
     });
     assert_eq!(bytes.collect::<Vec<_>>(), [(0, 8192, 10), (2, 4096, 12)]);
 
-    // A drive reads more than was asked for; the data alone travels.
+    // A drive reads more than was requested, but only the data blocks are sent.
     let mut read = buffer(1, 4);
     read[2 * 4096..].fill(2);
     let run =
@@ -468,7 +468,7 @@ fn payload_that_is_shorter_or_longer_than_said_is_refused() {
     }
 }
 
-/// Whoever writes after it would have no slot to write to.
+/// The key's next writer would have no slot to write to.
 #[test]
 fn a_slot_that_none_can_follow_is_refused() {
     let learn = |sequence| {
@@ -479,7 +479,7 @@ fn a_slot_that_none_can_follow_is_refused() {
     assert!(through_ask(vec![(DriveIndex(0), learn(u32::MAX))]).is_err());
 }
 
-/// Whatever comes is either understood or refused.
+/// A corrupted body must be decoded or rejected, and never cause a panic.
 #[test]
 fn changed_bytes_are_understood_or_refused() {
     let mut seed = 1u64;
@@ -518,7 +518,7 @@ fn changed_bytes_are_understood_or_refused() {
     }
 }
 
-/// What a version added is said to nodes of earlier ones in words that they know.
+/// Requests that a version added are translated into ones that older nodes understand.
 #[test]
 fn earlier_releases_are_asked_what_they_understand() {
     let (incarnation, by) = (Incarnation(9), OperationId(10));
