@@ -1,5 +1,5 @@
-//! Keys as consensus registers, decided slot by slot: [`head`] reads a key, [`mod@write`] decides its
-//! next slot, and [`range`] scans keys.
+//! Keys as consensus registers, decided slot by slot: [`head`] reads a key, [`mod@write`] decides
+//! its next slot, and [`range`] scans keys.
 //!
 //! Routing, cluster records and noncurrent versions belong to this layer because they and the
 //! register operations call each other. A read checks the partition assignment, a write confirms
@@ -68,7 +68,7 @@ pub struct RegisterState {
     bucket_timers: RenewalTimers,
     /// When the membership of the cluster records was last read.
     members_read_at: Cell<Option<Moment>>,
-    /// How many newer maps the core had learned when it last confirmed that membership.
+    /// The core's count of learned set maps when it last confirmed that membership.
     members_confirmed_at: Cell<Option<u64>>,
     /// For each set, when a writer's read last found all drives online.
     all_online_at: Vec<Cell<Option<Moment>>>,
@@ -118,7 +118,7 @@ impl Registers {
         self.layer(&self.state.payload_io)
     }
 
-    /// For bucket records and the assignment, whose values are never payloads.
+    /// Access to bucket records and the partition assignment, whose values are never payloads.
     pub fn cluster_records(&self) -> ClusterRecords {
         ClusterRecords::new(self, None)
     }

@@ -3,7 +3,8 @@
 //! itself. Both events change the set's map.
 //!
 //! Invariant: a core writes to a bucket under a set's map only if it found the bucket, and not
-//! closing, in a read that started after it learned that map. Usually this is the request's first read.
+//! closing, in a read that started after it learned that map. Usually this is the request's first
+//! read.
 
 use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
@@ -20,7 +21,7 @@ const BUCKETS_MAX: usize = 10_000;
 /// learned, over all sets.
 #[derive(Default)]
 pub(crate) struct BucketConfirmations {
-    /// When the last read began that found the bucket, and its name.
+    /// For each bucket, the start time of the last read that found it, and its name.
     buckets: AHashMap<Incarnation, (u64, String)>,
 }
 
@@ -36,7 +37,7 @@ impl BucketConfirmations {
 }
 
 impl Registers {
-    /// To be called before `record` is proposed for `key`, and after the map for that was chosen.
+    /// Call this after choosing the set map and before proposing `record` for `key`.
     pub(crate) async fn confirm_bucket(
         &self,
         set: SetIndex,

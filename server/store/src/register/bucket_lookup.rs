@@ -1,4 +1,5 @@
-//! Gives a request the state of its bucket, normally from the erasure set of the request's key alone.
+//! Gives a request the state of its bucket, normally from the erasure set of the request's key
+//! alone.
 //!
 //! The request reads that set's copy of the record, and uses the core's cached state if the copy is
 //! no newer. Invariant: a change of a bucket is acknowledged only once every set has it, or every
@@ -27,7 +28,7 @@ use crate::shared_read::{Fetched, Leased, Read, SharedRead};
 
 /// How long a GET or HEAD waits for its bucket's record.
 const LEASE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How long they do without the record after that has failed.
+/// How long GET and HEAD skip that read after it has failed or timed out.
 const LEASE_BACKOFF: Duration = Duration::from_secs(10);
 /// How many bucket records and settings a core renews between requests.
 pub(super) const RENEWAL_TIMERS: usize = 16;

@@ -21,7 +21,7 @@ use crate::shared_read::LEASE_EXPIRY;
 
 pub(crate) const NAME_PREFIX: &[u8] = b"bucket/";
 
-/// Any request that finds a closing or opening older than this finishes it.
+/// The time after which any request may finish an interrupted closing or opening of a bucket.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
 const UNFINISHED_MAX: usize = 10_000;
@@ -43,7 +43,8 @@ impl UnfinishedBucketOps {
     }
 }
 
-/// A name that no key can hold is shortened. It is then still too long to be a bucket's, so it is not found.
+/// Truncates a name that does not fit in a key. It is still too long for a bucket, so it is not
+/// found.
 pub fn bucket_key(name: &str) -> Key {
     let name = &name.as_bytes()[..name.len().min(basalt_engine::units::OBJECT_KEY_BYTES_MAX)];
     Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name].concat())
@@ -88,7 +89,8 @@ impl Registers {
         Ok(buckets)
     }
 
-    /// Has all drives that answer take writes to a bucket again, and then says so in the register.
+    /// Makes all reachable drives accept writes to a bucket again, then marks it open in its
+    /// register.
     pub(crate) async fn open_bucket(
         &self,
         name: &str,
@@ -137,7 +139,7 @@ impl Registers {
         if value.state != State::Open && !self.is_stale(value.incarnation, record) {
             return Err(Error::BucketClosing);
         }
-        // Nobody closes it meanwhile.
+        // The opening state keeps other operations from closing the bucket meanwhile.
         let opening = Value { state: State::Opening, ..value };
         let operation = self.write_bucket(&name, &opening, &before).await?;
         self.open_bucket(&name, opening, operation).await?;
@@ -145,7 +147,7 @@ impl Registers {
         Ok(())
     }
 
-    /// The bucket of an incarnation; `None` where it was deleted.
+    /// The name of the bucket with this incarnation, or `None` if it was deleted.
     pub(crate) async fn name_of_bucket(&self, incarnation: Incarnation) -> Result<Option<String>> {
         for consistency in [Consistency::Acknowledged, Consistency::Linearizable] {
             let mut buckets = self.read_buckets(consistency).await?.into_iter();
@@ -156,8 +158,8 @@ impl Registers {
         Ok(None)
     }
 
-    /// Whether a bucket has been closing or opening for long: by the initiator's clock or, since
-    /// that may be wrong, since this core first saw it.
+    /// Whether a bucket has been closing or opening for [`STALE_AFTER`], measured from the record's
+    /// timestamp or, because that clock may be wrong, from when this core first saw the record.
     pub(crate) fn is_stale(&self, bucket: Incarnation, record: &Record) -> bool {
         let age = self.runtime().wall().0.saturating_sub(record.modified_ms());
         let now = self.runtime().now();
@@ -177,7 +179,8 @@ impl Registers {
         Ok((read, value))
     }
 
-    /// Whether the bucket has object lock, so that every later read sees it, whichever sets it reaches.
+    /// Whether object lock is committed for the bucket, so that every later read sees it, whichever
+    /// sets it reaches.
     pub(crate) async fn is_lock_decided(&self, bucket: &Bucket) -> Result<bool> {
         let (records, key) = (self.cluster_records(), bucket_key(&bucket.name));
         let value = records.read(&key, Consistency::Linearizable).await?.live().and_then(Value::of);
@@ -207,7 +210,7 @@ impl Registers {
         }
     }
 
-    /// What a bucket was when this core looked last; it may be gone by now.
+    /// The bucket's attributes when this core last read them. It may have been deleted since.
     pub fn cached_bucket(&self, name: &str) -> Option<CachedBucket> {
         self.state.buckets.borrow().get(name).copied()
     }

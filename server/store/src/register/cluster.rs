@@ -1,7 +1,8 @@
 //! Cluster records: the system keys that belong to the whole deployment, with a copy on every
 //! erasure set. This is the I/O shell around [`basalt_net::cross_set`].
 //!
-//! A sole member stores its records without ballots, exactly as release 0.1.0 does.
+//! If only one set holds the records, it stores them without ballots, exactly as release 0.1.0
+//! does.
 
 mod copy;
 mod gather;

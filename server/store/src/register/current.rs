@@ -1,9 +1,10 @@
 //! Finds a key's current version, and checks preconditions against it. See
 //! `docs/internals/protocol.md`, "Deleting a version".
 //!
-//! Invariant: the current version does not change while a conditional write that was checked against
-//! it can still win its slot. A delete that began while its version was noncurrent takes no slot of
-//! the key, so the write first takes the slot that such a delete needs in the version's own key.
+//! Invariant: the current version does not change while a conditional write that was checked
+//! against it can still win its slot. A delete that began while its version was noncurrent takes no
+//! slot of the key, so the write first takes the slot that such a delete needs in the version's own
+//! key.
 
 use basalt_engine::record::{Fields, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
@@ -21,7 +22,7 @@ use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::version::{Removal, VersionSelector, archive_slot, has_external_ids};
 
-/// How often a lookup starts again because the version that the head names is gone.
+/// How many times a lookup restarts because the version that the head names was deleted.
 const ATTEMPTS: u32 = 64;
 
 /// What the current version is looked up for.
@@ -37,7 +38,8 @@ pub(super) fn named_by(read: &KeyRead) -> Option<VersionSelector> {
 }
 
 impl Registers {
-    /// The key's current version: its head, or the one that the head names. It may be a delete marker.
+    /// The key's current version: its head, or the one that the head names. It may be a delete
+    /// marker.
     pub(crate) async fn current_version(
         &self,
         set: SetIndex,
@@ -69,7 +71,7 @@ impl Registers {
         }
     }
 
-    /// Fails unless a write may follow what is current now.
+    /// Fails unless `condition` holds for the key's current version.
     pub(crate) async fn check_condition(
         &self,
         set: SetIndex,
@@ -82,8 +84,8 @@ impl Registers {
         condition.check(current.filter(|record| record.kind().is_live()))
     }
 
-    /// As [`Self::check_condition`], just before a proposal in the slot after `read`. The condition
-    /// then holds until that slot is decided.
+    /// Like [`Self::check_condition`], for use just before a proposal in the slot after `read`. It
+    /// ensures that the condition holds until that slot is decided.
     pub(crate) async fn secure_condition(
         &self,
         set: SetIndex,
@@ -110,8 +112,8 @@ impl Registers {
         Ok(())
     }
 
-    /// Has the next slot of a version key decided, so that every delete in flight reads the head of
-    /// the object's key again. Returns whether the version still exists.
+    /// Decides the next slot of a version key, which forces every delete in flight to read the head
+    /// of the object's key again. Returns whether the version still exists.
     async fn fence_deletes(
         &self,
         set: SetIndex,
@@ -130,7 +132,7 @@ impl Registers {
         });
         match self.write_key(set, Write::repeated(archive.clone(), again, &before)).await {
             Ok(()) => Ok(true),
-            // Any record in that slot will do, even one whose data cannot be read.
+            // Any record in that slot is a sufficient fence, even one whose data cannot be read.
             Err(Error::Busy | Error::Unknown { .. }) => {
                 let now = self.head_since(set, archive, &before).await?.ok_or(Error::Busy)?;
                 Ok(version_in(&now).is_some())
@@ -139,8 +141,8 @@ impl Registers {
         }
     }
 
-    /// Decides a head that names `current` and deletes nothing: it gives its own slot as the deleted
-    /// version. Fails with [`Error::Busy`] if another write takes the slot after `read`.
+    /// Decides a head that names `current` and deletes nothing: it gives its own slot as the
+    /// deleted version. Fails with [`Error::Busy`] if another write takes the slot after `read`.
     pub(crate) async fn make_current(
         &self,
         set: SetIndex,
@@ -160,7 +162,7 @@ impl Registers {
         self.write_key(set, Write::shared(key.clone(), record, read)).await
     }
 
-    /// Brings the key's head up to date after a version was deleted, so that readers need not.
+    /// Updates the key's head after a version was deleted, so that readers do not have to.
     pub(crate) async fn update_head(&self, set: SetIndex, key: &Key) -> Result<()> {
         for _ in 0..ATTEMPTS {
             let read = self.read_key(set, key).await?;
@@ -173,7 +175,8 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// The current version according to one head. It is also `None` if the head names a deleted one.
+    /// The current version according to one head. It is also `None` if the head names a deleted
+    /// one.
     async fn current_under(
         &self,
         set: SetIndex,
@@ -211,7 +214,8 @@ impl Registers {
                 if self.wait_for_opening(home).await? || read.is_elsewhere {
                     continue;
                 }
-                // A proposal that too few drives accept would leave the slot undecided for later reads.
+                // A proposal that too few drives accept would leave the slot undecided for later
+                // reads.
                 if purpose == Purpose::Write || self.sets().finds_write_quorum(home).await {
                     match self.name_current(home, key, &read).await {
                         Ok(()) => continue,

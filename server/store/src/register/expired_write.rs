@@ -17,11 +17,11 @@ pub(super) struct PossibleAccepts {
     operation: OperationId,
     /// The epoch and generation of the map under which the write began.
     began: (Epoch, u32),
-    /// Requests to accept the record that were not refused: at ballot 0, and at classic ballots.
+    /// The number of accept requests that were not refused: at ballot 0, and at classic ballots.
     unrefused: [usize; 2],
-    /// Which of the two the present sending counts in.
+    /// The index in `unrefused` of the requests in flight, if they propose this record.
     present: Option<usize>,
-    /// Sendings whose answers nobody waited for.
+    /// Requests whose replies were not awaited, each with its index in `unrefused`.
     late: Vec<(usize, DriveQuery)>,
 }
 
@@ -31,7 +31,7 @@ impl PossibleAccepts {
         Self { operation, began, unrefused: [0; 2], present: None, late }
     }
 
-    /// Keeps the last sending of a run that has ended.
+    /// Keeps the outstanding requests of an ended run, so that late refusals can be counted.
     pub(crate) fn keep(&mut self, asked: DriveQuery) {
         self.late.extend(self.present.take().map(|kind| (kind, asked)));
     }
@@ -53,7 +53,8 @@ impl PossibleAccepts {
         step
     }
 
-    /// Whether every map since the write began was a step of a turn, and all drives vote.
+    /// Whether every map since the write began was part of a generation change, and all drives
+    /// vote.
     fn has_only_turned(&self, map: &SetMap) -> bool {
         let (epoch, generation) = self.began;
         map.epoch.0 - epoch.0 == u64::from(map.generation.saturating_sub(generation))
@@ -61,7 +62,7 @@ impl PossibleAccepts {
     }
 }
 
-/// A machine whose requests and answers are counted.
+/// Wraps a state machine and counts its accept requests and their refusals.
 pub(super) struct CountedMachine<'a, E>(pub &'a mut E, pub &'a mut PossibleAccepts);
 
 impl<E: Exchange> Exchange for CountedMachine<'_, E> {
@@ -92,7 +93,7 @@ impl<E: Exchange> Exchange for CountedMachine<'_, E> {
 }
 
 impl Registers {
-    /// What has become of a write whose read has expired.
+    /// Determines the outcome of a write whose read has expired.
     pub(super) async fn resolve_expired_write<J: Fn(Option<&Head>) -> WriteIntent>(
         &self,
         set: SetIndex,
@@ -107,8 +108,8 @@ impl Registers {
             }
         }
         let found = self.read_key_here(set, key).await?.found;
-        // A proposer takes over a record of ballot 0 only if its holders and the drives that have not promised make F.
-        // It has W promises, of which R at least are those of voting drives.
+        // A proposer adopts a ballot 0 record only if its holders plus the drives that have not
+        // promised reach F. A proposer has W promises, at least R of them from voting drives.
         let quorums = self.sets().quorums(set);
         let promises = if exposure.has_only_turned(&self.sets().map(set)) {
             quorums.accept

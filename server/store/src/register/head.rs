@@ -36,14 +36,14 @@ pub struct KeyRead {
     pub copy: Option<Bytes>,
     /// The head was found on another set, and its log has not been taken over yet.
     pub(crate) is_elsewhere: bool,
-    /// The map of the set on which it was read, where that is the key's own.
+    /// The epoch under which the head was read, if it was read on the key's own set.
     pub epoch: Option<Epoch>,
-    /// When the read ended, if it was one of its own.
+    /// When the read ended. `None` unless the key was read individually.
     pub(crate) at: Option<Moment>,
 }
 
 impl KeyRead {
-    /// A head that was read with others.
+    /// A head that was read as part of a listing.
     pub(crate) fn of_head(head: Head) -> Self {
         Self::listed(Some(head))
     }
@@ -59,7 +59,7 @@ impl KeyRead {
         Self { found, answered, copy: None, is_elsewhere: false, epoch: None, at: None }
     }
 
-    /// What was read of an absent key, with the head that its log had on another set.
+    /// Adds the head that the key's log had on another set to a read that found the key absent.
     pub(crate) fn with_head(self, head: Head) -> Self {
         Self { found: FoundHead { head: Some(head), ..self.found }, ..self }
     }
@@ -87,12 +87,12 @@ impl KeyRead {
         self.found.head.as_ref().map(certificate_of)
     }
 
-    /// The slot in which the log of `key` goes on.
+    /// The next slot in the log of `key`.
     pub(crate) fn next_slot(&self, key: &Key) -> Slot {
         generation::next(key, self.head(), self.found.generation).slot
     }
 
-    /// The condition that nobody has written since.
+    /// The condition that the key still has the same ETag, or is still absent.
     pub fn condition(&self) -> Condition {
         match self.live() {
             Some(record) => Condition::Matches(record.etag().to_string()),
@@ -120,8 +120,8 @@ impl Registers {
         }
     }
 
-    /// As [`Self::read_key`], but asks only R drives from `start` on while the set is known to be
-    /// healthy. To the write, a drive that has just failed is one that fails during the write.
+    /// Like [`Self::read_key`], but asks only R drives from `start` on while the set is known to be
+    /// healthy. A drive that has just failed is then handled as if it failed during the write.
     pub(crate) async fn read_key_to_put(
         &self,
         set: SetIndex,
@@ -168,7 +168,8 @@ impl Registers {
         read
     }
 
-    /// Reads a key until it is certain where its log is: here, or, if it is absent, perhaps at a source.
+    /// Reads a key until the location of its log is certain: this set or, if the key is absent
+    /// here, possibly the source set of a move.
     async fn read_certainly(
         &self,
         set: SetIndex,
@@ -186,7 +187,7 @@ impl Registers {
         }
     }
 
-    /// As [`Self::read_key`], of the log that this set has.
+    /// Like [`Self::read_key`], but reads only this set's log and ignores moves.
     pub async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
         let lookup = |context| Lookup::of_all(context, key.clone());
         self.look_up((set, key), Waiter::Client, lookup, |_, _| ()).await
@@ -209,8 +210,8 @@ impl Registers {
         }
     }
 
-    /// As [`Self::read_head`] with a copy. If possible, the first lookup also requests data shards
-    /// of up to `shard_bytes_max`.
+    /// Like [`Self::read_head`] with `copy` set. If possible, the first lookup also requests data
+    /// shards of up to `shard_bytes_max`.
     pub(crate) async fn read_head_and_shards(
         &self,
         set: SetIndex,
@@ -242,7 +243,7 @@ impl Registers {
         }
     }
 
-    /// As [`Self::read_head`], of the log that this set has.
+    /// Like [`Self::read_head`], but reads only this set's log and ignores moves.
     pub(crate) async fn read_head_here(
         &self,
         set: SetIndex,
@@ -301,7 +302,7 @@ impl Registers {
             }
             let mut lookup = lookup(context);
             let (outcome, outstanding) = self.sets().run(set, waiter, &mut lookup).await;
-            // A drive that gets a map a moment after the others is not worse than these.
+            // Do not penalise a drive that only receives the map a moment after the others.
             self.sets().note_useless(set, lookup.failed() - (lookup.behind() - told));
             if let Some(certificate) = lookup.certificate() {
                 self.sets().certify_in_background(set, lookup.key().clone(), certificate);
@@ -347,14 +348,14 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// The head and its slot.
+    /// Reads the head and its slot for background work, deciding any pending proposal.
     pub async fn decide_head(&self, set: SetIndex, key: &Key) -> Result<Option<(Slot, Record)>> {
         let lookup = |context| Lookup::of_all(context, key.clone());
         Ok(self.look_up((set, key), Waiter::Upkeep, lookup, |_, _| ()).await?.found.head)
     }
 }
 
-/// The head's only payload, where a digest brought it along and it is sound.
+/// The head's only payload, if a digest included an intact copy of it.
 fn copy_in(reading: &QuorumRead, head: Option<&Head>) -> Option<Bytes> {
     let layout = head.filter(|(_, record)| record.payload_count() == 1)?.1.payload(0);
     let copies = reading.digests().values().filter_map(|digest| digest.copy.as_ref());

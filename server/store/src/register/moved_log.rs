@@ -1,4 +1,5 @@
-//! Takes over the log of a key whose partition has moved to this set (`docs/internals/rebalancing.md`).
+//! Takes over the log of a key whose partition has moved to this set
+//! (`docs/internals/rebalancing.md`).
 //!
 //! During a move, a key that is absent on the new set may still be on the source. A reader looks
 //! there. A writer first decides a forwarding record on the source, then copies the last head to W
@@ -26,16 +27,17 @@ use crate::format::forwarding::{ForwardingRecord, seal, sealed};
 use crate::placement::assignment::{Assignment, Move};
 use crate::version::archived_in;
 
-/// Times that a log is looked at again because somebody wrote or sealed it.
+/// How many times a log is reread because another writer extended or forwarded it.
 const ATTEMPTS: u32 = 16;
-/// Logs of one object that are taken over at the same time.
+/// How many logs of one object are taken over concurrently.
 const IN_FLIGHT: usize = 32;
 
-/// Objects of which a core remembers that all archives are taken over.
+/// The capacity of [`TakenOver`].
 const TAKEN_OVER_MAX: usize = 1024;
 
-/// The objects whose archives have all been taken over, each with the number of the assignment. The source of an open move
-/// gets no further archive that counts: a writer archives at the key's new set.
+/// The objects whose version keys have all been taken over, each with the assignment number. The
+/// source of an open move gets no further valid version keys, because writers create them on the
+/// key's new set.
 #[derive(Default)]
 pub(crate) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
 
@@ -49,14 +51,15 @@ pub(crate) struct Source {
 /// Whether a key that was not found is certainly absent.
 pub(crate) enum Absence {
     Certain,
-    /// Unless its log is there.
+    /// The key is absent unless this source set has its log.
     Elsewhere(Source),
-    /// A move may have come and gone since it was read.
+    /// A move may have begun and ended since the read, which must be repeated.
     Unsure,
 }
 
 impl Registers {
-    /// What follows from `read`, where that found nothing on `set`; `then` was known when it began.
+    /// Determines whether a key that `read` did not find on `set` is really absent. `then` is the
+    /// assignment that was known when the read began.
     pub(crate) async fn absence(
         &self,
         set: SetIndex,
@@ -70,7 +73,8 @@ impl Registers {
         let now = self.assignment().await?;
         let mut moving = now.move_to(set);
         if moving.is_some() && (self.sets().generation(set) > 1 || now.has_moved_back()) {
-            // What came by an earlier move may be purged here, and still sealed over there.
+            // A key from an earlier move may be purged here while the source still has its
+            // forwarding record.
             let partition = Box::pin(self.partition_of_key(key)).await?;
             moving =
                 moving.filter(|one| partition.is_some_and(|of| one.partitions.contains(&of.0)));
@@ -113,8 +117,8 @@ impl Registers {
         Ok(read.with_head(head))
     }
 
-    /// The head of a key that was `read` as absent at home, which has its log from now on. Where `read` has a head,
-    /// the log at the source is only sealed.
+    /// Takes over the log of a key that was `read` as absent on its new set, and returns its head.
+    /// If `read` has a head, this only ends the source's log with a forwarding record.
     pub(crate) fn take_over<'a>(
         &'a self,
         source: &'a Source,
@@ -129,14 +133,16 @@ impl Registers {
             if let Some((object, _)) =
                 archived_in(key).filter(|_| key.space() == Keyspace::Versions)
             {
-                // Archives follow their object: where its log is not sealed, they are all there.
+                // Take over the object first: until its log is forwarded, all its version keys are
+                // on the source.
                 Box::pin(self.read_key(source.home, &object)).await?;
             }
             let at_source = self.for_records();
             for _ in 0..ATTEMPTS {
                 let there = at_source.read_key_here(source.from, key).await?;
                 if read.head().is_none() {
-                    // If it is absent again, it may be purged: what is brought over expires with the first read.
+                    // The key may be absent again because it was purged, so the copy below expires
+                    // with the first read.
                     let now = self.read_key_here(source.home, key).await?;
                     if now.head().is_some() {
                         return Ok(now);
@@ -147,7 +153,7 @@ impl Registers {
                     Some(ForwardingRecord { head, .. }) => head,
                     None => match at_source.end_log(source, key, &there).await {
                         Ok(()) => found.clone(),
-                        // Somebody wrote there, or sealed it.
+                        // Another writer extended or forwarded the source's log.
                         Err(Error::Busy | Error::Moved) => continue,
                         Err(error) => return Err(error),
                     },
@@ -162,12 +168,13 @@ impl Registers {
         })
     }
 
-    /// Before a key is settled on `set`: where its partition is moving away and its log has not gone, it goes
-    /// now. Once the move has ended nothing is left to go (`Rebalancer::move_logs`).
+    /// Moves a key's log to its new set if its partition is leaving `set`. Called before the key is
+    /// settled on `set`. After the move has ended no logs are left (`Rebalancer::move_logs`).
     pub async fn hand_over(&self, set: SetIndex, key: &Key) -> Result<()> {
         let Some(home) = self.moved_to(set, key).await? else { return Ok(()) };
         let Some(partition) = self.partition_of_key(key).await? else { return Ok(()) };
-        // What left by an earlier move may be purged since, and still sealed here.
+        // A key that left in an earlier move may be purged there while its forwarding record
+        // remains here.
         let is_its = |one: &Move| one.from == set && one.partitions.contains(&partition.0);
         if !self
             .assignment_cache()
@@ -189,15 +196,15 @@ impl Registers {
         Ok(())
     }
 
-    /// Has the seal decided that follows what was `read`.
+    /// Decides a forwarding record in the slot after `read`.
     async fn end_log(&self, source: &Source, key: &Key, read: &KeyRead) -> Result<()> {
         let head = read.head().expect("there is a log to end");
         let seal = seal(head, source.home, OperationId(self.runtime().random_u128()));
-        // Every step of a write may come here.
+        // Boxed because of recursion: any step of a write may call this function.
         Box::pin(self.write_key(source.from, Write::seal(key.clone(), seal, read))).await
     }
 
-    /// What a key comes to that drives of `set` know, wherever its log goes on.
+    /// Reads a key on `set` and follows its forwarding records. Returns the last set and its read.
     pub(crate) async fn read_following_moves(
         &self,
         set: SetIndex,
@@ -233,7 +240,8 @@ impl Registers {
         let at_source = self.for_records();
         let mut range = Range::all(from, prefix.clone()).with_markers().with_forwarded();
         loop {
-            // A listing may look for what is current, and this is a listing.
+            // Boxed because of recursion: a listing may look up a current version, which calls
+            // this.
             let page = Box::pin(range.next_page(&at_source)).await?;
             let keys: Vec<Key> = page.iter().map(|found| found.key().clone()).collect();
             if keys.is_empty() {
@@ -255,7 +263,7 @@ impl Registers {
         Ok(())
     }
 
-    /// Has W drives of the key's new set know what its log ended with.
+    /// Copies the last head of the source's log to W drives of the key's new set.
     async fn bring_over(
         &self,
         home: SetIndex,

@@ -1,5 +1,5 @@
-//! Resolves a write whose record was in flight when its partition began to move. It may not propose on
-//! the old set any more, so it takes the log over like any writer, and looks at how that log ended.
+//! Resolves a write whose record was in flight when its partition began to move. It may no longer
+//! propose on the old set, so it takes the log over like any writer and checks how that log ended.
 
 use basalt_engine::record::Record;
 use basalt_engine::request::Digest;
@@ -59,15 +59,16 @@ impl Registers {
                 {
                     return Ok(MovedWrite::NotWritten);
                 }
-                // A tombstone would hide a key in MinIO's files. A decommission that older releases may
-                // take part in proves that there are none, and so does a purge.
+                // A tombstone would hide a key in MinIO's files. A decommission that older releases
+                // may take part in proves that there are none, and so does a purge.
                 let known = self.assignment_cache().known();
                 let is_converted =
                     !known.excludes_older_releases() || self.sets().generation(home) > 1;
                 if !(known.has_decommissions() && is_converted) {
                     return Err(Error::Busy);
                 }
-                // Some drive may hold the record. Once the new set has a log, the old one no longer counts.
+                // Some drive may hold the record. Once the new set has a log, the old one no longer
+                // counts.
                 let if_absent = |head: Option<&Head>| {
                     if head.is_none() { WriteIntent::Write } else { WriteIntent::Nothing }
                 };

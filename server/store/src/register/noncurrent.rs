@@ -1,10 +1,10 @@
-//! Stores, finds and deletes noncurrent versions, each under its own archive key. See
+//! Stores, finds and deletes noncurrent versions, each under its own version key. See
 //! `docs/internals/protocol.md`, "Versions".
 //!
-//! Invariant: before a proposal in the slot after a head, the head is archived if it must be kept,
-//! and any deletion that it records is carried out. Recovery of that slot therefore needs no
-//! further work. Every lookup reads the head first, because a version moves from the head to its
-//! archive key and never back.
+//! Invariant: before a proposal in the slot after a head, the head is copied to its version key if
+//! it must be kept, and any deletion that it records is carried out. Recovery of that slot
+//! therefore needs no further work. Every lookup reads the head first, because a version moves from
+//! the head to its version key and never back.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -36,17 +36,17 @@ use crate::version::{
 #[derive(Clone, Debug)]
 pub struct Version {
     pub which: VersionSelector,
-    /// Of its slot in the object's key.
+    /// The generation of the version's slot in the object's key.
     pub generation: u32,
     pub record: Record,
-    /// Its archive as it was read; `None`: the version is the head of its key.
+    /// The read of its version key, or `None` if the version is the head of the object's key.
     pub archived: Option<KeyRead>,
-    /// The payload, where it travels with the record and came along.
+    /// The payload, if it is stored with the record and was received.
     pub copy: Option<Bytes>,
 }
 
 impl Version {
-    /// The version that is the head of its key, if that is one.
+    /// The head as a version, or `None` if the head is another kind of record.
     pub fn of_head(read: &KeyRead) -> Option<Self> {
         let (slot, record) = read.head()?;
         record.kind().is_version().then(|| Self {
@@ -58,7 +58,7 @@ impl Version {
         })
     }
 
-    /// Where its record stands, for the object's key `object`.
+    /// The key that stores this version's record: its version key, or `object` itself.
     pub fn key(&self, object: Key) -> Key {
         match self.archived {
             Some(_) => self.which.archive(&object, self.generation),
@@ -71,7 +71,7 @@ impl Version {
     }
 }
 
-/// What a new version says of those before it; `None` where no versions are kept.
+/// The lineage of a new version that follows `head`; `None` if the key keeps no versions.
 pub(crate) fn lineage_after(versioning: Versioning, head: Option<&Head>) -> Option<Lineage> {
     let is_null = versioning != Versioning::Enabled;
     let keeps = head.is_some_and(|(_, record)| must_be_kept(record, is_null));
@@ -83,14 +83,14 @@ pub(crate) fn lineage_after(versioning: Versioning, head: Option<&Head>) -> Opti
     })
 }
 
-/// Whether a write behind `head` has to mind versions: a key that has some does not lose them, whatever
-/// its writer knows of the bucket.
+/// Whether a write after `head` must preserve versions. A key that has versions keeps them, even if
+/// the writer read the bucket before versioning was enabled.
 pub(crate) fn keeps_versions(versioning: Versioning, head: Option<&Head>) -> bool {
     versioning != Versioning::Unset || head.is_some_and(|(_, record)| record.lineage().is_some())
 }
 
 impl Registers {
-    /// The archived version, if it is alive in its archive.
+    /// Reads a version from its version key. Returns `None` if it is absent or deleted.
     pub(crate) fn noncurrent_version<'a>(
         &'a self,
         set: SetIndex,
@@ -116,7 +116,7 @@ impl Registers {
         })
     }
 
-    /// The version of that name, wherever it is, given the head of its key.
+    /// Finds the current or noncurrent version with this name, given a read of the key's head.
     pub async fn version_named(
         &self,
         set: SetIndex,
@@ -131,7 +131,7 @@ impl Registers {
         {
             return Ok(Some(version));
         }
-        // Without a lineage there never was another one, and behind a tombstone none is left.
+        // A key without a lineage never had other versions, and one with a tombstone has none left.
         if head.lineage().is_none() || head.kind() == Kind::Tombstone {
             return Ok(None);
         }
@@ -143,7 +143,7 @@ impl Registers {
             VersionName::Id { slot: of, .. } => Some(VersionSelector::Of(of)),
             VersionName::Foreign(_) => None,
         };
-        // What came after the head that was read is not there yet.
+        // Ignore versions that are newer than the head that was read.
         let is_older =
             |which: &VersionSelector| !matches!(which, VersionSelector::Of(of) if of >= slot);
         let Some(which) = which.filter(is_older) else { return Ok(None) };
@@ -190,8 +190,8 @@ impl Registers {
         Ok(None)
     }
 
-    /// The head of the key, if it is another one than when it was `read`: what was not found in an archive
-    /// may have gone there, or ended there, since.
+    /// Rereads the key and returns its head if that differs from `read`. A version that was not
+    /// found in its version key may have been moved there, or deleted there, since.
     pub(super) async fn head_since(
         &self,
         set: SetIndex,
@@ -202,8 +202,8 @@ impl Registers {
         Ok((now.certificate() != read.certificate()).then_some(now))
     }
 
-    /// Ends in the archives what a head that was decided in `slot` says is gone: a version that was
-    /// removed, or a null version that was replaced.
+    /// Deletes the version key that the head in `slot` makes obsolete: that of a removed version,
+    /// or of a replaced null version.
     pub(crate) async fn end_what_is_gone(
         &self,
         set: SetIndex,
@@ -222,7 +222,7 @@ impl Registers {
         }
     }
 
-    /// The newest version that is alive in its archive, `except` this one.
+    /// The newest live noncurrent version other than `except`.
     pub(crate) async fn newest_noncurrent(
         &self,
         set: SetIndex,
@@ -234,7 +234,7 @@ impl Registers {
         let archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         let mut archives = archives.in_pages_of(4);
         let mut null: Option<Slot> = None;
-        // A listing may look for what is current, and this is a listing.
+        // Boxed because of recursion: a listing may look up a current version, which calls this.
         while let Some((archive, slot, _)) = Box::pin(archives.next_slot(self)).await? {
             match archived_in(&archive) {
                 Some((_, which)) if which == except || generation_of(&archive) != generation => {}
@@ -265,7 +265,8 @@ impl Registers {
         self.walk_payloads(set, key, wanted, &|_| true).await
     }
 
-    /// As [`Self::noncurrent_payloads`]. A manifest that is known to list none of the `wanted` is not read again.
+    /// As [`Self::noncurrent_payloads`]. A manifest that is known to list none of the `wanted` is
+    /// not read again.
     pub(crate) async fn noncurrent_payloads_among(
         &self,
         set: SetIndex,
@@ -285,7 +286,7 @@ impl Registers {
     ) -> Result<(BTreeSet<PayloadId>, bool)> {
         self.take_over_all(set, &archives_of(key)).await?;
         let (mut listed, mut is_all) = (BTreeSet::new(), true);
-        // Seals have the payloads of what they seal.
+        // A forwarding record lists the payloads of the record that it follows.
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, record)) = archives.next_here(self).await? {
             is_all &= record.kind() != Kind::Lost;
@@ -327,8 +328,8 @@ impl Registers {
         Ok(named.is_some_and(|named| is_it(&named.record)))
     }
 
-    /// Whatever has to be before a version may be proposed after the head that was `read`, with the lineage
-    /// that [`lineage_after`] gives it.
+    /// Prepares for proposing a version after the head in `read`: finishes the head's removal, and
+    /// copies the head to its version key if the lineage from [`lineage_after`] keeps it.
     pub async fn preserve_head(
         &self,
         set: SetIndex,
@@ -346,7 +347,8 @@ impl Registers {
         Ok(())
     }
 
-    /// Archives what was decided in `slot` of `key`, and was its head under the generation `seen`, on W drives at least.
+    /// Copies the record decided in `slot` of `key` to its version key on at least W drives. `seen`
+    /// is the generation under which it was read as the head.
     pub(crate) async fn store_noncurrent(
         &self,
         set: SetIndex,
@@ -357,14 +359,13 @@ impl Registers {
     ) -> Result<()> {
         let is_one = record.kind().is_version() || record.kind() == Kind::Tombstone;
         assert!(is_one, "{:?} in {slot:?} of {key:?} is no version to be archived", record.kind());
-        // Shards and copies are where the head's record put them, and stay there.
+        // The payload does not move: the version key references the same shards and copies.
         let archive = VersionSelector::of(slot, record).archive(key, slot.generation);
         let head = (archive_slot(slot), record.clone());
         self.sets().copy_record(set, archive, &head, seen, "store the noncurrent version").await
     }
 
-    /// Has a tombstone decided in the archive of a removed version: what a late writer archives stays
-    /// below it.
+    /// Decides a tombstone in a removed version's key, above any copy that a late writer may make.
     pub(crate) async fn finish_removal(
         &self,
         set: SetIndex,
@@ -377,14 +378,13 @@ impl Registers {
         self.end(set, &archive, &read, removal.at.slot).await
     }
 
-    /// Has a tombstone decided in the archive where the version is alive there that was decided in
-    /// the same slot of the object's key as `at`, or an older one. A null version that came later is
-    /// another one.
+    /// Decides a tombstone in a version key if it holds a live version from the same slot of the
+    /// object's key as `at`, or from an earlier one. A later null version is left alone.
     async fn end(&self, set: SetIndex, archive: &Key, read: &KeyRead, at: Slot) -> Result<()> {
         self.end_if(set, archive, read, at, |_| true).await
     }
 
-    /// As [`Self::end`], where the version `may_end` as it is described last.
+    /// Like [`Self::end`], but only if `may_end` accepts the version's latest record.
     async fn end_if(
         &self,
         set: SetIndex,
@@ -417,7 +417,7 @@ impl Registers {
         self.write_after(set, archive, self.tombstone(), read.found().clone(), wish).await
     }
 
-    /// Ends the archived null version if a newer null version is the head of the key, decided in `slot`.
+    /// Deletes the noncurrent null version that a newer null version, decided in `slot`, replaces.
     pub(crate) fn end_replaced_null<'a>(
         &'a self,
         set: SetIndex,
@@ -468,8 +468,8 @@ impl Registers {
         if has_changed.get() { Err(Error::Busy) } else { Ok(()) }
     }
 
-    /// Where the head of the key says that nothing is current and no version is left, it becomes a
-    /// tombstone, which costs listings nothing. `read` is the head that says so.
+    /// Replaces the removal record in `read` with a tombstone if no version is left, because
+    /// listings skip tombstones at no cost.
     pub(crate) async fn tombstone_if_empty(
         &self,
         set: SetIndex,
@@ -489,14 +489,15 @@ impl Registers {
         }
     }
 
-    /// Before an archive is settled: ends what is removed or replaced, and lets an archive of what is
-    /// still the head know how that was described last.
+    /// Prepares a version key for settling: deletes it if its version was removed or replaced, and
+    /// updates it to the latest record if its version is still the head.
     pub async fn reconcile_noncurrent(&self, set: SetIndex, archive: &Key) -> Result<()> {
         let Some((key, which)) = archived_in(archive) else { return Ok(()) };
         let seen = self.sets().generation(set);
         let Some((slot, record)) = self.decide_head(set, &key).await? else { return Ok(()) };
         if generation_of(archive) != slot.generation {
-            // A log goes on in a later generation only when no version is left. A seal does not say where it is.
+            // A log continues in a later generation only if no version is left. A forwarding record
+            // does not show the log's current generation.
             if generation_of(archive) > slot.generation || record.kind() == Kind::Moved {
                 return Ok(());
             }

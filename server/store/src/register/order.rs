@@ -28,7 +28,7 @@ pub struct Descending {
     key: Key,
     head: Head,
     index: SharedIndex,
-    /// Only lower positions are still to come.
+    /// The exclusive upper bound of the positions still to be returned.
     pub bound: Option<Position>,
 }
 
@@ -112,7 +112,7 @@ impl Descending {
         let generation = self.head.0.generation;
         let version =
             registers.noncurrent_version(self.set, &self.key, generation, which, false).await?;
-        // A later null version may have taken over the archive key.
+        // A later null version may have taken over the version key.
         let version = version.filter(|version| self.position_of(version).slot == position.slot);
         if version.is_none() {
             self.index.borrow_mut().note_removed(position);
@@ -122,7 +122,7 @@ impl Descending {
 }
 
 impl Registers {
-    /// The version with the highest position, `except` that one.
+    /// The version with the highest position, other than `except`.
     pub(crate) fn highest_version<'a>(
         &'a self,
         (set, key): (SetIndex, &'a Key),

@@ -1,7 +1,8 @@
 //! Writes, closes and deletes overflow records (`docs/internals/overflow.md`).
 //!
-//! Invariant: a record that lists a payload on another set is first proposed only while that payload's
-//! overflow record is open. The writer checks this again under each newer map of its own set.
+//! Invariant: a record that lists a payload on another set is first proposed only while that
+//! payload's overflow record is open. The writer checks this again under each newer map of its own
+//! set.
 
 use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::seam::Random;
@@ -18,8 +19,9 @@ use crate::format::overflow::{self, Overflow};
 use crate::sets::uncommitted::UncommittedPayloads;
 
 impl Registers {
-    /// Decides the overflow record of a payload that was staged for `owner` on another set. It fails with
-    /// [`Error::Moved`] if that set is being decommissioned, whose last scan may have missed the record.
+    /// Decides the overflow record of a payload that was staged for `owner` on another set. It
+    /// fails with [`Error::Moved`] if that set is being decommissioned, whose last scan may have
+    /// missed the record.
     pub(crate) fn keep_overflow<'a>(
         &'a self,
         (home, owner): (SetIndex, &'a Key),
@@ -28,7 +30,8 @@ impl Registers {
         Box::pin(async move {
             let (this, set) = (self.for_records(), SetIndex(layout.set));
             let key = overflow::key(owner, layout.payload);
-            // The map may have changed since the payload was staged, so the write has to count its shards.
+            // The map may have changed since the payload was staged, so the write has to count its
+            // shards.
             let before = KeyRead { epoch: None, ..this.read_key(set, &key).await? };
             let home = (home, first_term(self.sets().epoch(home)));
             let record = Record::encode(&Fields {
@@ -49,7 +52,7 @@ impl Registers {
         })
     }
 
-    /// To be called before a record that lists the payloads is proposed under the map of `epoch`.
+    /// Call this before a record that lists the payloads is proposed under the map of `epoch`.
     pub(super) async fn claim(
         &self,
         set: SetIndex,

@@ -1,6 +1,6 @@
 //! Groups the payloads of one upload (parts and manifest) under a common id prefix, so they are
-//! adjacent on drives. When a record with a manifest ends, its parts can thus be found and checked
-//! promptly, however many other payloads exist.
+//! adjacent on drives. When a record with a manifest is superseded, its parts can thus be found and
+//! checked promptly, however many other payloads exist.
 //!
 //! This is only an optimisation. [`super::part_release`] decides what is freed, and its scan finds
 //! parts that were missed here or have other ids.
@@ -19,23 +19,23 @@ use super::Registers;
 
 /// The random bits of a payload id; the higher bits identify the upload.
 const RANDOM_BITS: u128 = (1 << 80) - 1;
-/// Before a look: the write that ends the record is over by then.
+/// The delay before a check, by which the write that supersedes the record has finished.
 const LOOK_AFTER: Duration = Duration::from_secs(20);
-/// Looks at a family whose parts drives still keep for a reader.
+/// How many times a group is checked while drives keep its parts for a reader.
 const LOOKS: u8 = 30;
-/// Families that a core remembers.
+/// The most groups that a core queues for checking.
 const WAITING_MAX: usize = 16_384;
 
-/// The layout, with an id of the family of the upload that has this key.
+/// Gives the layout's payload id the group prefix of the upload with this key.
 pub fn adopt(upload: &Key, layout: Layout) -> Layout {
     let family = u128::from(crc64(upload.as_bytes())) << 64 & !RANDOM_BITS;
     Layout { payload: PayloadId(family | layout.payload.0 & RANDOM_BITS), ..layout }
 }
 
-/// Families whose objects may be gone.
+/// Groups whose objects may have been deleted or replaced.
 #[derive(Default)]
 pub(crate) struct PartGroupsToCheck {
-    /// By their first id, with the looks that are left.
+    /// The number of remaining checks, by set and the group's first id.
     waiting: BTreeMap<(SetIndex, u128), u8>,
     is_worked_on: bool,
 }
@@ -49,7 +49,7 @@ impl PartGroupsToCheck {
 }
 
 impl Registers {
-    /// Another record is about to follow `head`.
+    /// Schedules a check of the parts of `head`, which another record is about to supersede.
     pub(crate) fn schedule_part_release(&self, head: Option<&Head>) {
         let Some((_, record)) = head.filter(|head| head.1.form() == PayloadForm::Manifest) else {
             return;
@@ -79,7 +79,7 @@ impl Registers {
         self.state.part_groups.borrow_mut().is_worked_on = false;
     }
 
-    /// Returns whether another look would free nothing.
+    /// Frees the group's unreferenced parts. Returns whether no further check is needed.
     async fn release_group(&self, set: SetIndex, first: u128) -> bool {
         let drives = DriveSet::all(self.sets().mailbox().drive_count(set));
         let (mut after, last) =

@@ -1,8 +1,8 @@
 //! Frees the part payloads of deleted objects that had a manifest. On a drive, only the name of the
 //! part's key links such a payload to its object, so deleting the object does not free it. Each
 //! node scans these payloads on its own drives and releases those that no current or noncurrent
-//! version lists. Ending an object also triggers a check without waiting for that scan
-//! ([`super::part_groups`]). Both hold at most one page in memory.
+//! version lists. Deleting or replacing an object also triggers a check without waiting for that
+//! scan ([`super::part_groups`]). Both hold at most one page in memory.
 //!
 //! A part's payload becomes relocated only after its object is decided, and no other object ever
 //! lists it. Once an authoritative read no longer finds it listed, no later read will.
@@ -22,9 +22,9 @@ use crate::format::upload::object_key;
 use crate::payload::heal::IN_FLIGHT;
 use crate::version::{archived_in, archives_of, may_have_archives};
 
-/// Payloads that one page asks of a drive.
+/// The number of payloads requested from a drive per page.
 const PAGE_PAYLOADS: u32 = 1024;
-/// Payloads of an object that are released at the same time.
+/// How many payloads of one object are released concurrently.
 const RELEASES_IN_FLIGHT: usize = 64;
 
 /// The result of one page of the scan.
@@ -32,9 +32,9 @@ const RELEASES_IN_FLIGHT: usize = 64;
 pub struct Released {
     /// Shards that were freed.
     pub shards: usize,
-    /// Objects that were looked at.
+    /// Objects that were checked.
     pub objects: usize,
-    /// Something could not be looked at, or is still kept for a reader.
+    /// An object could not be checked, or a payload is still kept for a reader.
     pub is_put_off: bool,
     /// Where the next page begins; `None` at the end.
     pub next: Option<PayloadId>,
@@ -55,7 +55,7 @@ impl Registers {
         Ok(self.release_up_to(set, drives, after, PayloadId(u128::MAX)).await)
     }
 
-    /// As [`Self::release_relocated`]; those behind `last` are left alone.
+    /// Like [`Self::release_relocated`], but ignores payloads with ids above `last`.
     pub(crate) async fn release_up_to(
         &self,
         set: SetIndex,
@@ -85,8 +85,8 @@ impl Registers {
         released
     }
 
-    /// Frees those of an object's relocated payloads that its versions do not list any more. Returns how many
-    /// shards that were, and whether that is all.
+    /// Frees those of an object's relocated payloads that its versions no longer list. Returns the
+    /// number of freed shards, and whether nothing is left to retry.
     async fn release_parts_of(
         &self,
         set: SetIndex,
@@ -120,7 +120,7 @@ impl Registers {
         let mut page = Vec::new();
         let mut next: Option<PayloadId> = None;
         while let Some((drive, reply)) = replies.next().await {
-            // A drive that does not answer is asked again on the next walk.
+            // A drive that does not reply is asked again in the next scan.
             let Reply::Orphans { entries, more } = reply else { continue };
             if let Some(last) = entries.last().filter(|_| more) {
                 next = Some(next.map_or(last.payload, |next| next.min(last.payload)));
@@ -132,8 +132,8 @@ impl Registers {
     }
 
     /// The key whose manifest lists `payload`, which was staged under `staged`: the object's key or
-    /// an archive key. A version is briefly under both while it becomes noncurrent; the archive key
-    /// is the one that lasts.
+    /// a version key. A version is briefly under both while it becomes noncurrent, so the version
+    /// key, which lasts, is preferred.
     pub async fn key_that_lists(
         &self,
         set: SetIndex,
@@ -157,8 +157,9 @@ impl Registers {
         Ok(payloads.iter().any(|layout| layout.payload == payload))
     }
 
-    /// The `wanted` payloads that the key's versions list; `None` where that cannot be said: one that is lost
-    /// keeps what it had, and where nothing was ever purged the key of a deleted object is not absent.
+    /// The `wanted` payloads that the key's versions list. Returns `None` if that is unknown: a
+    /// version is lost and keeps its payloads, or the key is absent although the set has never
+    /// purged, so that a deletion would have left a tombstone.
     async fn payloads_listed(
         &self,
         set: SetIndex,
@@ -187,10 +188,10 @@ impl Registers {
         Ok(Some(listed))
     }
 
-    /// Has the drives free shards. Returns how many they freed, and whether that is all.
+    /// Makes the drives free shards. Returns how many they freed, and whether they freed all.
     async fn release(&self, set: SetIndex, payloads: Holders) -> (usize, bool) {
         let asked: usize = payloads.values().map(Vec::len).sum();
-        // What is sent to another node at once has one request for each drive.
+        // One batch per payload, because a batch to another node holds only one request per drive.
         let releasing = payloads.into_iter().map(|(payload, drives)| async move {
             let release = |drive| (drive, Request::Release { payload });
             let mut replies =
@@ -207,8 +208,8 @@ impl Registers {
     }
 }
 
-/// The key of the object to which a payload belongs that was staged under `staged`. What repair rebuilds
-/// it stages under the object's own key, or that of an archive.
+/// The key of the object that owns a payload staged under `staged`. Healing stages rebuilt payloads
+/// under the object's own key or a version key.
 fn object_of(staged: &Key) -> Option<Key> {
     match staged.space() {
         Keyspace::Objects => Some(staged.clone()),

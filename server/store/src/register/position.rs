@@ -43,7 +43,8 @@ impl Position {
         (Self { time_ns, tie_break, slot }, state.is_replica || state.stamps.order_ns.is_some())
     }
 
-    /// A local write ranks above all that its site had, whatever the writers' clocks said.
+    /// A local write ranks above all earlier versions at its site, regardless of the writers'
+    /// clocks.
     pub(crate) fn resolve((claimed, is_fixed): (Self, bool), previous: Option<Self>) -> Self {
         let least = previous.filter(|_| !is_fixed).map_or(0, |previous| previous.time_ns + 1);
         Self { time_ns: claimed.time_ns.max(least), ..claimed }
@@ -68,8 +69,8 @@ impl Position {
     }
 }
 
-/// An id that encodes a slot sorts by it. That orders the replicas of one millisecond that release
-/// 0.1.0 has sent.
+/// An id that encodes a slot sorts by that slot. This orders replicas from release 0.1.0 that have
+/// the same millisecond.
 fn tie_break(name: VersionName) -> u64 {
     const SLOT_BITS: u32 = 20;
     let hash = crc64(name.to_string().as_bytes()) >> (u64::BITS - TIE_BREAK_BITS + 1);

@@ -33,9 +33,9 @@ pub(crate) const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// A confirmed listing entry.
 pub enum ConfirmedEntry {
-    /// A key and its head, or what is current where the head is not.
+    /// A key with its head, or with its current version if the head only points to that.
     Live(Key, Slot, Record),
-    /// A key whose log goes on in another set.
+    /// A key whose log continues on another set.
     Forwarded(Key),
     Group(Key),
 }
@@ -86,7 +86,7 @@ pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ShowForwarded {
     Always,
-    /// While partitions move, or where the assignment is not the one of this number any more.
+    /// While partitions are moving, or once the assignment's number differs from this one.
     Since(Option<u32>),
 }
 
@@ -99,9 +99,10 @@ pub struct Range {
     markers: bool,
     seals: ShowForwarded,
     page_keys: u32,
-    /// Of a background job, which skips keys that cannot be listed or read.
+    /// Set for a background job, which skips keys that cannot be listed or read.
     skip_log: Option<SkippedItems>,
-    /// A limit below `page_keys` that doubles with each page. It is lowered after a page has failed.
+    /// A limit below `page_keys` that doubles with each page. It is lowered after a page has
+    /// failed.
     narrowed_to: u32,
     /// Where the next page begins; `None` at the end.
     next: Option<Option<ListAfter>>,
@@ -138,7 +139,8 @@ impl Range {
         Self { seals: ShowForwarded::Always, ..self }
     }
 
-    /// With the keys that have moved since `earlier` began, for what is listed after it and belongs to it.
+    /// Includes the keys that have moved since `earlier` began, for a follow-up scan of one
+    /// listing.
     pub(crate) fn with_forwarded_of(self, earlier: &Self) -> Self {
         Self { seals: earlier.seals, ..self }
     }
@@ -152,7 +154,7 @@ impl Range {
         Self { skip_log: skip_log.cloned(), ..self }
     }
 
-    /// Nothing more of it.
+    /// Marks the range as exhausted.
     pub fn ended(self) -> Self {
         Self { next: None, ..self }
     }
@@ -169,7 +171,7 @@ impl Range {
         Self { page_keys: keys.min(PAGE_KEYS), ..self }
     }
 
-    /// Pages have the size that [`Self::expect`] names, and then double.
+    /// The first page has the size given to [`Self::expect`], and later pages double it.
     pub(crate) fn starting_small(self) -> Self {
         Self { narrowed_to: 1, ..self }
     }
@@ -179,7 +181,7 @@ impl Range {
         self.narrowed_to = self.narrowed_to.max(count.min(PAGE_KEYS as usize) as u32);
     }
 
-    /// The entries of the next page that has any, which are all up to the last of them; none at the end.
+    /// The entries of the next non-empty page, with no gaps up to its last entry. Empty at the end.
     pub async fn next_page(&mut self, registers: &Registers) -> Result<VecDeque<ConfirmedEntry>> {
         self.fill(registers).await?;
         Ok(std::mem::take(&mut self.found))
@@ -190,7 +192,7 @@ impl Range {
         Ok(self.next_slot(registers).await?.map(|(key, _, record)| (key, record)))
     }
 
-    /// As [`Self::next`], with the slot of the record. Common prefixes are passed over.
+    /// Like [`Self::next`], but also returns the record's slot. Common prefixes are skipped.
     pub async fn next_slot(
         &mut self,
         registers: &Registers,
@@ -214,7 +216,8 @@ impl Range {
         }
     }
 
-    /// As [`Self::next`], of what this set has: what is sealed comes as its seal.
+    /// Like [`Self::next`], but stays on this set: a moved key is returned with its forwarding
+    /// record.
     pub async fn next_here(&mut self, registers: &Registers) -> Result<Option<(Key, Record)>> {
         loop {
             self.fill(registers).await?;
@@ -233,7 +236,7 @@ impl Range {
         }
     }
 
-    /// Takes pages until there is an entry, or no more pages.
+    /// Fetches pages until one has an entry or the range ends.
     fn fill<'a>(&'a mut self, registers: &'a Registers) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let registers = &registers.for_records();

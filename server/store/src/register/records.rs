@@ -1,4 +1,5 @@
-//! Builds the records that writes propose: system records, tombstones and the next version of a key.
+//! Builds the records that writes propose: system records, tombstones and the next version of a
+//! key.
 
 use basalt_engine::record::{
     Etag, ExternalVersionId, Fields, Kind, ObjectLockState, PayloadForm, Record,
@@ -41,14 +42,14 @@ impl Registers {
         })
     }
 
-    /// A record that says: deleted.
+    /// A record that marks its key as deleted.
     pub fn tombstone(&self) -> Record {
         let operation = OperationId(self.runtime().random_u128());
         blank(Kind::Tombstone, operation, self.runtime().wall().0)
     }
 
-    /// The record of a new version as it is proposed after the head that was `read`. An id that a version of the key
-    /// has already fails it as a condition does.
+    /// The fields of a new version that is proposed after the head in `read`. Fails as an unmet
+    /// precondition if the key already has a version with its external id.
     pub(crate) async fn next_version_fields(
         &self,
         (set, key): (SetIndex, &Key),
@@ -68,7 +69,8 @@ impl Registers {
         let has_external_ids = lineage.is_some_and(|lineage| lineage.has_external_ids);
         if has_external_ids || state.expiry_of.is_some() {
             let highest = match Box::pin(self.highest_position((set, key), read)).await {
-                // An unreadable noncurrent version must not stop expiry. The marker then ranks by its time.
+                // An unreadable noncurrent version must not stop expiry. The marker then ranks by
+                // its time.
                 Err(_) if !has_external_ids => None,
                 highest => highest?,
             };
@@ -94,8 +96,9 @@ impl Registers {
         }
     }
 
-    /// The versioning for a write after the head that was `read`, by a writer that read the bucket earlier. The bucket
-    /// may have got object lock since, and the null version that this write would replace may be protected.
+    /// The versioning state for a write after the head in `read`, by a writer that read the bucket
+    /// earlier. Object lock may have been enabled since, and the null version that this write would
+    /// replace may be under retention or legal hold.
     pub(crate) async fn versioning_after(
         &self,
         key: &Key,
@@ -114,7 +117,7 @@ impl Registers {
     }
 }
 
-/// A record of nothing but its kind.
+/// A record with no payload or metadata.
 pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Record {
     Record::encode(&Fields {
         operation,
@@ -151,9 +154,9 @@ fn rank_after(
     } else if let Some(hidden) = highest.filter(|_| state.expiry_of.is_some()) {
         (state.stamps.order_ns, state.expiry_of) = (Some(hidden.time_ns), Some(hidden.tie_break));
     } else {
-        // A whole millisecond, because a target of release 0.1.0 compares no more.
+        // Advance by a whole millisecond, because a target of release 0.1.0 compares only those.
         fields.modified_ms = fields.modified_ms.max(highest.map_or(0, Position::next_ms));
-        // A stored position cannot be raised by a deleted version that a core still has in its index.
+        // Store the position, so that a deleted version still in some core's index cannot raise it.
         state.stamps.order_ns = (!state.owed.is_empty()).then_some(fields.modified_ms * NS_PER_MS);
     }
 }

@@ -4,8 +4,8 @@
 //! Rebalancing relies on one rule: a core that has learned a newer map of any set rereads the
 //! assignment before it serves another request or treats a key as absent. Once a set's map is
 //! renewed after an assignment change, every core that serves requests there knows of the change.
-//! [`Registers::proposal_context`], which precedes every protocol step, enforces this: a request holds the key's
-//! `RoutedKey` and is rejected once the partition has moved.
+//! [`Registers::proposal_context`], which precedes every protocol step, enforces this: a request
+//! holds the key's `RoutedKey` and is rejected once the partition has moved.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -33,9 +33,9 @@ use crate::sets::Feature;
 use crate::sets::maps::proposer_of_map;
 use crate::version::archived_in;
 
-/// Times that the assignment is read again because maps changed meanwhile.
+/// How many times the assignment is reread because set maps changed during the read.
 const READS_MAX: usize = 16;
-/// How long a write waits for a move to open, and how often it looks.
+/// How long a write waits for a move to open. It polls every [`OPENING_LOOK`].
 const OPENING_MAX: Duration = Duration::from_secs(5);
 const OPENING_LOOK: Duration = Duration::from_millis(10);
 
@@ -44,9 +44,10 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// A core's cached partition assignment.
 pub struct AssignmentCache {
     assignment: RefCell<Rc<Assignment>>,
-    /// How many newer maps the core had learned when it read the assignment.
+    /// The core's count of learned set maps when it read the assignment.
     maps_then: Cell<Option<u64>>,
-    /// The names of the buckets whose keys were placed by what drives call them; `None`: gone for good.
+    /// Bucket names by incarnation, for placing stored keys. `None` means that the bucket was
+    /// deleted.
     buckets: RefCell<AHashMap<Incarnation, Option<String>>>,
 }
 
@@ -56,7 +57,7 @@ impl AssignmentCache {
         Self { assignment, maps_then: Cell::new(None), buckets: RefCell::default() }
     }
 
-    /// What was read last.
+    /// The assignment that was last read.
     pub fn known(&self) -> Rc<Assignment> {
         self.assignment.borrow().clone()
     }
@@ -102,8 +103,8 @@ impl Registers {
         KeyLocation { set, first_drive }
     }
 
-    /// Waits while a move to `set` is being opened. Returns whether there was one: it may have been taken
-    /// back.
+    /// Waits while a move to `set` is opening. Returns whether it had to wait, in which case the
+    /// move may have been rolled back.
     pub(crate) async fn wait_for_opening(&self, set: SetIndex) -> Result<bool> {
         let give_up = self.runtime().now().plus(OPENING_MAX);
         let mut has_waited = false;
@@ -113,7 +114,7 @@ impl Registers {
                 let take_back = |now: &Assignment| {
                     now.move_to(set).filter(|one| !one.is_open).map(|_| now.taken_back(set))
                 };
-                // Whatever becomes of this change, the caller has written nothing.
+                // Whatever the outcome of this rollback, the caller has written nothing.
                 Box::pin(self.change_assignment(take_back)).await.map_err(|_| Error::Moved)?;
             }
             has_waited = true;
@@ -123,7 +124,7 @@ impl Registers {
         Ok(has_waited)
     }
 
-    /// The set where a key lives that is known by what drives call it; `None` where its bucket is gone.
+    /// The set that owns a stored key; `None` if its bucket was deleted.
     pub(crate) async fn set_of(&self, key: &Key) -> Result<Option<SetIndex>> {
         let Some(partition) = self.partition_of_key(key).await? else { return Ok(None) };
         Ok(Some(self.assignment().await?.set(partition)))
@@ -135,7 +136,7 @@ impl Registers {
         Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
     }
 
-    /// The name of a bucket; `None` where it is gone.
+    /// The name of a bucket; `None` if it was deleted.
     pub(crate) async fn cached_bucket_name(&self, bucket: Incarnation) -> Result<Option<String>> {
         if let Some(known) = self.assignment_cache().buckets.borrow().get(&bucket) {
             return Ok(known.clone());
@@ -145,7 +146,7 @@ impl Registers {
         Ok(found)
     }
 
-    /// The partition of a key by what drives call it, or of the object that it belongs to.
+    /// The partition of the object that a stored key belongs to.
     pub fn partition_of(&self, bucket: &str, key: &Key) -> Option<Partition> {
         let object = match key.space() {
             Keyspace::System => None,
@@ -156,8 +157,8 @@ impl Registers {
         object.map(|object| self.partition(bucket, object.name()))
     }
 
-    /// The set where a key lives that `set` has records of, if that is another one. What belongs to the system
-    /// stays where it is; each set has its own map.
+    /// The set that now owns a key stored on `set`, if that is another set. System keys never move:
+    /// each set has its own map.
     pub(crate) async fn moved_to(&self, set: SetIndex, key: &Key) -> Result<Option<SetIndex>> {
         if key.space() == Keyspace::System || self.assignment().await?.number == 0 {
             return Ok(None);
@@ -174,7 +175,7 @@ impl Registers {
         Ok(self.assignment_cache().known())
     }
 
-    /// Reads the register. Maps may be learned with it.
+    /// Reads the assignment register, and repeats that if a newer set map was learned meanwhile.
     pub async fn read_assignment(&self) -> Result<()> {
         for _ in 0..READS_MAX {
             let homes = self.assignment_cache();
@@ -190,7 +191,7 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// Takes note of what the register held when it was `read`.
+    /// Updates the cache from a read of the assignment register.
     pub(crate) fn learn_assignment(&self, read: &RecordRead) -> Result<()> {
         let Some(record) = read.live() else { return Ok(()) };
         let assignment = Assignment::decode(record.metadata());
@@ -228,8 +229,8 @@ impl Registers {
         })
     }
 
-    /// Decides what `change` makes of the assignment. Returns whether it did: somebody else may have
-    /// changed it.
+    /// Applies `change` to the assignment. Returns `false` if `change` returns `None` or another
+    /// writer changed the assignment first.
     pub async fn change_assignment(
         &self,
         change: impl Fn(&Assignment) -> Option<Assignment>,
@@ -254,8 +255,8 @@ impl Registers {
         }
     }
 
-    /// Marks the assignment, after which release 0.2.0 can neither serve nor move keys. It fails while such a
-    /// node is connected.
+    /// Marks the assignment, after which release 0.2.0 can neither serve nor move keys. It fails
+    /// while such a node is connected.
     pub fn exclude_older_releases(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             for _ in 0..READS_MAX {
@@ -277,8 +278,9 @@ impl Registers {
         })
     }
 
-    /// Runs a scan of several sets, and repeats it if a move began or ended meanwhile. Such a scan could miss a
-    /// key that moved to a set that it had already read, or whose forwarding record is already deleted.
+    /// Runs a scan of several sets, and repeats it if a move began or ended meanwhile. Such a scan
+    /// could miss a key that moved to a set that it had already read, or whose forwarding record is
+    /// already deleted.
     pub(crate) async fn with_stable_assignment<T>(
         &self,
         scan: impl AsyncFn() -> Result<T>,
@@ -296,7 +298,8 @@ impl Registers {
         }
     }
 
-    /// Of several sets that list a key, the one with the highest rank is right, and among equals the newest.
+    /// If several sets list a key, the entry with the highest rank wins, and among equals the
+    /// newest.
     pub(crate) fn listing_rank(&self, bucket: &str, key: &Key, set: SetIndex) -> (bool, bool) {
         let assignment = self.assignment_cache().known();
         if !assignment.has_moved_back() {
@@ -309,8 +312,9 @@ impl Registers {
         )
     }
 
-    /// Stores a task on `set`, or on its successor if a decommission has closed it. The tasks of a closed
-    /// set are moved after its map is renewed, so a write that is too late for that learns of it.
+    /// Stores a task on `set`, or on its successor if a decommission has closed it. The tasks of a
+    /// closed set are moved after its map is renewed, so a write that misses the move sees the set
+    /// as closed and repeats.
     pub async fn store_task<T>(
         &self,
         mut set: SetIndex,

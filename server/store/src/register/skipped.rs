@@ -1,7 +1,8 @@
 //! Logs and counts the items that a background job skips after an error. Every job rescans all of
 //! its items periodically, so the next scan is the retry.
 //!
-//! When a whole set is unavailable every item fails. So a job warns of an item once an hour, and of a few dozen at most.
+//! When a whole set is unavailable every item fails. A job therefore warns about each item once an
+//! hour, and about a few dozen items at most.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +18,13 @@ use crate::format::upload::object_key;
 use crate::version::archived_in;
 
 const PERIOD: Duration = Duration::from_secs(3600);
-/// Items that one job warns of in a period.
+/// The most items that one job warns about in a period.
 const WARNINGS_MAX: usize = 50;
 
 /// A bucket and a key.
 type Item = (String, Vec<u8>);
 
-/// By job, when its period began and the items that it has warned of since.
+/// For each job, when its period began and the items that it has warned about since.
 #[derive(Default)]
 pub(crate) struct SkipWarnings(RefCell<BTreeMap<&'static str, (Moment, BTreeSet<Item>)>>);
 
@@ -63,7 +64,8 @@ impl SkippedItems {
     }
 }
 
-/// The outcome of the work on `key`. A walk that sets items `skip_log` gets `None` for a failure, any other gets the failure.
+/// Wraps the outcome of the work on `key`. With a skip log, a failure is logged and becomes `None`;
+/// without one it is returned.
 pub(crate) async fn or_skip<T>(
     (registers, skip_log): (&Registers, Option<&SkippedItems>),
     key: &Key,
@@ -96,7 +98,7 @@ impl Registers {
         }
     }
 
-    /// As [`Self::report_skipped`], of a key as drives store it.
+    /// Like [`Self::report_skipped`], for a key in its stored form.
     pub async fn report_skipped_key(
         &self,
         job: &'static str,
@@ -110,7 +112,7 @@ impl Registers {
         };
         let bucket = match key.space() {
             Keyspace::System => None,
-            // Without the bucket's name the key is still worth the line.
+            // The key is worth logging even if the bucket's name cannot be read.
             _ => Box::pin(self.cached_bucket_name(key.bucket())).await.ok().flatten(),
         };
         let name = object.as_ref().unwrap_or(key).name();

@@ -17,9 +17,9 @@ use crate::sets::query::Waiter;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Winner {
     Is(OperationId),
-    /// Nothing was chosen there, or a bridge.
+    /// No record was chosen in the slot, or only a bridge.
     Nobody,
-    /// A later slot is decided, and no drive says any more.
+    /// A later slot is decided, and no drive remembers this slot's winner.
     Forgotten,
 }
 
@@ -30,7 +30,7 @@ impl Winner {
 }
 
 impl Registers {
-    /// Has the slot decided if anything may have been chosen there. Returns whether it is decided now;
+    /// Decides the slot if a record may have been chosen there. Returns whether it is decided now;
     /// if not, nothing was chosen in it before this call.
     pub(crate) async fn decide_slot(
         &self,
@@ -63,7 +63,7 @@ impl Registers {
         }
     }
 
-    /// Has the slot decided for `operation` although its payload is gone, if that may have been chosen.
+    /// Decides the slot for `operation` although its payload is lost, if it may have been chosen.
     pub(crate) async fn decide_without_payload(
         &self,
         set: SetIndex,
@@ -87,7 +87,7 @@ impl Registers {
         }
     }
 
-    /// What was decided in `slot`, which follows `base`.
+    /// The winner of `slot`, which follows `base`.
     pub(crate) async fn winner(
         &self,
         set: SetIndex,

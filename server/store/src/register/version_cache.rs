@@ -1,9 +1,10 @@
 //! A per-core cache for keys with many versions, so that an operation on one version does not scan
 //! the others.
 //!
-//! Only what never changes is cached: the id, position and slot of a version, and the ids that a manifest lists. A version that
-//! is found here is read from the drives before it is used. The absence of one is trusted only below a slot up to which all
-//! archives were listed: a version is archived before the next one is proposed.
+//! Only immutable facts are cached: the id, position and slot of a version, and the ids that a
+//! manifest lists. A version that is found here is read from the drives before it is used. The
+//! absence of one is trusted only below a slot up to which all version keys were listed, because a
+//! version is copied to its version key before the next one is proposed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +25,17 @@ use crate::error::Result;
 use crate::shared_memory::{Charge, Purpose, SharedMemory};
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
-/// The archives of a key with no more slots than this are simply listed.
+/// A key with at most this many slots is not cached: its version keys are listed each time.
 const FEW: u32 = 8;
-/// Of all keys together, if shared memory allows it.
+/// The most cached versions over all keys, if shared memory allows it.
 const VERSIONS_MAX: usize = 1 << 17;
 const BYTES_PER_VERSION: usize = 150;
-/// Beside its name and its versions.
+/// The memory overhead of a key, excluding its name and its versions.
 const BYTES_PER_KEY: usize = 512;
 const KEYS_MAX: usize = 1024;
 const MANIFESTS_MAX: usize = 1 << 15;
-/// After this the archives are listed again, which drops the versions that other cores have removed.
+/// After this long the version keys are listed again, which drops the versions that other cores
+/// have removed.
 const LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -41,16 +43,16 @@ pub(crate) struct VersionCache {
     keys: RefCell<BTreeMap<Key, SharedIndex>>,
     /// By the id of a manifest, the least and the greatest id that it lists.
     manifests: RefCell<BTreeMap<PayloadId, RangeInclusive<PayloadId>>>,
-    /// Of `keys`, as they were when one last grew.
+    /// The memory charged for `keys`, measured when an index last grew.
     memory: RefCell<Option<Charge>>,
 }
 
 pub(crate) type SharedIndex = Rc<RefCell<Archived>>;
 
-/// The archived versions of one key. Some may have been removed since.
+/// The noncurrent versions of one key. Some may have been removed since they were listed.
 #[derive(Default)]
 pub(crate) struct Archived {
-    /// No version that was first decided before this slot is missing.
+    /// The index has every version that was first decided before this slot.
     complete_below: Slot,
     created: Moment,
 
@@ -152,7 +154,8 @@ impl VersionCache {
     }
 }
 
-/// Every version of an earlier slot is archived. The version at the head may not be, however early its first slot is.
+/// The slot below which every version has its version key. The version at the head may have none,
+/// however early its first slot is.
 pub(super) fn archived_below((slot, record): &Head) -> Slot {
     match VersionSelector::of(*slot, record) {
         VersionSelector::Of(origin) if record.kind().is_version() => origin,
@@ -161,8 +164,8 @@ pub(super) fn archived_below((slot, record): &Head) -> Slot {
 }
 
 impl Registers {
-    /// All versions of `key` that are older than its `head`. For a cached key, only the archives that have come since the
-    /// last call are listed.
+    /// All versions of `key` that are older than its `head`. For a cached key, only the version
+    /// keys added since the last call are listed.
     pub(crate) async fn version_index(
         &self,
         set: SetIndex,

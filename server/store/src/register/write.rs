@@ -51,18 +51,18 @@ pub struct Write {
     restates: bool,
     /// It may follow a forwarding record.
     ends_forwarding: bool,
-    /// The versioning of the key's bucket, where the record is a version of its own.
+    /// The versioning state of the key's bucket, if the record is a new object version.
     versioning: Option<Versioning>,
     /// Payloads that only this record refers to, without listing them.
     refers_to: Vec<Layout>,
     /// Payloads that an earlier operation made durable. They only need to be readable.
     reused: Vec<Layout>,
-    /// An overflow record keeps the payload, on another set than the key's.
+    /// The payload is on another set than the key, where an overflow record keeps it.
     overflows: bool,
 }
 
 impl Write {
-    /// A record whose payload was staged after `before` was read, or travels with it as `copy`.
+    /// A record whose payload was staged after `before` was read, or is sent with it as `copy`.
     pub fn staged(
         key: Key,
         record: Record,
@@ -168,7 +168,7 @@ impl Write {
         Self { overflows: true, ..self }
     }
 
-    /// The payloads that perhaps no other record refers to.
+    /// The payloads that may not be referenced by any other record yet.
     fn uncommitted(&self) -> UncommittedPayloads {
         let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
         let staged = listed.filter(|_| !self.restates).chain(self.refers_to.iter().cloned());
@@ -221,7 +221,7 @@ impl Registers {
         self.runtime().spawn(async move {
             let payloads: Vec<(PayloadId, Vec<DriveIndex>)> = staged_payloads(&write);
             let result = this.write_to_end(set, write).await;
-            // After a move, the caller may copy the payload to the new set.
+            // Keep the payload after a move, because the caller may copy it to the new set.
             if let Err(error) = &result
                 && is_certain(error)
                 && *error != Error::Moved
@@ -443,7 +443,8 @@ impl Registers {
                         let written = Outcome::Written(update.proposed().0);
                         return Ok((written, self.sets().ask(set, Vec::new())));
                     }
-                    // Drives that went over to a newer map meanwhile are not lacking.
+                    // Drives that switched to a newer map meanwhile are not offline, so allow
+                    // another wait.
                     has_waited &= self.sets().epoch(set) == epoch;
                     let opened = match update.met_closed() {
                         true => Box::pin(self.reopen_bucket(key)).await,
@@ -532,8 +533,8 @@ impl Registers {
         });
     }
 
-    /// Writes a record without a payload after `found`, if `wish` wants it there, whatever else may
-    /// come of it.
+    /// Writes a record without a payload after `found`, if `wish` asks for it given the head. It
+    /// also succeeds if `wish` declines.
     pub async fn write_after(
         &self,
         set: SetIndex,
@@ -570,7 +571,7 @@ impl Registers {
                     }
                     Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
                     Outcome::Busy => break,
-                    // The read waits for drives that may be back in a moment.
+                    // Retry once: the read below waits for drives that may return shortly.
                     Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
                     Outcome::Ended(ended) => {
                         self.sets().take_newer_map(set, ended, "write").await?
@@ -600,7 +601,7 @@ impl Registers {
     {
         let this = self.clone();
         self.runtime().spawn(async move {
-            // There is none if a takeover of the log decided the record.
+            // There is no certificate if a takeover of the log decided the record.
             let Some(certificate) = update.certificate() else { return };
             let start = this.runtime().now();
             for wait in [HEDGE_DELAY_MAX, STEP_DEADLINE] {
@@ -627,7 +628,7 @@ impl Registers {
     }
 }
 
-/// Whether the key's log goes on in another set.
+/// Whether the key's log continues on another set.
 fn is_forwarded(head: Option<&Head>) -> bool {
     head.is_some_and(|(_, record)| record.kind() == Kind::Moved)
 }
@@ -638,7 +639,8 @@ fn is_certain(error: &Error) -> bool {
 }
 
 /// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a
-/// completion and an overflowed payload belong to their own records, and a shared proposal's payloads to all its proposers.
+/// completion and an overflowed payload belong to their own records, and a shared proposal's
+/// payloads to all its proposers.
 fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
     let record = &write.record;
     let is_of_parts = record.etag().parts > 0

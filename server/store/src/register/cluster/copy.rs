@@ -248,7 +248,7 @@ impl ClusterRecords {
         })
     }
 
-    /// Changes the state of a copy, which keeps its payload.
+    /// Changes the consensus state of a copy and reuses its payload.
     async fn restate(
         &self,
         key: &Key,

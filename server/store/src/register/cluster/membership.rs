@@ -1,9 +1,9 @@
 //! Learns and announces which erasure sets hold the cluster records.
 //!
-//! Invariant: records are copied to new members only after every set stores the growing
-//! membership. An operation under an earlier membership is therefore valid if any one set still
-//! stores that membership afterwards. A core that takes all sets for members checks this only after it
-//! has learned a newer map, so the removal of a pool renews all maps before it copies records.
+//! Invariant: records are copied to new members only after every set stores the growing membership.
+//! An operation under an earlier membership is therefore valid if any one set still stores that
+//! membership afterwards. A core that believes all sets are members checks this only after it has
+//! learned a newer map, so the removal of a pool renews all maps before it copies records.
 
 use std::time::Duration;
 
@@ -116,14 +116,14 @@ impl ClusterRecords {
         })
     }
 
-    /// Records on every set that the first pass of the growth to `members` has ended.
+    /// Records on every set that the first copy pass of the change to `members` has ended.
     pub(super) async fn announce_copied_once(&self, members: Members) -> Result<()> {
         try_join_all(self.sets().indexes().map(|set| self.announce_to(set, (members, true))))
             .await
             .map(drop)
     }
 
-    /// Whether `set` knows that the first pass of the growth to `members` has ended.
+    /// Whether `set` has recorded that the first copy pass of the change to `members` has ended.
     pub(super) async fn is_copied_once(&self, set: SetIndex, members: Members) -> Result<bool> {
         Ok(self.learn_stored_members(&self.read_copy(set, &members_key()).await?)?
             > (members, false))

@@ -11,7 +11,7 @@ use super::copy::{SetCopy, states};
 
 use crate::error::{Error, Result};
 
-/// How often a read starts again because the record or the membership changed meanwhile.
+/// How many times a read restarts because the record or the membership changed meanwhile.
 pub(super) const READS_MAX: usize = 16;
 
 /// What a read does if a change was interrupted and too few sets are online to finish it.
@@ -24,8 +24,8 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// Whether so many sets' replies can suffice. One of two sets may have been restored from before
-    /// a record existed.
+    /// Whether replies from this many sets can suffice. A linearizable read needs two, because one
+    /// of two sets may have been restored to a time before the record existed.
     pub(super) fn allows(self, members: Members, replies: usize) -> bool {
         self == Self::Acknowledged || replies >= usize::from(members.count().min(2))
     }

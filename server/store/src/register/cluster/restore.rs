@@ -36,7 +36,7 @@ pub struct RecordSources {
 }
 
 impl ClusterRecords {
-    /// The members among `sets` that have the records, or `None` if they are no read quorum.
+    /// The members among `sets` that have the records, or `None` if they do not form a read quorum.
     pub async fn sources_among(&self, mut sets: Vec<SetIndex>) -> Result<Option<RecordSources>> {
         sets.retain(|set| !lacks_records(self.sets().epoch(*set)));
         let mut membership = (Members::LEGACY, false);

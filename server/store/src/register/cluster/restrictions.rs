@@ -1,9 +1,10 @@
-//! Pending restrictions: changes that take access away while their record lacks a write quorum.
-//! Readers apply them to the record's value until they are finished, that is, written to it.
+//! Pending restrictions: revocations of access that were made while their record lacked a write
+//! quorum. Readers apply them to the record's value until they are finished, that is, written into
+//! it.
 //!
 //! Invariants:
-//! - A reader gets the restrictions before the value, and a restriction is marked as finished
-//!   after the value has it. The reader therefore sees it in one of the two.
+//! - A reader gets the restrictions before the value, and a restriction is marked as finished only
+//!   after it is written into the value. The reader therefore sees it in one of the two.
 //! - A writer finishes a record's restrictions before its own change, and the mark is permanent.
 //!   A finished restriction therefore never undoes a later change.
 
@@ -46,14 +47,14 @@ impl Restrictions {
         self.0.values().any(|one| one.is_of(bucket, name))
     }
 
-    /// Restricts a value that was read after these restrictions.
+    /// Applies the record's restrictions to a value that was read after them.
     pub fn apply(&self, bucket: Incarnation, name: &str, value: Option<Bytes>) -> Option<Bytes> {
         let own = self.0.values().filter(|one| one.is_of(bucket, name));
         own.fold(value, |value, restriction| restriction.apply(value))
     }
 }
 
-/// What one core knows. A restriction stays pending even if its drives go offline.
+/// One core's view of the restrictions. One stays pending even if its drives go offline.
 #[derive(Default)]
 pub(crate) struct KnownRestrictions {
     pending: RefCell<Restrictions>,
@@ -124,7 +125,8 @@ impl ClusterRecords {
         Ok(self.read(&finished_key(id), Consistency::Acknowledged).await?.live().is_some())
     }
 
-    /// Stores a restriction on the online drives. It is in force after [`Self::await_restrictions`].
+    /// Stores a restriction on the online drives. It is in force after
+    /// [`Self::await_restrictions`].
     pub fn restrict(&self, restriction: Restriction) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let id = self.store_on_drives(&restriction).await?;
@@ -137,7 +139,8 @@ impl ClusterRecords {
         })
     }
 
-    /// Waits until the cores' cached restrictions have expired, and then the values derived from them.
+    /// Waits until the cores' cached restrictions have expired, and then the values derived from
+    /// them.
     pub async fn await_restrictions(&self) {
         self.runtime().sleep(2 * LEASE_EXPIRY).await;
     }
@@ -215,7 +218,8 @@ impl ClusterRecords {
                 [Edit::Delete] => (self.read(&key, Consistency::Acknowledged).await?, None),
                 _ => self.read_value(&key).await?,
             };
-            // A change that follows a mark written after this check makes the write below conflict.
+            // If the mark is written after this check, any change that follows it makes this write
+            // conflict.
             if self.is_finished(id).await? {
                 return Ok(());
             }

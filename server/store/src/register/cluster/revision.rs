@@ -1,4 +1,4 @@
-//! A cluster record of random bytes, which tells the cores that what they have cached is outdated.
+//! A cluster record of random bytes, whose change invalidates the caches of all cores.
 //!
 //! A writer only needs the value to change after its own change. Writers therefore do not retry
 //! against each other: those of one core share a write, and a write that loses to another core's

@@ -28,7 +28,7 @@ pub(crate) struct RecordScan {
     skip_log: Option<SkippedItems>,
     /// The key after which the next page begins; `None` at the end.
     next: Option<Option<Key>>,
-    /// Keys whose copies differ have no result yet.
+    /// A key whose copies differ has no result until it is read individually.
     found: VecDeque<(Key, Option<Result<RecordRead>>)>,
 }
 

@@ -23,9 +23,10 @@ use crate::error::{Error, Result};
 use crate::format::set_keys::{TIER_REFERENCES, belongs_to_set};
 
 const RECORDS_IN_FLIGHT: usize = 16;
-/// How long a deletion outranks the record's copy on a set that is restored from a snapshot.
+/// How long a deleted record is kept, to override the copy on a set restored from a snapshot.
 pub(super) const DELETION_KEPT_MS: u64 = 30 * DAY_MS;
-/// Tier references are many, and one that returns is deleted again. No writer retries for this long.
+/// The same for tier references. They are numerous, and one that reappears is deleted again. No
+/// writer retries for this long.
 const TIER_DELETION_KEPT_MS: u64 = 10 * 60 * 1000;
 
 /// The work of one pass so far.
@@ -55,8 +56,8 @@ impl SyncCounts {
 /// What earlier passes have found, so that a pass compares only the records that may differ.
 #[derive(Default)]
 pub struct SyncState {
-    /// The membership and the day of the findings. Deleted records become removable without any
-    /// change, so all records are compared once a day.
+    /// The membership and the day for which the findings hold. Deleted records become removable
+    /// without any change, so all records are compared once a day.
     valid_for: (Members, u64),
     feeds: ChangeFeeds,
     buckets: Vec<Incarnation>,
@@ -83,8 +84,8 @@ impl SyncState {
 }
 
 impl ClusterRecords {
-    /// Makes all sets members, unless a record fails. Every set must be writable, and no node of
-    /// release 0.1.0 may remain.
+    /// Makes all sets members, unless copying a record fails. Every set must be writable, and no
+    /// node of release 0.1.0 may remain.
     pub fn grow<'a>(
         &'a self,
         progress: &'a dyn Fn(&SyncCounts),
@@ -115,8 +116,8 @@ impl ClusterRecords {
         })
     }
 
-    /// Starts to remove the last of the `removed` pools from the members, or repeats that. Returns the
-    /// joint membership, or `None` if the pool is no member any more.
+    /// Starts or resumes removing the last of the `removed` pools from the members. Returns the
+    /// joint membership, or `None` if the pool is no longer a member.
     pub async fn begin_shrinking(&self, removed: RemovedPools) -> Result<Option<Members>> {
         self.sets().learn_removals(removed);
         // An interrupted announcement may have reached a single set.
@@ -133,8 +134,8 @@ impl ClusterRecords {
         Ok((!is_removed).then_some(members))
     }
 
-    /// Rewrites all records and ends the change, unless a record fails. The maps of all sets must have
-    /// been renewed since [`Self::begin_shrinking`].
+    /// Rewrites all records and ends the change, unless a record fails. The maps of all sets must
+    /// have been renewed since [`Self::begin_shrinking`].
     pub async fn finish_shrinking(&self, members: Members) -> Result<SyncCounts> {
         let counts = self.copy_to(members, &|_| ()).await?;
         if counts.failed == 0 {
@@ -143,7 +144,8 @@ impl ClusterRecords {
         Ok(counts)
     }
 
-    /// The second pass finds records that a late writer created, and that a reader may have seen.
+    /// Copies all records in two passes. The second finds records that a late writer created, and
+    /// that a reader may have seen.
     async fn copy_to(
         &self,
         members: Members,
@@ -185,7 +187,7 @@ impl ClusterRecords {
         let (mut counts, deployment) = (SyncCounts::default(), Incarnation::default());
         if !state.in_sync.contains(&deployment) {
             let is_in_sync = self.sync_keys_of(deployment, members, &mut counts, progress).await;
-            // A growth must not miss a bucket; a repair finds it in the next pass.
+            // A membership change must not miss a bucket; a repair would find it in the next pass.
             let consistency = if members.is_changing() {
                 Consistency::Linearizable
             } else {

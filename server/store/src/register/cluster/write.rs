@@ -18,21 +18,22 @@ use super::gather::{Gathered, Targets};
 use crate::api::Condition;
 use crate::error::{Error, Result};
 
-/// A writer that keeps meeting other ballots gives up after this.
+/// A writer that keeps conflicting with other ballots gives up after this long.
 const CONTENTION_MAX: Duration = Duration::from_secs(20);
-/// The limits of the longest pause between two attempts, which doubles each time.
+/// The initial and the largest upper bound of the random pause between attempts. The bound doubles
+/// after each attempt.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 /// How long another writer's ballot may run before it counts as abandoned.
 const BALLOT_MAX: Duration = Duration::from_secs(1);
 /// How many attempts may fail for another reason than contention.
 const FAILURES_MAX: u32 = 3;
-/// The outcome of a change that other changes have overtaken.
+/// The error for a change whose outcome can no longer be determined because of later changes.
 const UNKNOWN: Error = Error::Unknown { set: SetIndex(0), is_full: false };
 
 /// The result of a successful write.
 #[derive(Clone, Copy, Debug)]
 pub struct Stored {
-    /// Whether no member was left out.
+    /// Whether every member stored the value.
     pub is_everywhere: bool,
 }
 
@@ -205,7 +206,8 @@ impl Writer {
                     error
                 }
             };
-            // A proposal must be looked up before later changes push it out of the history.
+            // Retry soon: the proposal must be found before later changes push it out of the
+            // history.
             if self.has_proposed() {
                 backoff = BACKOFF.0;
             }
@@ -270,7 +272,8 @@ impl Writer {
         self.run_ballot(self.own_ballot, copies).await
     }
 
-    /// Writers that pre-empted each other's ballots would make no progress.
+    /// Whether to wait for an unfinished `ballot`. Writers that always pre-empted each other's
+    /// ballots would make no progress.
     fn waits_for(&mut self, ballot: Ballot) -> bool {
         let now = self.records.runtime().now();
         self.awaited.take_if(|(awaited, _)| *awaited != ballot);
@@ -323,7 +326,8 @@ impl Writer {
         if change.was_proposed() {
             return Ok(done);
         }
-        // With more sets, a copy with ballots may appear at any moment, and must not be overwritten.
+        // With more sets, a copy with ballots may appear at any moment, and must not be
+        // overwritten.
         let condition = match change.expected == Expected::Anything && records.sets().count() == 1 {
             true => Condition::None,
             false => before.unchanged(),
@@ -334,7 +338,7 @@ impl Writer {
             Ok(()) if before.state.history.is_live => return Ok(done),
             Ok(()) => {}
         }
-        // The copying to added members may already have passed a key that did not exist.
+        // The copy pass to added members may have passed this key before it existed.
         change.note_created_plain();
         Ok(if self.records.is_valid(members, &[]).await? { done } else { Attempt::MembersChanged })
     }

@@ -1,9 +1,10 @@
 //! Turns the pages that drives return into confirmed entries.
 //!
-//! An entry is confirmed if R drives list it with the same certified head, and is absent if R drives
-//! omit it. Any R voting drives will do, so further drives outvote one that has missed writes. Only
-//! the remaining keys are read individually. A common prefix carries a witness, the first key under it
-//! that the drive considers live; if no witness is confirmed, the prefix is scanned.
+//! An entry is confirmed if R drives list it with the same certified head, and is absent if R
+//! drives omit it. Any R voting drives will do, so further drives outvote one that has missed
+//! writes. Only the remaining keys are read individually. A common prefix carries a witness, the
+//! first key under it that the drive considers live; if no witness is confirmed, the prefix is
+//! scanned.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,7 +28,7 @@ const UNDECIDED_KEYS_MAX: usize = 4;
 /// What the pages say about a key or common prefix that is not certainly absent.
 pub(super) enum Finding {
     Confirmed(ConfirmedEntry),
-    /// The head in `slot` says that the version stored under `archive` is current.
+    /// The head in `slot` names the version in the version key `archive` as current.
     Named {
         key: Key,
         slot: Slot,
@@ -92,7 +93,7 @@ impl Range {
         (merge(pages, end.as_ref()).into_iter().filter_map(finding).collect(), end)
     }
 
-    /// Judges an entry that R voting drives agree on.
+    /// Classifies an entry that R voting drives agree on.
     fn finding_of_agreed(&self, entry: ListEntry) -> Option<Finding> {
         let (position, is_group) = (entry.position(), entry.group_bytes.is_some());
         let Some((slot, record)) = entry.certified_alone() else {
@@ -115,7 +116,7 @@ impl Range {
         }))
     }
 
-    /// Reads what the pages have left open.
+    /// Resolves the findings that the pages did not confirm, by reading their keys.
     pub(super) async fn confirm(
         &self,
         registers: &Registers,
@@ -175,8 +176,8 @@ impl Range {
         Ok(head.map(|(slot, record)| ConfirmedEntry::Live(key.clone(), slot, record)))
     }
 
-    /// Whether the current version of an object was removed. In an archive that says nothing: earlier releases may
-    /// have put such a record there.
+    /// Whether the record removed an object's current version. Such a record means nothing in a
+    /// version key, where earlier releases may have written it.
     fn is_without_versions(&self, record: &Record) -> bool {
         record.kind() == Kind::Removed && self.prefix.space() == Keyspace::Objects
     }
@@ -188,7 +189,7 @@ impl Range {
             && (record.kind() == Kind::Removed || is_late(record))
     }
 
-    /// Whether a key with such a head is an entry.
+    /// Whether a key with this head appears in the listing.
     fn shows(&self, record: &Record) -> bool {
         match record.kind() {
             Kind::Data | Kind::Lost => true,
@@ -198,7 +199,8 @@ impl Range {
         }
     }
 
-    /// The key's head if it is an entry, or what is current where only that is asked for.
+    /// Reads the entry for one key: its head, or its current version if the listing wants only
+    /// that.
     pub(crate) async fn look_at(&self, registers: &Registers, key: &Key) -> Result<Option<Head>> {
         let registers = &registers.for_records();
         let (set, read) = registers.read_following_moves(self.set, key).await?;
@@ -211,7 +213,8 @@ impl Range {
         Ok(Some((slot, record)).filter(|(_, record)| self.shows(record)))
     }
 
-    /// Whether the key with that head is anything to a group: one without versions is not.
+    /// Whether a key with this head keeps its common prefix listed. A key with no versions does
+    /// not.
     async fn counts(&self, registers: &Registers, key: &Key, record: &Record) -> Result<bool> {
         if record.kind() != Kind::Removed {
             return Ok(true);
@@ -223,7 +226,7 @@ impl Range {
         Ok(registers.version_to_read(set, key, &read, false).await?.is_some())
     }
 
-    /// Whether any key under the common prefix is live: a witness, or else whatever is there.
+    /// Whether any key under the common prefix is live. Tries the witnesses first, then scans.
     async fn group_is_live(
         &self,
         registers: &Registers,
@@ -248,7 +251,7 @@ impl Range {
     }
 }
 
-/// Whether two drives say the same of an entry.
+/// Whether two drives returned the same entry.
 fn same(one: &ListEntry, other: &ListEntry) -> bool {
     one.key == other.key
         && one.group_bytes == other.group_bytes

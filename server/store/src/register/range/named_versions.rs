@@ -17,8 +17,9 @@ const READS_REPLACED_MIN: usize = 4;
 const VERSIONS_PER_KEY: usize = 16;
 
 impl Registers {
-    /// The versions stored under these archive keys, each given with the generation of its head. The
-    /// caller reads the missing ones individually: they may be deleted, moved, unreadable or far apart.
+    /// The versions stored under these version keys, each given with the generation of its head.
+    /// The caller reads the missing ones individually: they may be deleted, moved, unreadable or
+    /// far apart.
     pub(crate) async fn named_versions(
         &self,
         set: SetIndex,

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::register::Registers;
 use crate::sets::maps::MAPS_MAX;
 
-/// How long drives may take to say that they agree, and to answer a page.
+/// The timeout for a page with matching fingerprints. [`PAGE_DEADLINE`] applies to full pages.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(1);
 const PAGE_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a listing waits for pages that would only save it reads.
@@ -44,7 +44,7 @@ impl Pages {
 }
 
 impl Range {
-    /// What drives are asked that have the present map of the set.
+    /// Builds the list request for the page after `after`, according to the current assignment.
     pub(crate) async fn request(
         &mut self,
         registers: &Registers,
@@ -64,7 +64,7 @@ impl Range {
         Ok(ListRequest { prefix, after, delimiter, markers, forwarded: seals, limit })
     }
 
-    /// A page that R voting drives would answer alike; `None` where they do not, or not all answer.
+    /// A page on which R voting drives agree; `None` if they differ or one does not reply.
     pub(crate) async fn agreed_page(
         &mut self,
         registers: &Registers,
@@ -72,7 +72,7 @@ impl Range {
     ) -> Result<Option<ListPage>> {
         let request = self.request(registers, after).await?;
         let needed = registers.sets().quorums(self.set).read;
-        // Of the map by which the drives are chosen, whatever is learned meanwhile.
+        // The epoch of the map used to choose the drives, even if a newer one is learned meanwhile.
         let epoch = registers.sets().map(self.set).epoch;
         let start =
             registers.runtime().random_u64() % registers.sets().quorums(self.set).drives as u64;
@@ -119,7 +119,7 @@ impl Range {
         Err(Error::Busy)
     }
 
-    /// As [`Self::pages`]; `None` where a drive had a newer map of the set, for which it was asked.
+    /// One attempt of [`Self::pages`]. Returns `None` after fetching a newer set map from a drive.
     async fn pages_on_map(
         &mut self,
         registers: &Registers,
@@ -139,10 +139,11 @@ impl Range {
                 (untried, told, behind) = (behind, told | behind, DriveSet::EMPTY);
             }
             if untried.is_empty() && !insists {
-                // Without those that failed there is no listing: they may be back in a moment.
+                // The listing needs the drives that failed, so wait for them: they may return
+                // shortly.
                 (untried, insists) = (lacking, true);
             }
-            // R drives first; the others only where one of those fails.
+            // Ask R drives first, and the others only if one of those fails.
             let most = if insists { usize::MAX } else { needed - pages.len() };
             let ask: Vec<DriveIndex> = untried.iter().take(most).collect();
             if ask.is_empty() {
@@ -167,7 +168,7 @@ impl Range {
                     registers.sets().fetch_map(self.set, drive).await;
                     return Ok(None);
                 }
-                // A drive with an older map may not be the member that votes in its place.
+                // A drive with an older map may no longer be the voting member at its position.
                 if epoch < ours {
                     if !told.contains(drive) {
                         behind.insert(drive);

@@ -9,12 +9,13 @@ use super::Range;
 use crate::error::{Error, Result};
 use crate::register::Registers;
 
-/// Positions have so many bytes more than the last key that was listed.
+/// Bisection positions are this many bytes longer than the last listed key.
 const FURTHER_BYTES: usize = 64;
 
 impl Range {
-    /// Makes ready to go on after the page behind `after` has failed. Fails for a range that sets nothing aside, and where
-    /// the end of the range cannot be listed either: then the set is unavailable.
+    /// Prepares to continue after the page following `after` has failed. Fails if the range does
+    /// not skip failures, or if its end cannot be listed either, which means that the set is
+    /// unavailable.
     pub(crate) async fn skip_failure(
         &mut self,
         registers: &Registers,

@@ -26,7 +26,7 @@ use crate::register::cluster::gather::Targets;
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{HEDGE_DELAY_MAX, STEP_DEADLINE};
 
-/// How many sets a core lists. Only those that were offline lack a restriction.
+/// How many sets a core lists. Only sets that were offline at the time lack a restriction.
 const SETS_LISTED: usize = 5;
 const PAGE_KEYS: u32 = 64;
 /// Leaves room for the other fields of the record.
@@ -162,7 +162,7 @@ impl ClusterRecords {
                     _ => {}
                 }
                 replied.insert(drive);
-                // A failed or blank drive says nothing about restrictions.
+                // A failed or empty drive gives no evidence about restrictions.
                 let voters = listed & sets.voting_drives(set);
                 if voters.contains(drive) && voters.len() == quorums.read {
                     deadline = self.runtime().now().plus(HEDGE_DELAY_MAX);
@@ -176,7 +176,8 @@ impl ClusterRecords {
         Err(Error::Unavailable { set, action: "read", short_by })
     }
 
-    /// Deletes a finished restriction on the writable sets. The others list it again later.
+    /// Deletes a finished restriction on the writable sets. The other sets keep listing it, so it
+    /// is deleted there later.
     pub(super) async fn remove_from_drives(&self, id: u128) {
         let key = key_of(id);
         let remove = async |set| {

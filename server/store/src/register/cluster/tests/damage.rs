@@ -1,4 +1,4 @@
-//! Cluster records on sets that are restored from snapshots, full, read-only or blank.
+//! Cluster records on sets that are restored from snapshots, full, read-only or empty.
 
 use std::time::Duration;
 

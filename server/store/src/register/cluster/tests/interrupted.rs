@@ -14,7 +14,7 @@ use crate::register::cluster::copy::change_id;
 use crate::staging::stage::BytesSource;
 use crate::version::VersionName;
 
-/// Leaves the second set offline.
+/// Makes only the first set accept `value`, and leaves the second set offline.
 async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
     let (records, members) = (store.values().records(), store.sets().record_members());
     let copies = records.read_all(key, members).await.replies;
@@ -28,7 +28,8 @@ async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
     records.accept(key, &written, &state, Some(&content)).await.unwrap_err();
 }
 
-/// Each set alone has the same copy as after a change that was acknowledged, or that no set accepted.
+/// Seen alone, the first set's copy looks as if the change was acknowledged, and the second's as if
+/// no set accepted it.
 #[test]
 fn the_value_is_undecided_until_a_reader_reaches_both_sets() {
     run(&TestStore::with_sets(1, 2).upgraded(), async |store, other| {
@@ -56,7 +57,7 @@ fn a_deletion_that_did_not_see_the_value_is_not_acknowledged() {
 #[test]
 fn an_acknowledged_return_to_the_old_versioning_holds() {
     let acknowledged = Rc::new(Cell::new(0));
-    // The first set returns at each step of the second change.
+    // The first set comes back online during each step of the second change in turn.
     for outage_ms in 0..30 {
         let acknowledged = Rc::clone(&acknowledged);
         run(&TestStore::with_sets(1, 2).upgraded(), async move |store, other| {
@@ -85,7 +86,7 @@ fn an_acknowledged_return_to_the_old_versioning_holds() {
     assert!(acknowledged.get() > 0);
 }
 
-/// A slow writer that reaches only the other set would not learn of the lock, and replace the version.
+/// A slow writer that reaches only the other set would miss the lock and replace the version.
 #[test]
 fn a_null_version_is_not_protected_under_a_lock_that_only_one_set_has() {
     run(&TestStore::with_sets(1, 2).upgraded(), async |store, _| {
