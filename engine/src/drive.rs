@@ -94,7 +94,7 @@ pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
 pub use staging::{SHARD_BLOCKS_MAX, SPOOL_KEY_NAME, STAGING_RENEWAL};
 
-/// How often a drive that closes looks whether all is over.
+/// How often a closing drive checks whether its I/O and background jobs have finished.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
 /// The delay before retrying a step that ran out of space.
 const RETRY: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ pub struct Drive<R: Runtime, S: Storage> {
     journal: Rc<Journal<R, S>>,
     flushes: Rc<Flushes<R, S>>,
     state: RefCell<State>,
-    /// The newest map that is durable, and whose members the superblock has, too.
+    /// The newest set map that is durable and whose members are also in the stored superblock.
     installed: RefCell<SetMap>,
     superblock_writer: SuperblockWriter<S>,
     direct_writer: DirectWriter,
@@ -116,7 +116,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     merger: Merger<R>,
     checkpointer: Checkpointer<R>,
     read_copier: ReadCopier<R>,
-    /// The jobs of the five fields above. Fencing wakes their waiters, and closing waits for them.
+    /// The background jobs of the five fields above. Fencing wakes their waiters, and closing waits
+    /// for them.
     jobs: [Rc<Job<R>>; 6],
     scrubber: Scrubber,
     truncation: TruncationCheck,
@@ -129,19 +130,19 @@ pub(crate) struct State {
     pub(crate) segments: Segments,
     /// The frames of the last checkpoint's manifest.
     manifest: Vec<Extent>,
-    /// Why one of its two copies could not be read.
+    /// The read error, if one of the manifest's two copies was unreadable.
     manifest_fault: Option<Error>,
-    /// The number that the last checkpoint was given.
+    /// The number of the last checkpoint.
     checkpoints: u64,
-    /// While the drive is of format 1.
+    /// `Some` while the drive is in format 1.
     format1: Option<Format1State>,
-    /// The error for data that the drive has lost, and the index page if that is what it lost.
+    /// The error that marked the drive as damaged, and the unreadable index page if one caused it.
     damage: Option<Error>,
     lost_page: Option<MissingPage>,
     /// Damaged, but every key that it can read is current ([`read_only`]).
     is_read_only: bool,
     staging: BTreeMap<PayloadId, Staging>,
-    /// Shards that were ever staged in this life.
+    /// The number of stagings started since the drive was opened.
     stagings: u64,
     superseded: Superseded,
     closing: bool,
@@ -158,7 +159,8 @@ impl State {
         }
     }
 
-    /// To free an index of millions of things takes long: it is done a few at a time.
+    /// Drops the index in batches in the background, because freeing millions of entries at once
+    /// would block the core.
     fn forget_index(&mut self, runtime: &impl Runtime) {
         let empty = opening::index_of(&self.superblock, Runs::default(), 0);
         let (mut index, clock) = (std::mem::replace(&mut self.index, empty), runtime.clone());
@@ -211,7 +213,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().superblock.map.clone()
     }
 
-    /// Whether the map that this drive has installed knows it at `position`.
+    /// Whether the drive's installed set map lists it at `position`.
     pub fn is_in_its_map(&self, position: DriveIndex) -> bool {
         let superblock = &self.state.borrow().superblock;
         superblock.map.drives[usize::from(position.0)].drive == superblock.drive
@@ -227,7 +229,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().is_read_only
     }
 
-    /// Memory that the index takes, about.
+    /// The approximate memory use of the index.
     pub fn index_memory_bytes(&self) -> u64 {
         self.state.borrow().index.memory_bytes()
     }
@@ -280,7 +282,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.journal.check().err()
     }
 
-    /// Fences the drive: nothing it did not acknowledge until now ever will be.
+    /// Fences the drive (takes it offline): it acknowledges no further request, including those in
+    /// progress.
     pub fn fence(&self, error: Error) {
         let error = as_flush_failure(error);
         self.journal.fail(error.clone());
@@ -298,7 +301,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(())
     }
 
-    /// Fails where nothing may change any more.
+    /// Fails if the drive is fenced, closing or damaged.
     #[inline]
     fn check_writable(&self) -> Result<()> {
         self.check_open()?;
@@ -319,20 +322,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.load_rows(&RequiredRows::payload(&payload)).await
     }
 
-    /// Whether it was formatted and not yet marked as formed.
+    /// Whether the drive was formatted but [`Self::mark_formed`] has not been called yet.
     pub fn is_forming(&self) -> bool {
         self.state.borrow().superblock.forming
     }
 
-    /// The drive is part of its deployment from now on.
+    /// Durably marks the drive as an initialised member of its deployment.
     pub async fn mark_formed(self: &Rc<Self>) -> Result<()> {
         self.state.borrow_mut().superblock.forming = false;
         self.checkpoint().await
     }
 
-    /// Takes no more requests, writes a last checkpoint, and waits until nothing is in flight on
-    /// the storage. A drive that was fenced is closed like this too before it is reopened: what it
-    /// had in flight must not land under the next opening.
+    /// Stops accepting requests, writes a last checkpoint, and waits until no I/O is in flight. A
+    /// fenced drive must be closed too, so that its in-flight writes cannot land after it is
+    /// reopened.
     pub async fn close(self: &Rc<Self>) -> Result<()> {
         self.state.borrow_mut().closing = true;
         let closed = match self.damaged() {
@@ -369,9 +372,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.journal.durable(number).await
     }
 
-    /// Reserves room in the journal for a mutation whose size `bound` says (entries, and bytes
-    /// beyond their fixed part). It is asked again when it had to wait. What the mutation `needs` is in memory
-    /// afterwards, until the caller waits for something else.
+    /// Reserves journal space for a mutation. `bound` returns its maximum size (entries, and bytes
+    /// beyond their fixed part), and is called again after each wait. The rows in `needs` stay
+    /// cached until the caller's next `await`.
     async fn reserve(
         self: &Rc<Self>,
         needs: &RequiredRows<'_>,
@@ -398,8 +401,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// `None`: not before a checkpoint or a step of a merge. Where checkpoints fail, only the journal is a limit:
-    /// deletions may make room.
+    /// Returns `None` if the caller must wait for a checkpoint or a merge step. While checkpoints
+    /// fail, only journal space limits changes, because deletes may free space.
     fn try_reserve(
         &self,
         needs: &RequiredRows<'_>,
@@ -414,12 +417,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Lets others have their turn in the middle of long work.
+    /// Yields to other tasks during long work.
     async fn yield_now(&self) {
         self.runtime.sleep(Duration::ZERO).await;
     }
 
-    /// Appends `mutation` and begins a checkpoint when it is time.
+    /// Appends `mutation`, and starts a checkpoint if one is due.
     fn append(
         self: &Rc<Self>,
         reservation: Reservation<R, S>,

@@ -14,7 +14,7 @@ use crate::units::{BlockCount, Keyspace};
 
 /// A write is paced for at most this long, which is well within its sender's timeout.
 const PACING_MAX: Duration = Duration::from_secs(2);
-/// After this time the sender has given up.
+/// The longest wait for space. By then the sender has timed out.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The space that a request adds to the drive.
@@ -77,7 +77,7 @@ impl Demand {
     ) -> Result<Reply> {
         let began = drive.runtime.now();
         if let Request::StageOpen { payload, .. } = &request {
-            // A shard that is opened again may need the space that it had.
+            // A restarted staging may need the space of its previous attempt.
             drive.state.borrow_mut().discard_staging(*payload);
         }
         let needs_segments = match self {

@@ -39,17 +39,19 @@ use crate::tree::scan::ROWS_AT_ONCE;
 use crate::units::{BlockCount, DriveId, PayloadId};
 use crate::yielding::{self, ITEMS_PER_YIELD};
 
-/// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
+/// Manifest bytes per frame, for each block of a segment: at most 256 KiB with default segments.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
-/// A frame of the copy fills its block, also where segments are so short that those of the manifest do not.
+/// Frames of the manifest's copy fill a block, even if short segments make the first copy's frames
+/// smaller.
 const COPY_FRAME_BYTES_MIN: usize = 4000;
-/// With so many segments free for objects, one for the copy of the manifest does not matter.
+/// With this many segments free for objects, the manifest's copy may open a segment of its own.
 const AMPLE_SEGMENTS: u64 = 32;
-/// Small payloads packed between two looks at which are still there.
+/// Small payloads packed per batch. Each batch is taken from the journal's current contents.
 const PACK_AT_ONCE: usize = 1024;
-/// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
+/// The garbage that triggers a checkpoint on an idle drive: superseded rows, and retired blocks.
 const GARBAGE_MIN: (u64, u64) = (256, 64);
-/// So is this much memory of rows: in pages they are listed faster, and a start need not replay them.
+/// The memtable size that triggers one too: rows in pages are listed faster and need no replay at
+/// startup.
 const LOOSE_BYTES: u64 = 2 << 20;
 const TIDY_AFTER: Duration = Duration::from_secs(10);
 
@@ -88,7 +90,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 /// Decides when checkpoints are written.
 pub(super) struct Checkpointer<R> {
     job: Rc<Job<R>>,
-    /// Whether a timer will start a checkpoint, should none happen before.
+    /// Whether a timer is set to start a checkpoint if none happens earlier.
     will_tidy: Cell<bool>,
 }
 
@@ -186,7 +188,7 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         self.write_changes().await?;
         let mut superblock = drive.state.borrow().superblock.clone();
         drive.journal.durable(drive.journal.last()).await?;
-        // Of this moment, as the runs that the manifest lists.
+        // Counted now, so that it matches the runs that the manifest lists.
         let retired = drive.state.borrow().index.tree.retired().len();
         let written = self.write_manifest(&mut superblock).await;
         let release = |_: &_| drive.state.borrow_mut().release_frames(self.frames.drain(..));
@@ -210,7 +212,8 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
             journal_sequence: boundary.sequence,
         };
         let switching = async {
-            // A new superblock over a drive that somebody has overwritten would make it pass for whole.
+            // Writing a new superblock would make a drive that was overwritten externally look
+            // healthy.
             drive.superblock_writer.check(&drive.state, of).await?;
             superblock::write(&*drive.storage, &superblock).await
         };
@@ -225,7 +228,8 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
     /// Ensures that a checkpoint starting now does not need the previous drive key.
     async fn retire_previous_key(&self) -> Result<()> {
         if self.drive.state.borrow().superblock.drive_keys.previous.is_some() {
-            // Entries that wait for their batch would stand behind the boundary.
+            // Entries that still wait for their batch would otherwise be written after the
+            // boundary.
             self.drive.journal.durable(self.drive.journal.last()).await?;
             let needs = RequiredRows { digests: &encrypted_keys(), ..RequiredRows::default() };
             let read = self.drive.load_rows(&needs).await;
@@ -280,7 +284,7 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         let recalled = self.drive.load_rows(&RequiredRows::payloads(&payloads)).await;
         let mut state = self.drive.state.borrow_mut();
         for (payload, mutation, stored) in packed {
-            // It may have been freed meanwhile, or have come again.
+            // The payload may have been freed or stored again meanwhile.
             if recalled.is_err() || !state.index.repack(*payload, *mutation, stored.clone()) {
                 state.release_stored(stored, 0);
             }
@@ -288,7 +292,7 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         recalled.map_err(|error| state.note_checkpoint_blocked(error))
     }
 
-    /// Writes what is frozen, if anything is. After a failure it stays so.
+    /// Writes the frozen memtable as a run, if there is one. After a failure it stays frozen.
     async fn write_frozen(&self) -> Result<()> {
         let Some(frozen) = self.drive.state.borrow().index.tree.frozen() else { return Ok(()) };
         self.drive.merger.catch_up(&self.drive.state).await?;
@@ -389,7 +393,7 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
 }
 
 impl State {
-    /// The drive keys of a checkpoint in `format` whose rows are written.
+    /// The drive keys for a checkpoint in `format`. Its rows must already be written.
     fn next_drive_keys(&self, format: u16, runtime: &impl Runtime) -> DriveKeys {
         let drive_keys = DriveKeys { previous: None, ..self.superblock.drive_keys };
         let lacks_one = format == FORMAT && drive_keys.present.is_none();
@@ -399,28 +403,29 @@ impl State {
         }
     }
 
-    /// For the manifest, and for its copy.
+    /// The maximum bytes per frame, for the manifest and for its copy.
     fn manifest_bytes_of_frames(&self) -> [usize; 2] {
         let most = MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize;
         [most, most.max(COPY_FRAME_BYTES_MIN)]
     }
 
-    /// The copy goes into another segment than the manifest, so that one bad region does not take both. A drive that is
-    /// nearly full opens no segment for that.
+    /// The copy goes into a different segment from the manifest, so that one bad region cannot
+    /// destroy both. A nearly full drive does not open a segment for that.
     fn stream_of_manifest_copy(&self) -> Stream {
         let ample = self.put_reserve().0 + AMPLE_SEGMENTS * self.segments.segment_length().0;
         let has_room = self.segments.free().0 >= ample;
         if has_room { Stream::Merged } else { Stream::Index }
     }
 
-    /// Of both copies of the next manifest, less one frame of each.
+    /// The blocks needed for both copies of the next manifest, minus one frame of each.
     pub(super) fn manifest_blocks(&self) -> BlockCount {
         let bytes = self.index.tree.runs().encoded_bytes();
         let blocks = |most| (bytes / most) as u64 * frame_blocks(most).0;
         BlockCount(self.manifest_bytes_of_frames().map(blocks).iter().sum())
     }
 
-    /// `written` is durable, with the manifest in `frames`, which was made when so many pieces were `retired`.
+    /// Switches to the durable superblock `written`, whose manifest is in `frames`. Frees the
+    /// previous manifest, and the `retired` pieces that the new one no longer lists.
     fn switch_to(&mut self, written: &Superblock, frames: Vec<Extent>, retired: usize) {
         let before = std::mem::replace(&mut self.manifest, frames);
         self.release_frames(before);
@@ -451,13 +456,13 @@ impl State {
         frames.into_iter().for_each(|frame| self.segments.release_extent(frame, 0));
     }
 
-    /// Gives up an extent into which a write has failed.
+    /// Releases an extent after a failed write, and marks its segment as faulty.
     pub(super) fn spoil(&mut self, extent: Extent) {
         self.segments.spoil(extent.start);
         self.segments.release_extent(extent, 0);
     }
 
-    /// Where the index stands, and its manifest.
+    /// The extents of the index and its manifest.
     pub(super) fn index_extents(&self) -> impl Iterator<Item = Extent> {
         let pieces = self.index.tree.runs().pieces().map(|piece| piece.extent());
         let format1 = self.format1.iter().flat_map(|format1| format1.manifest.pages());

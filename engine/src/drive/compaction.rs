@@ -17,10 +17,10 @@ use crate::seam::{Moment, Runtime, Storage};
 use crate::segment::{Effort, Victim};
 use crate::units::BlockCount;
 
-/// Segments that one round empties, and surveys, at most.
+/// The most segments that one round empties, and the most that it surveys.
 const SEGMENTS_AT_ONCE: usize = 4;
 const SURVEYS_AT_ONCE: usize = 16;
-/// Where there are more segments, sparse ones are not looked for with every allocation.
+/// On a drive with more segments than this, not every allocation searches for sparse ones.
 const SOON_LOOKED_AT: usize = 1024;
 /// Cheap compaction and surveys begin when less than the capacity divided by this is empty.
 const WANTED_EMPTY: u64 = 4;
@@ -29,13 +29,13 @@ const DEAD_SEGMENTS_MAX: u64 = 16;
 /// The headroom is the capacity divided by this, but within these numbers of segments.
 const HEADROOM_DIVISOR: u64 = 96;
 const HEADROOM_SEGMENTS: (u64, u64) = (2, 256);
-/// A run gives up after this many rounds in a row that neither freed space nor let a write in.
+/// A run stops after this many consecutive rounds that neither freed space nor admitted a write.
 const FUTILE_ROUNDS: u32 = 3;
 /// The pause before urgent compaction starts again after it found nothing that it could move.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(50);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Compacts until segments are not short any more, or nothing is to be gained.
+    /// Compacts until there are enough empty segments, or no more space can be gained.
     pub async fn compact(self: &Rc<Self>) -> Result<()> {
         self.check_writable()?;
         self.compactor.start(self, Some(Effort::Cheap));
@@ -69,7 +69,8 @@ impl<R: Runtime> Compactor<R> {
         self.ahead_bytes.get().is_some()
     }
 
-    /// Waits until a write of `bytes` is due, or until the first step after `deadline`.
+    /// Delays a write of `bytes` until compaction has caught up, or until its first step after
+    /// `deadline`.
     pub(super) async fn pace(
         &self,
         drive: &Drive<R, impl Storage>,
@@ -122,7 +123,7 @@ impl<R: Runtime> Compactor<R> {
         self.job.next_step().await.map(|()| true)
     }
 
-    /// Begins to compact where segments run short and there is something to gain.
+    /// Starts compaction if empty segments are scarce and space can be gained.
     pub(super) fn start_if_short(&self, drive: &Rc<Drive<R, impl Storage>>) {
         let state = drive.state.borrow();
         let is_urgent =
@@ -141,7 +142,8 @@ impl<R: Runtime> Compactor<R> {
         }
     }
 
-    /// Begins to compact for the file system's sake, if little was written since the last call.
+    /// Starts compaction to return space to the file system, if little was written since the last
+    /// call.
     pub(super) fn start_if_idle(&self, drive: &Rc<Drive<R, impl Storage>>) {
         if self.idle_effort(drive).is_some() {
             self.start(drive, Some(Effort::Idle));
@@ -155,7 +157,8 @@ impl<R: Runtime> Compactor<R> {
         (is_idle && segments.is_worth_compacting(Effort::Idle)).then_some(Effort::Idle)
     }
 
-    /// The first round has the `requested` effort if none is needed.
+    /// If the drive's state does not call for compaction, the first round uses the `requested`
+    /// effort.
     fn start(&self, drive: &Rc<Drive<R, impl Storage>>, requested: Option<Effort>) {
         self.job.start(drive, async move |drive| {
             let result = drive.compactor.run(drive, requested).await;
@@ -263,7 +266,8 @@ impl State {
         self.headroom().0 < wanted + awaited
     }
 
-    /// Compaction lowers both. A concurrent merge raises only the first, and deletes only the second.
+    /// Consumed and wasted blocks. Compaction lowers both. A concurrent merge raises only the
+    /// first, and deletes raise only the second.
     fn consumed_and_wasted(&self) -> [u64; 2] {
         let consumed = self.segments.consumed().0;
         [consumed, consumed.saturating_sub(self.segments.live().0)]

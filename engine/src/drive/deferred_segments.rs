@@ -8,7 +8,7 @@ use crate::format::Extent;
 use crate::seam::Moment;
 use crate::units::BlockIndex;
 
-/// Until the first retry. The delay doubles with each failure, up to the maximum.
+/// The delay before the first retry. It doubles with each failure, up to the maximum.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 

@@ -23,7 +23,7 @@ use crate::units::{BlockCount, Key, OperationId, PayloadId};
 
 /// For shorter shards, a second write in a batch costs less than a write and a flush of their own.
 const DIRECT_BYTES_MIN: u64 = 48 << 10;
-/// The unused rest of a shard's last block may be its length divided by this.
+/// The padding in a shard's last block may be at most the shard's length divided by this.
 const PADDING_DIVISOR: u64 = 16;
 
 /// Whether `shard` bypasses the journal.

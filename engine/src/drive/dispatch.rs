@@ -24,7 +24,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Answers a request that [`Self::begin`] gave back.
+    /// Answers a request that [`Self::begin`] deferred to the slow path.
     pub(super) async fn handle_later_uncontained(self: &Rc<Self>, request: Request) -> Reply {
         if let Err(error) = self.check_can_serve(&request) {
             return Reply::Failed(error);
@@ -45,7 +45,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::ReadCopy { key, bytes_max } => {
                 self.read_copier.read(self, &key, bytes_max).await
             }
-            // Their futures are long, and every read would be moved about with room for them.
+            // Boxed, because these futures are large and would enlarge the future of every read.
             request => match Demand::of(&request) {
                 Some(demand) => Box::pin(demand.serve(self, request)).await,
                 None => Box::pin(self.dispatch(request)).await,

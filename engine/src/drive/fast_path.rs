@@ -24,9 +24,9 @@ use crate::yielding::ITEMS_PER_YIELD;
 #[derive(Debug)]
 pub enum FastPathResult {
     Answered(Reply),
-    /// Done, but nothing may be said before it is durable: [`Drive::finish`].
+    /// Executed, but the reply must wait until the change is durable: see [`Drive::finish`].
     Until(PendingReply),
-    /// Nothing was done.
+    /// Not executed: the request needs the slow path.
     Later(Request),
 }
 
@@ -35,7 +35,8 @@ pub enum FastPathResult {
 pub struct PendingReply {
     pub(super) wait_for: u64,
     pub(super) reply: Reply,
-    /// A record that was accepted before its shards were here: they may come while the reply waits.
+    /// A record that was accepted before its shards were stored. They may arrive while the reply
+    /// waits.
     pub(super) lacking: Option<Record>,
 }
 
@@ -75,7 +76,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Unless something has to be read for it.
+    /// Returns `None` if the digest needs a read from the storage.
     fn try_digest(&self, key: &Key, wanted: Attachments) -> Option<PendingReply> {
         self.load_cached_rows(&RequiredRows::digest(key)).then_some(())?;
         let (mut digest, mut wait_for) = self.state.borrow().digest(key);
@@ -91,7 +92,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Some(PendingReply::new(Reply::Digest(digest), wait_for))
     }
 
-    /// Waits until what was done is durable, and answers.
+    /// Waits until the request's mutation is durable, and returns the reply.
     pub(super) async fn finish_uncontained(self: &Rc<Self>, pending: PendingReply) -> Reply {
         if let Err(error) = self.durable(pending.wait_for).await {
             return Reply::Failed(error);
@@ -100,7 +101,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Box::pin(self.accepted(record)).await.unwrap_or_else(Reply::Failed)
     }
 
-    /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
+    /// Applies `request` in memory, without waiting. `room` is its journal reservation.
     fn apply_reserved(self: &Rc<Self>, room: Reservation<R, S>, request: &Request) -> PendingReply {
         match *request {
             Request::Accept { epoch, ref key, slot, ballot, base, ref record, ref copy, fresh } => {
@@ -114,7 +115,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             Request::Certify { ref key, certificate, settled, ref listed } => {
                 self.certify(room, key, certificate, settled, listed);
-                // True whether or not this drive remembers it.
+                // A certificate stays true even if this drive loses it, so the reply need not wait.
                 PendingReply::new(Reply::Done, 0)
             }
             ref other => unreachable!("{other:?} takes no room"),
@@ -133,8 +134,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(self.finish_uncontained(pending).await)
     }
 
-    /// Room for what `request` appends, where that is there now, with all that the request needs in memory, and the
-    /// request is within its limits.
+    /// Reserves journal space for `request` without waiting. Returns `None` if there is no space, a
+    /// required row is not cached, or the request exceeds a limit.
     fn try_reserve_for(self: &Rc<Self>, request: &Request) -> Option<Reservation<R, S>> {
         let needs = needs_of(request);
         if needs.payloads.len() > ITEMS_PER_YIELD || !self.load_cached_rows(&needs) {
@@ -174,7 +175,7 @@ impl State {
         Some(PendingReply::new(Reply::Small(shard.clone()), *mutation))
     }
 
-    /// Entries that `request` may append, and bytes beyond their fixed part.
+    /// The most journal entries that `request` can append, and their bytes beyond the fixed part.
     fn bound_of(&self, request: &Request) -> (usize, usize) {
         match request {
             Request::Accept { key, record, copy, .. } => {

@@ -22,15 +22,16 @@ use crate::seam::{Runtime, Storage};
 use crate::tree::{Row, Subject, Table};
 
 const PAGE_BYTES: u64 = 256 << 10;
-/// These runs are not merged. So many pages are half of what a manifest holds, and up to 32 GiB.
+/// The limit on format 1 run pages, which are never merged: half of what a manifest can list, and
+/// up to 32 GiB.
 const PAGES_MAX: usize = 1 << 17;
 
 #[derive(Default)]
 pub(super) struct Format1State {
     pub(super) manifest: Manifest,
-    /// What was frozen, and stands in none of its runs: buckets, keys and payloads, in this order.
+    /// Frozen rows that no format 1 run contains yet: buckets, keys and payloads, in this order.
     unwritten: BTreeMap<(u8, Subject), Entry>,
-    /// The next checkpoint is of the present format.
+    /// Whether the upgrade was requested, so that the next checkpoint uses the current format.
     is_left: bool,
 }
 
@@ -46,8 +47,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects; but growth
-    /// that has just failed may work in a moment.
+    /// Whether the next checkpoint uses format 1. The drive upgrades rather than reject objects for
+    /// lack of space for two indexes, unless growth has just failed and may succeed on a retry.
     pub(super) fn stays_in_format1(&self, growth_just_failed: bool) -> bool {
         let may_have_room = self.segments.free() >= self.put_reserve() || growth_just_failed;
         self.format1.as_ref().is_some_and(|format1| {
@@ -84,7 +85,7 @@ impl State {
     }
 }
 
-/// What format 1 says in place of a row, and where among the others.
+/// The format 1 entry for a row, and its sort rank: buckets, keys, payloads.
 fn entry_of(
     index: &Index,
     row: Row<'_>,
@@ -99,7 +100,7 @@ fn entry_of(
             }
             _ => None,
         },
-        // One that is gone stands in the other table: nothing is purged in format 1.
+        // A deleted row means that the key moved to the other table: format 1 never purges keys.
         Table::Keys | Table::Spent => index.state_in(row)?.map(|(key, state)| {
             let mut encoded = BytesMut::new();
             state.encode(&mut encoded);
@@ -108,7 +109,8 @@ fn entry_of(
         Table::Payloads => {
             let payload = payload_of(row)?;
             let held = index.payload_in(row)?.and_then(|(_, entry)| entry.held);
-            // What stands in the journal came behind the boundary, and is left to that.
+            // A payload that is still in the journal was written after the boundary. Replay
+            // restores it.
             let held = held.filter(|held| matches!(held.place, PayloadLocation::Stored(_)));
             let placed = held.map(|held| held.place.entry(payload, held.origin));
             Some((2, placed.unwrap_or(Entry::Freed { payload })))

@@ -23,13 +23,13 @@ use crate::units::BlockCount;
 
 /// Age at which the capacity is measured again, so that it follows a file system that grows, or that others fill.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-/// Segments by which the storage is grown, at least and at most.
+/// The least and the most segments by which the storage grows in one step.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
-/// Segments that a merge takes before it gives as many back: each run has a first one and a present one of which only
-/// a part is done with.
+/// The segments that a merge allocates before it frees as many: each run can have two partly merged
+/// segments, its first and its current one.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
-/// Longer than healing waits before it tries a full drive again.
+/// How long a full drive keeps its empty segments for healing. It exceeds healing's retry delay.
 const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 /// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
 const RETURN_PAUSE_FACTOR: u32 = 20;
@@ -56,7 +56,7 @@ pub(super) struct Space<R> {
     /// When the capacity was last measured.
     measured_at: Cell<Moment>,
     maintained_at: Cell<Moment>,
-    /// The fewest empty segments that the storage has had since then: so many were not needed.
+    /// The fewest empty segments since `maintained_at`. That many were not needed.
     unneeded: Cell<usize>,
     /// When a write was last rejected for lack of space.
     full_at: Cell<Option<Moment>>,
@@ -89,7 +89,7 @@ impl<R: Runtime> Space<R> {
         now.since(self.measured_at.get()) >= RETRY && !self.growth_just_failed()
     }
 
-    /// Asks `allocate` for room until there is some, growing the storage where that helps.
+    /// Calls `allocate` until it succeeds or the drive is full, and grows the storage as needed.
     pub(super) async fn allocate<T>(
         &self,
         drive: &Rc<Drive<R, impl Storage>>,
@@ -142,7 +142,7 @@ impl<R: Runtime> Space<R> {
         Ok(())
     }
 
-    /// Tells a device that wants to know which segments have become empty.
+    /// Discards (TRIMs) the segments that have become empty, if the device supports that.
     pub(super) fn discard_emptied(&self, drive: &Rc<Drive<R, impl Storage>>) {
         if !drive.storage.geometry().discards {
             return;
@@ -160,7 +160,8 @@ impl<R: Runtime> Space<R> {
         });
     }
 
-    /// Measures the capacity and gives up unneeded space, unless that was done recently.
+    /// Measures the capacity and returns unneeded space to the file system, unless that was done
+    /// recently.
     pub(super) async fn maintain(&self, drive: &Rc<Drive<R, impl Storage>>) {
         let now = drive.runtime.now();
         if now.since(self.maintained_at.get()) < MEASURE_INTERVAL || self.growth.is_running() {
@@ -253,7 +254,8 @@ impl<R: Runtime> Space<R> {
                 result = Self::provision(drive, 0).await;
             }
             if result.is_err() {
-                // What the machine cannot give counts as not there until it is measured again.
+                // After failed growth, the capacity is the current length until it is measured
+                // again.
                 let length = drive.storage.geometry().length;
                 drive.state.borrow_mut().segments.set_capacity(length, BlockCount(0));
                 let (runtime, weak) = (drive.runtime.clone(), Rc::downgrade(drive));
@@ -268,8 +270,8 @@ impl<R: Runtime> Space<R> {
         });
     }
 
-    /// Learns how far the storage reaches and how far it could. Where the machine does not say what room it has, it
-    /// has enough until growth fails.
+    /// Measures the storage's current and attainable length. If its free space is unknown, it is
+    /// assumed to be sufficient until growth fails.
     pub(super) async fn measure(&self, drive: &Drive<R, impl Storage>) {
         self.measured_at.set(drive.runtime.now());
         let free = drive.storage.free().await;
@@ -311,7 +313,7 @@ impl State {
         announced(self.segments.capacity(), self.segments.segment_length())
     }
 
-    /// The space that new objects can get, if need be by compaction.
+    /// The space available to new objects, including what compaction would have to reclaim first.
     pub(super) fn announced_free(&self) -> BlockCount {
         self.free_beside(self.put_reserve(), self.announced_capacity())
     }
@@ -349,13 +351,15 @@ impl State {
             && self.free_for_small_writes(reserve).0 > 0
     }
 
-    /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.
+    /// The blocks that a merge leaves free for the next checkpoint, and for the manifest of one in
+    /// progress.
     pub(super) fn merge_reserve(&self) -> BlockCount {
         let changed = BlockCount::covering(self.index.changed_bytes());
         BlockCount(changed.0 + 2 * self.manifest_blocks().0 + self.segments.segment_length().0)
     }
 
-    /// Blocks with which a merge of all runs comes to its end, and those of the changes that it lets in.
+    /// The blocks needed to finish a merge of all runs, including the changes that it admits
+    /// meanwhile.
     fn room_to_merge(&self) -> BlockCount {
         self.index_reserves().0
     }
@@ -383,19 +387,20 @@ impl State {
         self.index_is_short_of(self.room_to_merge())
     }
 
-    /// Blocks kept free for checkpoints and merges: what repair must leave. A long index may grow by
-    /// half, so that nobody has to wait for its merge.
+    /// The blocks reserved for checkpoints and merges, which even healing must leave free. They let
+    /// a large index grow by half, so that no request has to wait for its merge.
     pub(crate) fn checkpoint_reserve(&self) -> BlockCount {
         self.room_to_merge().max(self.room_to_grow())
     }
 
-    /// What compaction must leave. It gives back more than it takes, and is the way out for a drive that lacks the rest.
+    /// The blocks that compaction must leave free. Compaction frees more than it allocates, so it
+    /// may use the other reserves to get a full drive going again.
     pub(super) fn room_to_grow(&self) -> BlockCount {
         self.index_reserves().1
     }
 
-    /// Whether the storage should grow ahead of need. What is kept for checkpoints has to exist: others may take
-    /// the room that the machine still has.
+    /// Whether the storage should grow in advance. The checkpoint reserve must really be allocated,
+    /// because other programs may use up the file system's free space.
     fn lacks_room_here(&self) -> bool {
         self.segments.empty_here() < self.reserve_segments()
     }
@@ -410,7 +415,8 @@ impl State {
         (used as usize / 8).clamp(GROWTH_SEGMENTS.0, GROWTH_SEGMENTS.1)
     }
 
-    /// Blocks kept free for deletes and repair as well: what a new object must leave.
+    /// The blocks that a new object must leave free: the checkpoint reserve, plus space for deletes
+    /// and healing.
     pub(crate) fn put_reserve(&self) -> BlockCount {
         let (to_merge, to_grow) = self.index_reserves();
         let beyond = to_grow.0 / 2 + self.segments.segment_length().0;

@@ -33,7 +33,7 @@ pub struct Inspection<'a, S> {
     loaded: LoadedDrive,
 }
 
-/// A batch of the journal that a drive which opens would replay.
+/// A journal batch that would be replayed when the drive is opened.
 #[derive(Clone, Debug)]
 pub struct Batch {
     pub at: BlockIndex,
@@ -44,7 +44,7 @@ pub struct Batch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentUse {
     pub start: BlockIndex,
-    /// Blocks up to the end of what is live last.
+    /// The blocks from the segment's start to the end of its last live data.
     pub filled: BlockCount,
     pub live_bytes: u64,
 }
@@ -57,20 +57,20 @@ pub struct VerifyReport {
     pub faults: Vec<(PayloadId, Error)>,
 }
 
-/// What the last checkpoint consists of.
+/// A summary of the last checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// 0 before the first.
+    /// 0 if no checkpoint has been written.
     pub number: u64,
     pub runs: usize,
     pub bytes: u64,
 }
 
-/// Nobody else is at work who would want a turn.
+/// A yield function that does nothing, because an inspection runs no other tasks.
 async fn nobody() {}
 
 impl<'a, S: Storage> Inspection<'a, S> {
-    /// Reads the drive on `storage`. Fails where there is no superblock to begin with.
+    /// Reads the drive on `storage`. Fails if it has no valid superblock.
     pub async fn read(storage: &'a S) -> Result<Self> {
         let copies = Copies::read(storage).await?;
         let Some(superblock) = copies.chosen().cloned() else {
@@ -91,7 +91,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
     pub fn superblock(&self) -> &Superblock {
         self.copies.chosen().expect("checked when it was read")
     }
-    /// All copies of the superblock, where they are whole.
+    /// All copies of the superblock, with `None` for an invalid one.
     pub fn copies(&self) -> &[Option<Superblock>; 4] {
         &self.copies.copies
     }
@@ -104,7 +104,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
             bytes: state.index_extents().map(|extent| extent.length.bytes()).sum(),
         }
     }
-    /// Where the index is stored, and its manifest.
+    /// The extents of the index and its manifest.
     pub fn index_extents(&self) -> Vec<Extent> {
         self.loaded.state.borrow().index_extents().collect()
     }
@@ -130,7 +130,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         state.damage.as_ref().or(lost).cloned()
     }
 
-    /// The batches behind the last checkpoint.
+    /// The journal batches after the last checkpoint.
     pub async fn batches(&self) -> Vec<Batch> {
         let superblock = self.superblock();
         let root = superblock.root;
@@ -175,7 +175,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         Ok(keys.into_iter().map(|key| (key.clone(), index.digest(&key).0)).collect())
     }
 
-    /// What the drive knows of one key.
+    /// The drive's state for one key.
     pub async fn key(&self, key: &Key) -> Result<Option<Digest>> {
         self.reader().load_rows(&RequiredRows::key(key)).await?;
         let index = &self.loaded.state.borrow().index;
@@ -197,7 +197,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         self.reader().walk(&mut rows, &mut visit).await.map(|()| found)
     }
 
-    /// Where a payload is stored, if it is here.
+    /// The payload's location, if this drive stores it.
     pub async fn payload(&self, payload: PayloadId) -> Result<Option<StoredPayload>> {
         self.reader().load_rows(&RequiredRows::payload(&payload)).await?;
         Ok(self.loaded.state.borrow().index.held(payload).cloned())

@@ -20,9 +20,9 @@ use crate::tree::run::GROWTH;
 use crate::tree::scan::Scan;
 use crate::units::{BlockCount, Keyspace};
 
-/// Merges hurry where there are more runs than the first, and checkpoints wait where there are more than the second.
+/// Merges speed up above the first number of runs, and checkpoints wait above the second.
 pub(super) const RUNS: (usize, usize) = (16, 48);
-/// By so many steps of a merge keys of the system may be ahead: a piece.
+/// How many merge steps the changes to system keys may run ahead: one piece's worth of changes.
 const STEPS_OF_SYSTEM: u64 = GROWTH;
 
 pub(super) struct Merger<R> {
@@ -48,7 +48,7 @@ impl<R: Runtime> Merger<R> {
         Ok(())
     }
 
-    /// Begins to merge runs, where that is due.
+    /// Starts merging runs, if a merge is due.
     pub(super) fn start(&self, drive: &Rc<Drive<R, impl Storage>>) {
         if self.job.recent_failure().is_some() || drive.check_writable().is_err() {
             return;
@@ -70,7 +70,7 @@ impl<R: Runtime> Merger<R> {
             let frees_room = state.lacks_merge_space() && !state.index.tree.retired().is_empty();
             drop(state);
             match more {
-                // The checkpoint gives back what was merged, and has the merge go on.
+                // The checkpoint frees the merged pieces and restarts the merge.
                 Ok(false) | Err(Error::Full { .. })
                     if frees_room && drive.check_writable().is_ok() =>
                 {
@@ -89,7 +89,7 @@ impl<R: Runtime> Merger<R> {
         change: &RequiredRows<'_>,
     ) -> bool {
         let steps = match change.keys {
-            // A map, or the closing of a bucket.
+            // A set map or a bucket closure is never throttled.
             [] if change.payloads.is_empty() => return false,
             [key] if key.space() == Keyspace::System => STEPS_OF_SYSTEM,
             _ => 1,
@@ -109,7 +109,7 @@ impl<R: Runtime> Merger<R> {
         drive.is_writing_index() && drive.state.borrow().lacks_merge_space()
     }
 
-    /// One step of a merge. Says whether one was due and could be made.
+    /// Runs one merge step. Returns whether a step was due and could be completed.
     pub(super) async fn merge_a_piece(drive: &Rc<Drive<R, impl Storage>>) -> Result<bool> {
         let is_full = drive.state.borrow().is_full_with_index();
         let Some(number) = drive.state.borrow_mut().index.tree.next_merge(is_full) else {

@@ -44,19 +44,19 @@ use crate::tree::{Table, Tree};
 use crate::units::{BlockCount, BlockIndex, DeploymentId, DriveId, SetIndex};
 use crate::yielding::Yielder;
 
-/// Journal of a drive that is large enough for it.
+/// The default journal length. Small drives get a shorter one.
 const JOURNAL_BLOCKS: BlockCount = BlockCount(24 << 20 >> 12);
-/// Least journal: an entry with the longest small payload fits a batch.
+/// The minimum journal length, at which an entry with the longest small payload fits in a batch.
 const JOURNAL_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
-/// Segments of a drive that is large enough for them.
+/// The default segment length. Small drives get shorter ones.
 const SEGMENT_BLOCKS: BlockCount = BlockCount(64 << 20 >> 12);
-/// Least segment: a whole run fits, with little to waste.
+/// The minimum segment length, at which a whole run fits with little waste.
 const SEGMENT_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
-/// Fewer segments make no drive.
+/// The fewest segments with which a drive can be formatted.
 const SEGMENTS_MIN: u64 = 16;
 /// Blocks written at once when the journal is filled with zeros.
 const ZERO_FILL_BLOCKS: BlockCount = BlockCount(256);
-/// Entries for which the index is read side by side.
+/// Entries replayed per batch. Their index rows are read concurrently.
 const ENTRIES_AT_ONCE: usize = 256;
 
 /// The parameters for formatting a drive.
@@ -69,13 +69,13 @@ pub struct FormatOptions {
     pub sets: SetCount,
     pub level: FeatureLevel,
     pub map: SetMap,
-    /// Lengths other than those that fit the present capacity.
+    /// Overrides for the lengths that are otherwise derived from the capacity.
     pub journal_blocks: Option<BlockCount>,
     pub segment_blocks: Option<BlockCount>,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Formats `storage`, whatever it held. The drive is `forming` until [`Self::mark_formed`].
+    /// Formats `storage`, erasing its contents. The drive is `forming` until [`Self::mark_formed`].
     pub async fn format(runtime: &R, storage: &S, format: &FormatOptions) -> Result<()> {
         let regions =
             plan_regions(storage.geometry().length_max, storage.first_file_max(), format)?;
@@ -109,13 +109,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         superblock::write(storage, &superblock).await
     }
 
-    /// Opens a formatted drive and brings it to where it was.
+    /// Opens a formatted drive, and recovers its state from the checkpoint and the journal.
     pub async fn open(runtime: R, storage: S) -> Result<Rc<Self>> {
         Self::open_within(runtime, storage, SetCount::default(), u64::MAX).await
     }
 
-    /// As [`Self::open`], with an index that takes about `memory_bytes` of memory, of a deployment with so many sets:
-    /// the drive keeps that durably before it answers anything. This takes no room, so a full drive keeps it too.
+    /// As [`Self::open`], with about `memory_bytes` of memory for the index. The deployment's set
+    /// count `sets` is made durable before the drive serves any request. That needs no free space,
+    /// so it also works on a full drive.
     pub async fn open_within(
         runtime: R,
         storage: S,
@@ -243,8 +244,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             state.superblock.life += 1;
             state.superblock.life
         };
-        // A checkpoint holds the start as well. Where there is no room for one, the drive opens
-        // nevertheless: it can be read, and freeing something may make room.
+        // A checkpoint also records this start. If there is no space for one, the drive still
+        // opens: it can serve reads, and deletes may free space.
         let lacks_manifest = self.state.borrow().report_manifest_fault();
         if lacks_manifest || self.journal.is_half_full() || self.state.borrow().index.is_overfull()
         {
@@ -277,13 +278,14 @@ pub(super) async fn zero_journal<S: Storage>(storage: &S, journal: Extent) -> Re
 /// The state loaded from a drive.
 pub(super) struct LoadedDrive {
     pub(super) state: RefCell<State>,
-    /// Where the journal goes on.
+    /// The journal position for the next batch.
     pub(super) head: Boundary,
 }
 
 impl LoadedDrive {
-    /// Reads what `superblock` leads to. Whatever is missing is noted as damage, and
-    /// the rest is read nevertheless. Fails where the storage cannot be reached, which is no damage.
+    /// Loads the checkpoint and journal that `superblock` points to. Missing data is recorded as
+    /// damage, and the rest is still loaded. Fails if the storage is unreachable, which is not
+    /// damage.
     pub(super) async fn read<S: Storage>(
         storage: &S,
         superblock: Superblock,
@@ -329,8 +331,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         read
     }
 
-    /// Takes all of a checkpoint of format 1 into memory, where the release that wrote it had it too. It is frozen:
-    /// the first checkpoint makes a run of it.
+    /// Loads a format 1 checkpoint entirely into memory, as the release that wrote it did. The rows
+    /// are frozen, so the first checkpoint writes them as a run.
     async fn read_format1(&self, place: ManifestLocation) -> Result<()> {
         let owner = self.state.borrow().superblock.owner();
         let manifest = Manifest::read(self.storage, owner, place).await?;
@@ -377,7 +379,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         Ok(head)
     }
 
-    /// Goes on after damage, and after nothing else that failed.
+    /// Records lost data as damage and returns `Ok`. Other errors are passed on.
     fn note(&self, read: Result<()>) -> Result<()> {
         match read.map_err(|error| self.state.borrow_mut().note_damage(error, None)) {
             Err(error) if error.class() != Class::Drive => Err(error),
@@ -395,7 +397,7 @@ pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -
 }
 
 impl State {
-    /// Of a drive that holds nothing.
+    /// The state of an empty drive.
     pub(super) fn new(superblock: Superblock, memory_bytes: u64) -> Self {
         let Superblock { regions, root, .. } = superblock;
         Self {
@@ -431,7 +433,7 @@ impl State {
         true
     }
 
-    /// Applies an entry of the journal. Says whether it made sense.
+    /// Applies a journal entry. Returns whether it was valid.
     pub(super) fn replay(&mut self, entry: Entry) -> bool {
         match &entry {
             Entry::Start { life } => self.superblock.life = self.superblock.life.max(*life),
@@ -487,7 +489,8 @@ fn region_lengths(capacity: BlockCount, first_file: BlockCount) -> (BlockCount, 
     (scaled(32, JOURNAL_BLOCKS_MIN, journal_max), whole_runs.min(SEGMENT_BLOCKS))
 }
 
-/// Cuts `capacity` into regions. The journal stands in the `first_file`, so a format that is interrupted leaves only that.
+/// Divides `capacity` into regions. The journal fits in the `first_file`, so interrupted formatting
+/// leaves only that file.
 fn plan_regions(
     capacity: BlockCount,
     first_file: BlockCount,

@@ -28,10 +28,10 @@ use crate::tree::scan::{Scan, Step};
 use crate::tree::{Row, TreeLookupError};
 use crate::units::{BlockCount, BlockIndex};
 
-/// Pages that are read side by side for one question.
+/// The most pages that one lookup reads concurrently.
 const CONCURRENT_READS: usize = 64;
 
-/// With more lost pages than these the whole drive is damaged.
+/// With more lost pages than this, the whole drive counts as damaged.
 const LOST_PAGES_MAX: usize = 1024;
 
 type Decoded<T> = std::result::Result<T, MalformedEntry>;
@@ -41,7 +41,7 @@ pub(super) struct Reader<'a, S, T> {
     pub(super) state: &'a RefCell<State>,
     /// The last mutation that is known to be durable.
     pub(super) durable: u64,
-    /// Lets others have their turn.
+    /// Yields to other tasks.
     pub(super) turn: T,
 }
 
@@ -55,12 +55,12 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             if lacks.is_empty() {
                 return Ok(());
             }
-            // Most requests never come here, and their futures stay small.
+            // Boxed, because most requests never get here and their futures should stay small.
             Box::pin(self.fetch(lacks, &mut lent, true)).await?;
         }
     }
 
-    /// Shows `visit` the rows of `scan`, until it stops or they end.
+    /// Calls `visit` for each row of `scan`, until it returns `Step::Stop` or the rows end.
     pub(super) async fn walk(
         &self,
         scan: &mut Scan,
@@ -109,7 +109,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         self.state.borrow().index.tree.losses.has(page)
     }
 
-    /// Whether the newest row of `subject` is known. It is not where a lost page may have one.
+    /// Whether the newest row of `subject` can be determined: false if a lost page may contain it.
     pub(super) async fn knows(&self, subject: &[u8]) -> Result<bool> {
         let mut lent = PinnedPages::default();
         loop {
@@ -132,7 +132,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// What `decode` makes of the next `count` rows that are not gone.
+    /// Decodes the next `count` rows, skipping deleted ones.
     pub(super) async fn next<V>(
         &self,
         scan: &mut Scan,
@@ -162,7 +162,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         (found, walked)
     }
 
-    /// Applies entries that were read back from `at`, up to the first that makes no sense.
+    /// Applies entries that were read from block `at`. Fails at the first invalid one.
     pub(super) async fn replay(&self, entries: Vec<Entry>, at: BlockIndex) -> Result<()> {
         let (keys, payloads) = self.state.borrow().index.needed_by(&entries);
         self.load_rows(&RequiredRows { keys: &keys, ..RequiredRows::payloads(&payloads) }).await?;
@@ -171,7 +171,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         is_sound.then_some(()).ok_or(Error::Corrupt { what: "entry", at })
     }
 
-    /// Reads what is lacking into `lent`, and into the cache if it is `shared`.
+    /// Reads the missing pages into `lent`, and also into the cache if `shared` is set.
     pub(super) async fn fetch(
         &self,
         lacks: Vec<TreeLookupError>,
@@ -184,7 +184,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
                 let error = Error::Corrupt { what: "row of the index", at: BlockIndex(0) };
                 return Err(self.state.borrow_mut().note_damage(error, None));
             };
-            // All of a filter is soon asked for.
+            // Read ahead, because the rest of a filter will soon be needed too.
             let has_room = self.state.borrow().index.tree.cache().has_room();
             missing.goes_on |= !shared || (has_room && !missing.is_leaf());
             wanted.push(missing);
@@ -229,7 +229,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
         let Some(leaves) = missing.piece.leaves_for(missing) else { return Ok(None) };
         match self.read(&leaves).await {
-            // The piece went away.
+            // The piece was freed or moved meanwhile.
             Ok(leaves) if leaves.is_empty() => Ok(Some(leaves)),
             Ok(leaves) => Ok(missing.piece.derive_index_block(&leaves)),
             Err(error) if error.class() == Class::Drive => Ok(None),
@@ -237,7 +237,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// The page as it stands on the drive, and those behind it if they are wanted; nothing where its piece went away.
+    /// Reads the page from the drive, and the following ones if read-ahead is requested. Returns no
+    /// pages if the piece was freed or moved meanwhile.
     pub(super) async fn read(&self, missing: &MissingPage) -> Result<Pages> {
         let (piece, salt) = (&missing.piece, self.state.borrow().index.tree.salt());
         let (extent, mut blocks) = (piece.extent(), reach(missing));
@@ -271,7 +272,8 @@ fn place(missing: &MissingPage, blocks: &Range<u32>) -> BlockIndex {
 }
 
 impl State {
-    /// A page of the index could not be read. A drive of format 1 rebuilds its tree when it is opened again.
+    /// Records an unreadable index page. A format 1 drive is marked as damaged, because reopening
+    /// it rebuilds its tree.
     pub(super) fn note_unreadable(
         &mut self,
         error: Error,
@@ -288,15 +290,16 @@ impl State {
         }
     }
 
-    /// A checkpoint has failed to read the index. The drive cannot go on without checkpoints, so all of it is damaged.
+    /// Records that a checkpoint could not read the index. The drive cannot continue without
+    /// checkpoints, so it is marked as damaged.
     pub(super) fn note_checkpoint_blocked(&mut self, error: Error) -> Error {
         let lost = self.index.tree.losses.iter().find(|lost| lost.error == error);
         let page = lost.map(|lost| lost.page.clone());
         self.note_damage(error, page.as_ref())
     }
 
-    /// Something that the drive once held could not be read. The first damage stays; a drive that is out of reach has
-    /// none by that.
+    /// Marks the drive as damaged because stored data could not be read. Only the first error is
+    /// kept. An unreachable storage does not count as damage.
     pub(super) fn note_damage(&mut self, error: Error, page: Option<&MissingPage>) -> Error {
         if error.class() == Class::Drive && self.damage.is_none() {
             (self.damage, self.lost_page) = (Some(error.clone()), page.cloned());

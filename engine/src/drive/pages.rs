@@ -17,7 +17,7 @@ use crate::tree::piece::{MissingPage, Pages, Piece};
 pub(super) struct PiecePages {
     piece: Rc<Piece>,
     pages: Pages,
-    /// Some came from memory: they are wrong where they stand.
+    /// Whether some pages are corrupt on the drive, and were taken from memory or derived.
     is_corrupt: bool,
 }
 
@@ -88,7 +88,7 @@ impl PiecePages {
 }
 
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
-    /// `None` where the piece went away meanwhile.
+    /// Reads all pages of `piece`. Returns `None` if it was freed or moved meanwhile.
     pub(super) async fn read_piece(&self, piece: &Rc<Piece>) -> Result<Option<PiecePages>> {
         let mut lent = PinnedPages::default();
         let wanted = loop {

@@ -33,7 +33,7 @@ fn error_of(runtime: &impl Spawn, panic: Panic) -> Error {
     PANICKED
 }
 
-/// Contains a panic in `work`, which opens or rebuilds a drive that nobody uses yet.
+/// Contains a panic in `work`, which opens or rebuilds a drive that is not in use yet.
 pub(super) async fn contained<T>(
     runtime: &impl Spawn,
     work: impl Future<Output = Result<T>>,
@@ -43,7 +43,7 @@ pub(super) async fn contained<T>(
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Does as much of a request as needs no waiting.
+    /// Executes a request on the fast path if possible, without waiting.
     #[inline]
     pub fn begin(self: &Rc<Self>, request: Request) -> FastPathResult {
         // Requests and replies are large, and `catch_unwind` would copy each of them several times.
@@ -61,17 +61,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Waits until what [`Self::begin`] did is durable, and answers.
+    /// Waits until the change made by [`Self::begin`] is durable, and returns the reply.
     pub fn finish(self: &Rc<Self>, pending: PendingReply) -> impl Future<Output = Reply> {
         self.contain(self.finish_uncontained(pending), Reply::Failed)
     }
 
-    /// Answers a request that [`Self::begin`] gave back.
+    /// Answers a request that [`Self::begin`] deferred to the slow path.
     pub fn handle_later(self: &Rc<Self>, request: Request) -> impl Future<Output = Reply> {
         self.contain(self.handle_later_uncontained(request), Reply::Failed)
     }
 
-    /// Verifies the next run or small shard. Fails where the drive itself does.
+    /// Verifies the next run or small shard. A corrupt shard is reported in the outcome, not as an
+    /// error.
     pub async fn scrub(self: &Rc<Self>, pace: ScrubRate) -> Result<ScrubOutcome> {
         self.contain(self.scrubber.step(self, pace), Err).await
     }
@@ -81,7 +82,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.contain(self.rejoin_uncontained(map), Err).await
     }
 
-    /// Makes the damaged drive on `storage`, which nobody has open, into drive `id`: see [`super::salvage`].
+    /// Converts the damaged drive on `storage`, which must be closed, into drive `id`: see
+    /// [`super::salvage`].
     pub async fn salvage(
         runtime: R,
         storage: S,
@@ -106,7 +108,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }));
     }
 
-    /// Not an `async fn`: that would hold `work` twice, and every read would carry the longer future.
+    /// Contains a panic in `work`. An `async fn` would store `work` twice, and enlarge the future
+    /// of every read.
     pub(super) fn contain<T>(
         &self,
         work: impl Future<Output = T>,

@@ -22,7 +22,8 @@ use crate::tree::scan::{Scan, Step};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, PayloadId};
 use crate::yielding::{self, ITEMS_PER_YIELD};
 
-/// A gap up to this between the checksum block and the data asked for is read along.
+/// If the gap between the checksum block and the requested data is at most this, one read covers
+/// both.
 const READ_GAP_BLOCKS: u64 = 16;
 
 /// Keeps a segment from being reused while it is read.
@@ -54,7 +55,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(Reply::Done);
             }
             if was_relocated || state.index.is_relocated(payload) {
-                // It was relocated after it had been taken for an orphan.
+                // The payload was relocated after it had been listed as an orphan.
                 state.index.note_relocated(payload);
                 return Ok(Reply::Done);
             }
@@ -62,7 +63,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.free(payload, |state| !state.index.is_relocated(payload)).await
     }
 
-    /// Whether the key under which `payload` was staged, or one of its archives, says that it was relocated.
+    /// Whether the key under which `payload` was staged, or one of its version keys, marks it as
+    /// relocated.
     pub(super) async fn is_relocated(&self, payload: PayloadId) -> Result<bool> {
         self.load_payload_row(payload).await?;
         let held = self.state.borrow().index.held(payload).map(|held| held.origin.clone());
@@ -373,8 +375,8 @@ impl State {
         (keys.clone().count(), keys.sum())
     }
 
-    /// The payload counts as missing: the keys by which it is needed are no longer settled.
-    /// Said a second time, or of what is not here, it changes nothing.
+    /// Treats the payload as missing, and marks the keys that need it as unsettled. Does nothing if
+    /// the payload is already marked or is not stored here.
     fn mark_corrupt(&mut self, payload: PayloadId, needed_by: &[Key], number: u64) -> Mutation {
         let mut mutation = Mutation::default();
         if !self.index.mark_corrupt(payload) {
@@ -392,7 +394,7 @@ impl State {
         mutation
     }
 
-    /// Gives up the room of a payload, once mutation `freed_by` is durable.
+    /// Frees a payload's space. It becomes reusable once mutation `freed_by` is durable.
     pub(super) fn release_stored(&mut self, stored: &StoredLocation, freed_by: u64) {
         match stored {
             StoredLocation::Runs { extents, .. } => {

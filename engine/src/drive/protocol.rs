@@ -170,7 +170,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::Done)
     }
 
-    /// The answer for a record that is durable here.
+    /// The reply for a record that is durable on this drive.
     pub(super) async fn accepted(&self, record: &Record) -> Result<Reply> {
         self.load_rows(&RequiredRows::record(record)).await?;
         let wait_for = Cell::new(0);
@@ -179,8 +179,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::Accepted { has_shards })
     }
 
-    /// One step of the protocol: refuses what the map or `admit` refuses, else applies `change` to
-    /// the key and waits until what it did, and everything the answer rests on, is durable.
+    /// Runs one protocol step. Unless the set map or `admit` refuses it, `change` is applied to the
+    /// key. Returns once the change and all state that the reply depends on are durable.
     async fn step<T>(
         self: &Rc<Self>,
         step: Step<'_>,
@@ -204,7 +204,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(found)
     }
 
-    /// The part of a step that happens in memory, at once.
+    /// The synchronous, in-memory part of a step.
     fn step_in<T>(
         self: &Rc<Self>,
         room: Reservation<R, S>,
@@ -226,14 +226,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         result
     }
 
-    /// The copy that `record` keeps here, if it travels with the record and is here.
+    /// This drive's copy of the record's co-staged payload, if it has one.
     async fn copy_of(self: &Rc<Self>, record: Option<&Record>) -> Option<SmallShard> {
         let payload = co_staged(record?)?;
         self.read_small(payload).await.ok()
     }
 }
 
-/// Payloads that the records of a key can name.
+/// An upper bound on the payloads that a key's records reference.
 fn names_at_most(state: &KeyState) -> usize {
     state.records().map(Record::payload_count).sum()
 }
@@ -241,7 +241,7 @@ fn names_at_most(state: &KeyState) -> usize {
 /// The data that a reader wants with a digest.
 #[derive(Clone, Copy)]
 pub(super) struct Attachments {
-    /// A co-staged copy.
+    /// Whether to attach a payload copy that was stored together with the record.
     pub(super) copy: bool,
     /// A small data shard of at most this length.
     pub(super) shard_bytes_max: u32,
@@ -272,7 +272,7 @@ impl Refused {
     }
 }
 
-/// The payload of `record` that travels with it.
+/// The payload that is sent together with `record`, if any.
 fn co_staged(record: &Record) -> Option<PayloadId> {
     record.payloads().next().filter(Layout::is_co_staged).map(|layout| layout.payload)
 }
@@ -301,7 +301,8 @@ impl State {
         refused
     }
 
-    /// A refusal with the key as the step left it, or as it was found, and what the answer waits for.
+    /// A refusal with the key's current digest, and the mutation that must be durable before it is
+    /// sent.
     fn refused(&self, refusal: Refusal, key: &Key) -> (Refused, u64) {
         let (digest, wait_for) = self.digest(key);
         (Refused { refusal, digest }, wait_for)
@@ -333,8 +334,8 @@ impl State {
         updated
     }
 
-    /// Whether every shard that the record of `certificate` asks of this drive is here, and of the
-    /// payloads `listed`.
+    /// Whether this drive stores all its shards of the certified record and of the `listed`
+    /// payloads.
     fn has_all(&self, key: &Key, certificate: Certificate, listed: &[PayloadId]) -> bool {
         let mut records = self.index.key(key).into_iter().flat_map(KeyState::records);
         let record = records.find(|record| record.operation() == certificate.operation);
@@ -383,7 +384,7 @@ impl State {
         updated.result
     }
 
-    /// Takes over the copy that came with a record, if the record wants one here.
+    /// Stores the payload copy that came with a record, if the record places one on this drive.
     fn take_copy(&mut self, step: &Step<'_>, mutation: &mut Mutation, number: u64) {
         let (Some(copy), Some(record)) = (step.copy, step.record) else { return };
         let Some(payload) = co_staged(record) else { return };
@@ -428,8 +429,8 @@ impl State {
         if held || !fresh {
             return None;
         }
-        // A delete marker takes no more room than any deletion. What was staged was let in then. And what the store
-        // writes for itself is short, and has to be decided before anything is freed.
+        // A delete marker needs no more space than any delete. System records are small, and must
+        // be decided before space can be freed. Staged shards already passed the space check.
         if record.kind() == Kind::Marker || key.space() == Keyspace::System {
             return None;
         }

@@ -24,7 +24,7 @@ use crate::seam::{Runtime, Storage};
 use crate::units::{Epoch, Key, Slot};
 use crate::yielding::ITEMS_PER_YIELD;
 
-/// Keys of one mutation: the longest ones fit a batch of a small journal.
+/// Keys purged per mutation. This many keys of maximum length fit in a batch of a small journal.
 const PURGED_AT_ONCE: usize = 32;
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -41,7 +41,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(self.refuse_epoch(epoch).unwrap_or(purgeable))
     }
 
-    /// Unlike other scans, it leaves out what has changed between being found and being looked at.
+    /// Unlike other scans, this omits keys that stopped being purgeable before their rows were
+    /// loaded.
     async fn scan_purgeable(self: &Rc<Self>, mut after: Option<Key>, limit: u32) -> Result<Reply> {
         let limit = page_limit(limit);
         let (mut entries, mut more) = (Vec::new(), true);
@@ -59,7 +60,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }));
             self.yield_now().await;
         }
-        // No other answer waits for certificates.
+        // Certificates must be durable here, although no other reply waits for them.
         self.durable(self.journal.last()).await?;
         Ok(Reply::Scanned { entries, more })
     }
@@ -124,8 +125,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Err(error)
     }
 
-    /// Has a drive that is not in use take over a map in which it does not vote. If it was left behind it forgets
-    /// all keys first. Its shards stay, for the records that it will be taught.
+    /// Installs, on a drive that is not in use, a map in which it does not vote. A drive that
+    /// missed a purge first drops all its keys. It keeps its shards for the records that healing
+    /// will restore.
     pub(super) async fn rejoin_uncontained(self: &Rc<Self>, map: SetMap) -> Result<()> {
         if let Some(damage) = self.damaged() {
             return Err(damage);

@@ -23,9 +23,9 @@ use crate::units::{BlockCount, BlockIndex, Key};
 
 /// Copies take at most the drive's capacity divided by this, and as much is written per day.
 const CAPACITY_DIVISOR: u64 = 4;
-/// They take at most the space that new objects can get, divided by this.
+/// Copies also take at most the space available to new objects divided by this.
 const HEADROOM_DIVISOR: u64 = 2;
-/// Also the longest write.
+/// The size limit of the queue, and therefore of one write.
 const QUEUED_BLOCKS_MAX: BlockCount = BlockCount(256);
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 

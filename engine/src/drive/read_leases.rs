@@ -15,21 +15,22 @@ pub const READ_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Default, Debug)]
 pub(super) struct Readers {
-    /// Read since `turned`.
+    /// The payloads read in the current period, which began at `turned`.
     recent: BTreeSet<PayloadId>,
-    /// Read in the turn before.
+    /// The payloads read in the previous period.
     before: BTreeSet<PayloadId>,
     turned: Moment,
 }
 
 impl Readers {
-    /// Somebody reads a piece of the payload, and not its last one, or is about to read it.
+    /// Records that the payload is about to be read, or that a block range other than its last was
+    /// read.
     pub(super) fn note(&mut self, payload: PayloadId, now: Moment) {
         self.turn(now);
         self.recent.insert(payload);
     }
 
-    /// Whether somebody may be in the middle of the payload.
+    /// Whether a read of the payload may still be in progress.
     pub(super) fn may_want(&mut self, payload: PayloadId, now: Moment) -> bool {
         self.turn(now);
         self.recent.contains(&payload) || self.before.contains(&payload)

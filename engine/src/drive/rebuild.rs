@@ -49,7 +49,7 @@ use crate::yielding::{ITEMS_PER_YIELD, Yielder};
 const NOT_PRESENT_FORMAT: Error =
     Error::Unavailable { reason: "it has not been upgraded to the current format" };
 
-/// The keys behind `after`, up to and including `last`. `None` is no bound.
+/// The keys after `after`, up to and including `last`. `None` means unbounded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct KeyRange {
     pub after: Option<Key>,
@@ -63,7 +63,7 @@ pub struct LostRanges {
     pub has_payloads: bool,
 }
 
-/// The other drives of the set, as a rebuild needs them.
+/// The queries that a rebuild sends to the other drives of the erasure set.
 pub trait Peers {
     /// A decided map. Every drive that answers [`Self::keys`] and [`Self::head`] has installed it.
     fn map(&self) -> Option<SetMap>;
@@ -111,8 +111,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().lost_ranges()
     }
 
-    /// Rebuilds the index of the drive on `storage`, which nobody has open. Fails where its journal or its manifest
-    /// is damaged.
+    /// Rebuilds the index of the drive on `storage`, which must be closed. Fails if its journal or
+    /// manifest is damaged.
     pub async fn rebuild_index(
         runtime: R,
         storage: S,
@@ -160,7 +160,7 @@ pub(super) async fn read_apart<S: Storage>(
     Ok((loaded, journaled.ok_or(Error::Corrupt { what: "journal", at: head.at })?))
 }
 
-/// All entries behind the last checkpoint, and where the journal goes on.
+/// All journal entries after the last checkpoint, and the position for the next batch.
 async fn read_journal<S: Storage>(
     storage: &S,
     superblock: &Superblock,
@@ -208,7 +208,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         self.old.reader.state.borrow().damage.is_some()
     }
 
-    /// Keeps the new index out of every segment in which the old one may have something.
+    /// Keeps the new index out of every segment that may hold data of the old one.
     async fn protect_old_data(&self) -> Result<()> {
         self.new.keep_clear_of(&self.old).await?;
         let is_unknown = self.has_lost_counts() && self.lost().has_payloads;
@@ -229,7 +229,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     async fn take_buckets_and_map(&mut self) -> Result<()> {
         let mut closed: Vec<_> = self.old.reader.state.borrow().index.counts.closed().collect();
         if self.has_lost_counts() {
-            // A mark too many does no harm: the first write that meets it has the bucket opened again.
+            // Wrongly marking a bucket as closed is harmless: the first refused write has it
+            // reopened.
             let mut counts = Scan::of(&[Table::Counts], &[]).lenient();
             for counted in self.old.reader.next(&mut counts, usize::MAX, CounterKey::of).await? {
                 if let CounterKey::Closed(bucket) = counted {
@@ -306,7 +307,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         self.check_dispensable(named.collect()).await
     }
 
-    /// No record here names the parts of an object that has a manifest.
+    /// Checks the lost shards that no local record references: the parts of objects with a
+    /// manifest.
     async fn check_unnamed_payloads(&mut self) -> Result<()> {
         if !self.lost().has_payloads {
             return Ok(());
@@ -322,7 +324,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         Ok(())
     }
 
-    /// Fails where the row of one of `payloads` is lost, and the other drives cannot do without its shard.
+    /// Fails if the row of one of `payloads` is lost, and the other drives cannot rebuild its
+    /// shard.
     async fn check_dispensable(&mut self, payloads: Vec<(PayloadId, Option<usize>)>) -> Result<()> {
         let mut lost = Vec::new();
         for (payload, data_shards) in payloads {
@@ -344,7 +347,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         Ok(())
     }
 
-    /// Returns whether the peers have a map that is newer than the drive's own. The drive has it from now on.
+    /// Adopts the peers' map if it is newer and still valid for this drive. Returns whether it did.
     fn take_newer_map(&self) -> bool {
         let superblock = &mut self.new.drive().state.borrow_mut().superblock;
         let newer = self.peers.map().filter(|map| {
@@ -356,7 +359,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         newer.map(|map| superblock.map = map).is_some()
     }
 
-    /// Takes the keys of `range` from the peers whose states are lost. They are not settled, so healing checks their shards.
+    /// Restores the lost keys in `range` from the peers. They are not settled, so healing checks
+    /// their shards.
     async fn restore(&mut self, range: KeyRange) -> Result<()> {
         let mut rest = Some(range);
         while let Some(keys) = self.next_lost_keys(&mut rest).await? {
@@ -396,7 +400,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         Ok(())
     }
 
-    /// The lost keys among the next that the peers list. `rest` is advanced behind them.
+    /// The lost keys in the peers' next page of keys. Advances `rest` past that page.
     async fn next_lost_keys(&self, rest: &mut Option<KeyRange>) -> Result<Option<Vec<Key>>> {
         let Some(range) = rest.take() else { return Ok(None) };
         let (keys, further) = self.peers.keys(&range).await?;

@@ -39,26 +39,26 @@ use crate::yielding::ITEMS_PER_YIELD;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SalvageProgress {
     pub kept: u64,
-    /// As far as the drive still knows.
+    /// The total before the salvage, according to the damaged drive's counters.
     pub of: u64,
 }
 
 type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
-/// Payloads that are verified side by side.
+/// Payloads that are verified concurrently.
 const CONCURRENT_READS: usize = 8;
 
 /// The damaged drive.
 pub(super) struct DamagedIndex<'a, S, T> {
     pub(super) reader: Reader<'a, S, T>,
-    /// Something was lacking when it was opened.
+    /// Whether damage was found on opening, so that payload locations may be stale.
     may_be_outdated: bool,
-    /// Whether rows that make no sense are left out. Only a drive that loses its vote may do that.
+    /// Whether malformed rows are skipped. That is safe only for a drive that loses its vote.
     skips_malformed: bool,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Whether a second index fits beside the one that is there.
+    /// Whether there is space for a second index beside the existing one.
     pub async fn has_room_for_salvage(&self) -> bool {
         self.space.measure(self).await;
         let state = self.state.borrow();
@@ -87,8 +87,9 @@ impl<R: Runtime, S: Storage> NewIndex<R, S> {
         &self.drive
     }
 
-    /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then, and
-    /// asks in the end whether what was lost `can_be_spared` still.
+    /// Converts the drive on `storage`, which must be closed, into drive `id`. Reports progress
+    /// periodically. Before it commits, `can_be_spared` must confirm that the other drives can
+    /// still restore the lost data.
     pub(super) async fn salvage(
         runtime: R,
         storage: S,
@@ -128,12 +129,13 @@ impl<R: Runtime, S: Storage> NewIndex<R, S> {
             });
         }
         Checkpoint::new(drive).write(was.drive).await?;
-        // No batch of the former drive counts, but a block that cannot be read would.
+        // The former drive's batches are ignored on replay, but an unreadable block would count as
+        // damage.
         zero_journal(&*drive.storage, was.regions.journal).await?;
         Ok(salvaged)
     }
 
-    /// Takes for live whatever the damaged drive has.
+    /// Marks all data of the damaged drive as live, so that the new index does not overwrite it.
     pub(super) async fn keep_clear_of(
         &self,
         old: &DamagedIndex<'_, S, impl AsyncFn()>,
@@ -153,7 +155,8 @@ impl<R: Runtime, S: Storage> NewIndex<R, S> {
             let stored = next.iter().filter_map(|(_, entry)| entry.stored());
             spans.extend(stored.flat_map(StoredLocation::spans));
         }
-        // And what it has counted, in case that the rest is read again.
+        // Also protect the segment usage in its counters, in case the lost pages become readable
+        // again.
         let segments = &mut self.drive.state.borrow_mut().segments;
         let counts = &old.reader.state.borrow().index.counts;
         counts.segments().try_for_each(|(end, _)| segments.take_over(end, 1))
@@ -206,7 +209,8 @@ impl<R: Runtime, S: Storage> NewIndex<R, S> {
         Ok(())
     }
 
-    /// As checkpoints and merges do, without a manifest.
+    /// Writes and merges runs when they are due, as checkpoints and merges do, but writes no
+    /// manifest.
     pub(super) async fn write_what_is_due(&self, on_progress: &dyn Fn()) -> Result<()> {
         self.drive.yield_now().await;
         if self.drive.state.borrow().index.wants_checkpoint() {
@@ -228,7 +232,7 @@ impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
         Self { reader, may_be_outdated: false, skips_malformed: false }
     }
 
-    /// Fails where a page that was passed over can be read by now.
+    /// Fails if a page that was skipped as lost has become readable.
     pub(super) async fn check_still_lost(&self) -> Result<()> {
         let lost = self.reader.state.borrow().lost_pages();
         for page in lost {
@@ -245,7 +249,8 @@ impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
         Ok(())
     }
 
-    /// What makes payloads stand where they do.
+    /// The journal entries that record the payloads' locations. If those may be stale, payloads
+    /// that fail verification are omitted.
     async fn entries_of(&self, payloads: Vec<(PayloadId, Payload)>) -> Result<Vec<Entry>> {
         let entry_of = async |(payload, entry): &(PayloadId, Payload)| {
             let held = entry.held.as_ref()?;
@@ -263,7 +268,8 @@ impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
         entries.into_iter().collect()
     }
 
-    /// The next few rows of a lenient scan that no lost page may supersede. None at its end.
+    /// The next few rows of a lenient scan that no lost page may supersede. Empty at the end of the
+    /// scan.
     pub(super) async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
         let mut certain = Vec::new();
         while certain.is_empty() && scan.rest().is_some() {

@@ -26,9 +26,9 @@ use crate::yielding::ITEMS_PER_YIELD;
 pub enum Selection {
     All,
     Unsettled,
-    /// Whose head has work pending.
+    /// Keys whose head has pending work.
     Pending,
-    /// That are settled, and that no listing shows.
+    /// Purgeable keys: they are settled, and no listing shows them.
     Spent,
 }
 
@@ -56,7 +56,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(page)
     }
 
-    /// A page that reaches a lost page of the index ends before it and says that there is more. The next one fails.
+    /// If the scan reaches a lost index page, the reply ends before it and sets `more`. The next
+    /// request fails.
     pub(super) async fn scan(
         self: &Rc<Self>,
         selection: Selection,
@@ -114,8 +115,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::RangeHash(range))
     }
 
-    /// Lists payloads that no record references: the relocated ones, or the orphans. Among these are those that are still
-    /// being staged, and not those that came before the record that says whose they are.
+    /// Lists payloads that no record references: either the relocated ones or the orphans. Orphans
+    /// include payloads that are still being staged, and exclude those that a later record marks as
+    /// relocated.
     pub(super) async fn unnamed(
         self: &Rc<Self>,
         table: Table,
@@ -136,7 +138,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 payloads.dedup();
                 payloads.truncate(count);
             }
-            // Side by side, what would else be read one by one.
+            // Prefetches concurrently the rows that the loop would otherwise read one by one.
             self.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
             for payload in &payloads {
                 let looked_up = async {
@@ -144,7 +146,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     self.load_payload_row(*payload).await.map(|()| is_relocated)
                 };
                 let is_relocated = match looked_up.await {
-                    // Its row or its key is in a lost page. It is kept, and the others are still listed.
+                    // The payload's row or its key is in a lost page. It is kept, and the others
+                    // are still listed.
                     Err(error) if error.class() == Class::Drive => continue,
                     looked_up => looked_up?,
                 };

@@ -34,21 +34,21 @@ use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
 /// Payloads that are looked up at once.
 const AHEAD: usize = 256;
-/// Corrupt shards that wait to be handed to healing. Later compactions and scrubs find further ones again.
+/// The most corrupt shards queued for healing. Later compactions and scrubs find any others again.
 const UNREPORTED_MAX: usize = 1024;
-/// Longest rest: what is written meanwhile may change the pace.
+/// The longest pause, because new writes may change the required pace.
 const REST_MAX: Duration = Duration::from_secs(60);
-/// How much longer than a read the rest after it is, at least.
+/// The pause after a read is at least this multiple of the read's duration.
 const MAKE_WAY: u32 = 3;
-/// How old the place in the superblock may be.
+/// The maximum age of the scrub position in the superblock.
 const PLACE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// How fast a drive is scrubbed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScrubRate {
-    /// What is read, at most.
+    /// The maximum read rate.
     pub bytes_per_second: u64,
-    /// A pass over everything takes no less.
+    /// The minimum duration of a full pass.
     pub pass: Duration,
 }
 
@@ -58,7 +58,7 @@ pub struct ScrubOutcome {
     /// How long to wait before the next step.
     pub rest: Duration,
     pub corrupt: Option<CorruptShard>,
-    /// Everything that stands here was looked at.
+    /// Whether this step completed a pass over the drive.
     pub is_end: bool,
 }
 
@@ -68,10 +68,10 @@ pub struct CorruptShard {
     pub payload: PayloadId,
     /// The key under which it was staged.
     pub key: Key,
-    /// Whether a record that is here names it. Otherwise a manifest may list it.
+    /// Whether a record on this drive references it. Otherwise an object's manifest may list it.
     pub is_named: bool,
     pub error: Error,
-    /// Shards that were found to be wrong since the drive was opened, this one included.
+    /// The number of shards found corrupt since the drive was opened, including this one.
     pub count: u64,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Scrubber {
     pass: Cell<Pass>,
     /// The number of shards found corrupt since the drive was opened.
     corrupt: Cell<u64>,
-    /// The next payloads, as far as they were looked up.
+    /// The next payload ids, prefetched from the index.
     ahead: RefCell<VecDeque<PayloadId>>,
     /// The index pieces that this pass has not read, once it has read all payloads.
     pieces: RefCell<Option<Vec<Rc<Piece>>>>,
@@ -159,7 +159,8 @@ impl Scrubber {
         self.corrupt.get()
     }
 
-    /// Verifies the next run or small shard. Fails where the drive itself does.
+    /// Verifies the next run or small shard. A corrupt shard is reported in the outcome, not as an
+    /// error.
     pub(super) async fn step(
         &self,
         drive: &Rc<Drive<impl Runtime, impl Storage>>,
@@ -220,7 +221,7 @@ impl Scrubber {
             let is_known = drive.reader().try_load_rows(&RequiredRows::payload(&payload)).await?;
             let mut state = drive.state.borrow_mut();
             let Some(next) = is_known.then(|| self.target(&state, payload)).flatten() else {
-                // It is gone, known to be wrong, or in a lost page.
+                // The payload is deleted, known to be corrupt, or in a lost index page.
                 self.go_on_with(&mut state, behind(payload), 0);
                 continue;
             };
@@ -229,7 +230,7 @@ impl Scrubber {
         }
     }
 
-    /// The payload that the scrub is at, or the first behind that place.
+    /// The first payload at or after the scrub's position.
     async fn next_payload(
         &self,
         drive: &Rc<Drive<impl Runtime, impl Storage>>,
@@ -247,7 +248,8 @@ impl Scrubber {
         Ok(next)
     }
 
-    /// The next run of `payload`, or all of it where it is small; `None` where it is gone or known to be wrong.
+    /// The next run of `payload`, or all of a small one. `None` if it is deleted or known to be
+    /// corrupt.
     fn target(&self, state: &State, payload: PayloadId) -> Option<ScrubTarget> {
         let (from, number) = self.position.get();
         let held = state.index.sound(payload)?;
@@ -266,7 +268,7 @@ impl Scrubber {
 
     fn end_pass(&self, state: &mut State, began: Moment) -> ScrubOutcome {
         let is_end = self.position.get().0 > PayloadId::default();
-        // A drive that was empty is looked at again soon.
+        // An empty drive is checked again soon.
         self.pass.set(if is_end { Pass::Ended(began) } else { Pass::Due });
         self.go_on_with(state, PayloadId::default(), 0);
         self.ahead.borrow_mut().clear();
@@ -308,7 +310,7 @@ impl Scrubber {
         Ok(self.count_corrupt(state, payload, error))
     }
 
-    /// Counts a recalled payload as corrupt, unless it is gone or already known to be corrupt.
+    /// Counts a payload as corrupt, unless it is deleted or already marked. Its row must be cached.
     fn count_corrupt(
         &self,
         state: &State,
@@ -321,7 +323,8 @@ impl Scrubber {
         Some(CorruptShard { payload, key, is_named, error, count: self.corrupt.get() })
     }
 
-    /// Queues a recalled payload that failed verification for [`Drive::take_corrupt_shards`].
+    /// Queues a payload that failed verification for [`Drive::take_corrupt_shards`]. Its row must
+    /// be cached.
     pub(super) fn report_corrupt(&self, state: &State, payload: PayloadId, error: Error) {
         let mut queue = self.unreported.borrow_mut();
         if queue.len() < UNREPORTED_MAX
@@ -335,7 +338,7 @@ impl Scrubber {
         }
     }
 
-    /// Bytes of the present pass that are done.
+    /// An estimate of the bytes that the current pass has verified.
     pub(super) fn scrubbed_bytes(&self, state: &State) -> u64 {
         let share = (self.position.get().0.0 >> 64) as f64 / 2f64.powi(64);
         (state.index.payload_bytes() as f64 * share) as u64
@@ -356,7 +359,7 @@ impl ScrubTarget {
 }
 
 impl State {
-    /// How long to rest after `bytes` were read in `took`.
+    /// How long to sleep after reading `bytes` in the time `took`.
     fn rest(&self, bytes: u64, took: Duration, pace: ScrubRate) -> Duration {
         let all = self.index.payload_bytes().max(bytes) as f64;
         let evenly = pace.pass.mul_f64(bytes as f64 / all).min(REST_MAX);

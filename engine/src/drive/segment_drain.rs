@@ -27,10 +27,10 @@ use crate::segment::{Stream, Victim};
 use crate::units::PayloadId;
 use crate::yielding;
 
-/// Payloads that are moved before others are looked for, and small ones that are read side by side.
+/// The payloads moved per index scan, and the small payloads that are read concurrently.
 const MOVED_AT_ONCE: usize = 512;
 const CONCURRENT_READS: usize = 16;
-/// Bytes copied between two flushes, about.
+/// The approximate number of bytes copied between two flushes.
 const COPY_BYTES: u64 = 4 << 20;
 
 /// A copy of a payload that nothing points to yet.
@@ -117,7 +117,8 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             if payloads.is_empty() {
                 return Ok(all && places.lost_until().is_none());
             }
-            // Side by side first. Where a page is lost, that costs only the payloads in it.
+            // Load all rows concurrently first. If that fails, load them singly, so that a lost
+            // page affects only its own payloads.
             let are_recalled =
                 self.drive.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
             // A pass moves one extent of each payload.
@@ -237,7 +238,8 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         self.drive.flush().await.map(|()| all)
     }
 
-    /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
+    /// Copies one extent of a shard, and returns the copy's extents. The inner error means that the
+    /// source is corrupt.
     async fn copy_runs(
         &self,
         payload: PayloadId,
@@ -278,7 +280,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         written.inspect_err(|_| self.drive.state.borrow_mut().segments.spoil(at))
     }
 
-    /// Points to the copy, if the payload is still what was copied.
+    /// Switches the index to the copy, unless the payload changed while it was copied.
     async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
         let PayloadCopy { payload, from, to } = copy;
         let bound = |state: &State| state.placed_bound(payload, &to);
@@ -304,12 +306,13 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
 }
 
 impl State {
-    /// Where a payload stands in segments.
+    /// The payload's location, if it is stored in segments.
     fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
         self.index.payload(payload).stored().cloned()
     }
 
-    /// Gives up what `stored` takes and `kept` does not, once mutation `freed_by` is durable.
+    /// Frees the extents of `stored` that `kept` does not share, once mutation `freed_by` is
+    /// durable.
     fn release_beyond(&mut self, stored: &StoredLocation, kept: &StoredLocation, freed_by: u64) {
         let (StoredLocation::Runs { extents, .. }, StoredLocation::Runs { extents: kept, .. }) =
             (stored, kept)
@@ -331,7 +334,7 @@ impl State {
     }
 }
 
-/// One bad read may be the fault of a cable or a controller.
+/// Retries a failed read once, because a cable or a controller may have caused the failure.
 async fn read_twice<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
     match read().await {
         Err(error) if error.class() == Class::Drive => read().await,
@@ -343,7 +346,7 @@ fn runs_in(extent: &Extent) -> u64 {
     extent.length.0.div_ceil(RUN_BLOCKS + 1)
 }
 
-/// The extents between those with which both begin and those with which both end.
+/// The range of `extents` that remains without the prefix and suffix that it shares with `others`.
 fn differing(extents: &[Extent], others: &[Extent]) -> std::ops::Range<usize> {
     let start = extents.iter().zip(others).take_while(|(one, other)| one == other).count();
     let ends = extents[start..].iter().rev().zip(others[start..].iter().rev());

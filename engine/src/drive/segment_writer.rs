@@ -45,7 +45,7 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         self.drive.space.allocate(self.drive, allocate).await
     }
 
-    /// Writes to an extent that nobody knows of yet, and gives it up where that fails.
+    /// Writes to a newly allocated extent, and releases the extent if the write fails.
     pub(super) async fn write_frame(&self, extent: Extent, buffer: Buffer) -> Result<()> {
         assert_eq!(buffer.length_blocks(), extent.length, "what is written fills its extent");
         let written = self.drive.storage.write(extent.start, buffer, WriteSync::Cached).await;
@@ -59,7 +59,8 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         Ok(Some(self.drive.state.borrow_mut().index.tree.place(built, extent.start)))
     }
 
-    /// Writes all pages of a piece to a new place, in short writes: those of the journal come in between.
+    /// Writes all pages of a piece to a new extent. The writes are short, so that journal writes
+    /// can interleave.
     pub(super) async fn write_piece(&self, piece: &Piece, pages: &Pages) -> Result<Extent> {
         let extent = self.allocate(piece.extent().length).await?;
         let (salt, mut at) = (self.drive.state.borrow().index.tree.salt(), extent.start);
@@ -75,8 +76,8 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         Ok(extent)
     }
 
-    /// Writes small payloads one behind the other, leaving the reserve free. Says where each
-    /// stands; nothing points there yet.
+    /// Packs small payloads contiguously, leaving the reserve free. Returns their locations, which
+    /// the index does not reference yet.
     pub(super) async fn write_packs<T: Clone>(
         &self,
         items: Vec<Packing<T>>,

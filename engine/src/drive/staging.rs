@@ -36,11 +36,11 @@ use crate::seam::{Moment, Runtime, Storage, WriteSync};
 use crate::segment::{AllocationResult, Stream};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, Keyspace, OperationId, PayloadId};
 
-/// Longest shard: the longest part of an object on one data shard.
+/// The longest shard: a part of the maximum size, stored on a single data shard.
 pub const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
 
-/// How long a node that stops waits for unsealed shards, after how long without a write one counts as abandoned, and how
-/// often they are looked at.
+/// How long a stopping node waits for unsealed shards, the idle time after which one counts as
+/// abandoned, and the polling interval.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const DRAIN_IDLE: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -73,21 +73,21 @@ pub(super) struct Staging {
     pub(super) origin: Origin,
     data_blocks: u64,
     extents: Box<[Extent]>,
-    /// Runs that are written.
+    /// Which runs are written.
     written: Vec<bool>,
     /// No write of this run or a later one has begun.
     untouched_from: u64,
     pub(super) in_flight: u32,
-    /// A seal began: nothing is written any more.
+    /// Whether a seal has begun, so that further writes are refused.
     sealing: bool,
     /// Distinguishes stagings with the same payload id.
     number: u64,
     failure: Option<Error>,
     /// When it was opened, or last written or renewed.
     pub(super) touched: Moment,
-    /// It was given up; its extents are released when the last write is over.
+    /// Whether it was discarded. Its extents are released when the last write completes.
     pub(super) discarded: bool,
-    /// Writes that are over.
+    /// Counts the completed writes.
     over: Rc<Progress>,
 }
 
@@ -104,9 +104,9 @@ pub(super) struct UnsealedExtent {
 
 /// The state of a staged shard when it is to be finalised.
 enum StagingStatus {
-    /// Another seal came first, by this mutation.
+    /// Already sealed, by the mutation with this number.
     Sealed(u64),
-    /// Writes are in flight; so many were over.
+    /// Writes are in flight. Holds the counter of completed writes, and its current value.
     Writing(Rc<Progress>, u64),
     Written,
 }
@@ -275,7 +275,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::Done)
     }
 
-    /// Takes a whole small shard. The answer waits for the mutation that is returned.
+    /// Stages a small shard in the journal. Returns the mutation that must be durable before the
+    /// reply.
     pub(super) fn stage_small(
         self: &Rc<Self>,
         room: Reservation<R, S>,
@@ -390,8 +391,8 @@ impl State {
         Ok(StagingStatus::Writing(Rc::clone(&staging.over), staging.over.reached()))
     }
 
-    /// Whether the payload may use the reserve: a record names it, or it comes after the record of
-    /// its operation, as a part that a manifest lists does.
+    /// Whether the payload is being healed, and so may use the reserve: a record references it, or
+    /// its operation's record is already stored, as for a part that a manifest lists.
     fn is_repair(&self, payload: PayloadId, key: &Key, operation: OperationId) -> bool {
         let mut records = self.index.key(key).into_iter().flat_map(|state| state.records());
         self.index.is_named(payload) || records.any(|record| record.operation() == operation)
@@ -478,7 +479,7 @@ impl State {
         }
     }
 
-    /// Gives a staged shard up, now or when its last write is over.
+    /// Discards a staged shard. Its space is released once no write is in flight.
     pub(super) fn discard_staging(&mut self, payload: PayloadId) {
         let Some(staging) = self.staging.get_mut(&payload) else { return };
         staging.discarded = true;
@@ -521,8 +522,8 @@ impl State {
         }
     }
 
-    /// A staged shard, the one whose seal began before it was flushed, becomes a payload of the
-    /// drive.
+    /// Adds a staged shard to the index as mutation `number`. Fails unless its staging number is
+    /// `flushed`, since a restarted staging has not been flushed.
     fn seal(&mut self, payload: PayloadId, flushed: u64, number: u64) -> Result<Mutation> {
         if self.staged(payload)?.number != flushed {
             return Err(Error::PayloadMissing { payload });

@@ -12,7 +12,7 @@ use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Copies, Superblock};
 use crate::units::{BlockCount, BlockIndex, DriveId};
 
-/// Reads after which the superblock counts as overwritten.
+/// The number of failed checks after which the superblock counts as overwritten.
 const READ_ATTEMPTS: usize = 3;
 
 pub(super) struct SuperblockWriter<S> {
@@ -64,7 +64,7 @@ impl<S: Storage> SuperblockWriter<S> {
         let own = copies.chosen().filter(|found| (found.sequence, found.salt) == (sequence, salt));
         let mut next =
             own.cloned().ok_or(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })?;
-        // As at a checkpoint: a new superblock must not make an overwritten drive pass for whole.
+        // As in a checkpoint: a new superblock must not make an overwritten drive look healthy.
         self.check(&drive.state, next.drive).await?;
         next.sequence += 1;
         change(&mut next);
@@ -101,7 +101,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let last = || self.state.borrow().superblock.sequence;
         let before = last();
         let copies = Copies::read(&*self.storage).await?;
-        // The next one may be on its way.
+        // The next superblock may be in the middle of being written.
         let newest = last() + u64::from(self.superblock_writer.lock.try_lock().is_none());
         let is_last = |chosen: &Superblock| {
             chosen.drive == self.id() && (before..=newest).contains(&chosen.sequence)
@@ -109,7 +109,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(copies.chosen().is_some_and(is_last))
     }
 
-    /// Makes the number of sets durable, unless the drive knows of as many.
+    /// Makes the number of erasure sets durable, unless the stored number is at least as high.
     pub(super) async fn record_set_count(&self, formed: u16) -> Result<()> {
         if self.state.borrow().superblock.sets.formed >= formed {
             return Ok(());

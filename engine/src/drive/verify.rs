@@ -1,4 +1,4 @@
-//! Comparing stored payload with its checksums.
+//! Verifies stored payloads against their checksums.
 
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, is_small_shard};
@@ -11,7 +11,7 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
 
 use super::payload::block_of;
 
-/// Reads a payload and compares it with its checksums. Says how many bytes that were.
+/// Reads a payload and verifies its checksums. Returns the number of data bytes.
 pub(super) async fn verify_payload<S: Storage>(
     storage: &S,
     payload: PayloadId,
@@ -48,12 +48,12 @@ pub(super) fn verify_small(payload: PayloadId, shard: &SmallShard, at: BlockInde
     }
 }
 
-/// Which shard it is stands in no place of the drive: it has to be one of them.
+/// The drive does not store the shard's index, so the checksum may match any shard of the payload.
 pub(super) fn small_is_intact(payload: PayloadId, shard: &SmallShard) -> bool {
     is_small_shard(payload, &shard.bytes, shard.checksum)
 }
 
-/// A run as it stands on the drive, checksum block included, all of it sound.
+/// Reads and verifies a run, and returns it with its checksum block.
 pub(super) async fn verified_run<S: Storage>(
     storage: &S,
     payload: PayloadId,
