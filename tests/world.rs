@@ -67,14 +67,14 @@ use streams::Weather;
 
 pub use options::Options;
 
-/// After everything is put right, the nodes have to be at rest within this.
+/// After all faults are cleared, the nodes must converge within this time.
 const REST_MAX: Duration = Duration::from_secs(400);
-/// Nodes that serve and hear each other are connected within this.
+/// Serving nodes that can reach each other connect within this time.
 const LINKS_STAND: Duration = Duration::from_secs(4);
 /// Steps of one run for every eight nodes. A run that takes more is stuck in a loop.
 const STEPS_MAX: u64 = 60_000_000;
 
-/// What a run came to.
+/// The statistics of a run.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Ran {
     pub event_hash: u64,
@@ -82,17 +82,17 @@ pub struct Ran {
     /// Virtual time.
     pub took: Duration,
     pub checked: u64,
-    /// Registers whose history had too many open ends.
+    /// Registers whose history had too many concurrent operations to check.
     pub given_up: u64,
-    /// Writes without a condition whose outcome stayed unknown, without any fault.
+    /// Writes whose outcome stayed unknown in a run without faults.
     pub unknown: u64,
-    /// Versions that were decided to be lost.
+    /// Versions that the cluster declared lost.
     pub lost: u64,
-    /// Answers of drives that were judged.
+    /// Drive replies that were checked against the invariants.
     pub judged: u64,
-    /// From when everything was put right until the node was at rest.
+    /// The time that the cluster took to converge after the faults were cleared.
     pub rest: Duration,
-    /// Things that went wrong.
+    /// The number of injected faults.
     pub strikes: u64,
     /// GETs that a read copy served.
     pub read_copy_hits: u64,
@@ -117,13 +117,12 @@ impl AddAssign for Ran {
     }
 }
 
-/// Runs one seed. Panics where an invariant does not hold.
+/// Runs one seed. Panics if an invariant is violated.
 pub fn run(seed: u64) -> Ran {
     run_with(seed, None, Quorums::of, |_| {})
 }
 
-/// As [`run`], with something that changes messages, other quorums, and other options than the
-/// seed's.
+/// As [`run`], with optional message tampering, custom quorums, and adjusted options.
 pub fn run_with(
     seed: u64,
     tamper: Option<Rc<dyn Tamper>>,
@@ -136,12 +135,12 @@ pub fn run_with(
     run_drawn(seed, prng, options, tamper, quorums)
 }
 
-/// Runs one seed of a cluster. Panics where an invariant does not hold.
+/// Runs one seed on several nodes. Panics if an invariant is violated.
 pub fn run_cluster(seed: u64) -> Ran {
     run_cluster_with(seed, None, Quorums::of, |_| {})
 }
 
-/// As [`run_with`], of a cluster.
+/// As [`run_with`], on several nodes.
 pub fn run_cluster_with(
     seed: u64,
     tamper: Option<Rc<dyn Tamper>>,
@@ -215,7 +214,7 @@ fn run_script(
     ran
 }
 
-/// Says what a run drew, if it fails.
+/// Prints the run's options if it panics.
 struct Told(String);
 
 impl Drop for Told {
@@ -401,7 +400,7 @@ async fn script(
     }
 }
 
-/// Does `work` while these nodes are gone.
+/// Kills the nodes in `gone`, runs `work`, and restarts them.
 async fn without(
     gone: &[usize],
     runtime: &SimRuntime,
@@ -413,7 +412,7 @@ async fn without(
     work.await;
     gone.iter().for_each(|node| processes::launch(machine, shared, runtime, *node));
     processes::all_serve(shared, runtime, REST_MAX).await;
-    // Those that came before are connected again.
+    // Lets the surviving nodes reconnect to the restarted ones.
     runtime.sleep(LINKS_STAND).await;
 }
 
@@ -430,7 +429,7 @@ fn client(number: usize, runtime: &SimRuntime, prng: &mut Prng, shared: &Rc<Shar
 async fn make_buckets(shared: &Rc<Shared>) {
     let node = shared.serving().first().cloned().expect("it was started");
     let store = &node.stores[0];
-    // Sets that are growing just now renew their maps, and may not know what came of a write.
+    // While sets are being added their maps change, so a write's outcome may be unknown.
     for bucket in [clients::BUCKETS[0], clients::BUCKETS[versions::KEEPS]] {
         match store.buckets().create(bucket).await {
             Err(Error::Unknown { .. }) => match store.buckets().create(bucket).await {

@@ -27,15 +27,16 @@ use super::node::Machine;
 use super::processes::{self, Fleet, Spread};
 use super::{Options, client, inspect, machine, make_buckets};
 
-/// Within this everything has to be whole again: a pass of the scrub, a comparison, and settling.
+/// The time limit for healing everything: a scrub pass, a comparison, and settling.
 const WHOLE_AFTER: Duration = Duration::from_secs(180);
-/// What takes a day in production: this story is about the comparison itself.
+/// One day in production. It is shortened because this scenario tests the comparison itself.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 const ROTTEN_BITS: usize = 20;
-/// Drives have written down by now whatever they wait with.
+/// After this idle time, drives have written all their deferred changes.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// Runs one seed. Answers what is not whole in the end, with drives that are scrubbed and compared, or not.
+/// Runs one seed, and returns the problems that remain at the end. `mends` enables the scrub and
+/// the comparison of drives.
 pub fn run(seed: u64, mends: bool) -> Vec<String> {
     let mut prng = Prng::new(seed ^ 0xdeca_0000);
     let mut options = Options::draw(&mut prng);
@@ -103,7 +104,8 @@ async fn story(
     let (sets, watermark) = watermark_of(&hosts[&seat].1).await;
     processes::kill(&machine, &shared, node, false);
     disk.swap(&disk.take_recording().image_at(0, 1));
-    // It keeps its watermark, as if it had lost only its last writes: else it would be recognised when it opens.
+    // The drive keeps its watermark, as if it had lost only its last writes. Otherwise the rollback
+    // would be detected when it opens.
     let drive = Drive::open_within(runtime.clone(), disk.open(&runtime), sets, u64::MAX).await;
     let drive = drive.expect("the snapshot opens");
     let stored = drive.handle(watermark.request(drive.map().epoch)).await;
@@ -137,11 +139,11 @@ async fn watermark_of(host: &Rc<SimHost>) -> (SetCount, Watermark) {
     (sets, Watermark { set, position, value: Watermark::value_in(&digest) })
 }
 
-/// Bits flip where shards stand.
+/// Flips bits in blocks that hold shards.
 async fn rot_payload(runtime: &SimRuntime, prng: &mut Prng, disk: &SimDisk) {
     let payload = payload_blocks(runtime, disk).await.expect("the drive is sound");
     if payload.is_empty() {
-        // All of it is in the journal still: one seed in ten.
+        // All payloads are still in the journal, as happens for one seed in ten.
         return;
     }
     for _ in 0..ROTTEN_BITS {
@@ -149,8 +151,8 @@ async fn rot_payload(runtime: &SimRuntime, prng: &mut Prng, disk: &SimDisk) {
     }
 }
 
-/// The blocks where shards stand. The index on the drive is left alone: it is read when the drive is opened, and
-/// a drive that has a bad one is filled anew.
+/// The blocks that hold shards. Index blocks are excluded: the index is read when the drive opens,
+/// and a corrupt one makes the whole drive heal.
 pub async fn payload_blocks(runtime: &SimRuntime, disk: &SimDisk) -> Result<Vec<u64>, Error> {
     let storage = disk.look(runtime);
     let inspection = Inspection::read(&storage).await?;
@@ -165,7 +167,7 @@ pub async fn payload_blocks(runtime: &SimRuntime, disk: &SimDisk) -> Result<Vec<
     Ok(payloads.iter().flat_map(|(_, held)| blocks(&held.place)).collect())
 }
 
-/// What is not at rest, and every shard that is not as it was written.
+/// Describes everything that has not converged, and every corrupt shard.
 pub(super) async fn what_is_wrong(
     runtime: &SimRuntime,
     machine: &Machine,

@@ -27,17 +27,17 @@ use super::versions::KEEPS;
 
 pub use self::shared::{Name, Shared, Weights, Workload};
 
-/// No request takes longer, whatever the drives do, but for what its client takes.
+/// The time limit for a request under any drive fault, excluding the time to send its body.
 const REQUEST_MAX: Duration = Duration::from_secs(400);
-/// Writes of unknown outcome while a few keys are written.
+/// The most writes with an unknown outcome that `write_all` retries.
 const UNKNOWN_MAX: usize = 5;
-/// The bucket that stays, one that comes and goes, and one that keeps versions.
+/// A permanent bucket, one that is repeatedly created and deleted, and a versioned one.
 pub const BUCKETS: [&str; 3] = ["stays", "comes-and-goes", "keeps-versions"];
 
-/// What a request came to.
+/// The outcome of a request.
 pub(super) enum Answer<T> {
     Done(Result<T, Error>),
-    /// The process died, or the client went away.
+    /// The process died, or the client stopped waiting.
     Lost,
 }
 
@@ -56,7 +56,7 @@ pub struct Client {
     pub runtime: SimRuntime,
     pub prng: Prng,
     pub shared: Rc<Shared>,
-    /// Now and then it does not wait for an answer for long.
+    /// Whether the client occasionally gives up on a request after a short timeout.
     pub hasty: bool,
 }
 
@@ -119,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Runs a request on a core of a node that serves, to its end.
+    /// Runs a request on a random core of a serving node. Returns its start time and outcome.
     pub(super) async fn ask<T: 'static, F: Future<Output = Result<T, Error>> + 'static>(
         &mut self,
         request: impl FnOnce(SimStore) -> F,
@@ -142,7 +142,7 @@ impl Client {
         let (sender, receiver) = oneshot::channel();
         let future = request(node.stores[core].clone());
         node.cores[core].spawn(async move {
-            // The client may have gone.
+            // The client may have stopped waiting.
             let _ = sender.send(future.await);
         });
         let limit = std::pin::pin!(self.runtime.sleep(patience));
@@ -218,7 +218,7 @@ impl Client {
         }
     }
 
-    /// A condition that has a chance: what a look just found.
+    /// Draws a condition that is likely to hold, such as the ETag from a fresh HEAD.
     async fn condition(&mut self, bucket: usize, key: &Bytes) -> (Condition, Need) {
         match self.prng.below(4) {
             0 => (Condition::Absent, Need::Is(None)),
@@ -250,7 +250,7 @@ impl Client {
             0 => self.condition(bucket, &key).await,
             _ => (Condition::None, Need::Anything),
         };
-        // A DELETE on the condition that there is nothing does nothing.
+        // A DELETE that requires the key to be absent would have no effect.
         let (condition, need) = match condition {
             Condition::Absent => (Condition::None, Need::Anything),
             _ => (condition, need),
@@ -309,8 +309,8 @@ impl Client {
             Answer::Done(Err(Error::NoSuchKey)) => {
                 shared.with(&name, |r| r.read(start, end, Need::Is(None), client));
             }
-            // It did not happen, and never will. (A bucket that is closing refuses new objects
-            // while it still may open again, so a refused write says nothing of the bucket.)
+            // The write had no effect, and never will. A refusal does not prove that the bucket is
+            // deleted: a closing bucket refuses new objects, but may still be reopened.
             Answer::Done(Err(_)) => {}
         }
     }
@@ -427,7 +427,7 @@ impl Client {
             self.shared.with(&name, |r| match answer {
                 Answer::Done(Ok(_)) => r.write(start, Some(end), Need::Is(None), there, client),
                 Answer::Done(Err(Error::BucketExists)) => r.read(start, end, Need::Present, client),
-                // Somebody is closing it, or had it closed by this request.
+                // The bucket is being deleted, or this request has just completed that deletion.
                 Answer::Done(Err(Error::Conflict)) => {}
                 _ => r.write(start, None, Need::Is(None), there, client),
             });
@@ -453,10 +453,11 @@ impl Client {
         }
     }
 
-    /// Writes to every key of the bucket that stays, when so many drives answer that it has to work.
+    /// Writes every key of the permanent bucket. Enough drives are online, so each write must
+    /// succeed.
     ///
-    /// Where its key begins to move to another set just then, a write may not know what came of it: like any
-    /// client, this one tries again.
+    /// A write's outcome may be unknown if its key starts to move to another set meanwhile. The
+    /// client then retries.
     pub async fn write_all(mut self) {
         let may_be_unknown =
             self.shared.serving().iter().any(|node| node.stores[0].sets().has_grown());
@@ -505,7 +506,7 @@ impl Client {
         }
     }
 
-    /// Reads everything once more, after the storm: it has to work.
+    /// Reads everything once more after the faults. Every read must succeed.
     pub async fn read_all(mut self) {
         for (bucket, bucket_name) in BUCKETS.into_iter().enumerate() {
             for key in self.shared.keys() {
@@ -513,7 +514,8 @@ impl Client {
                 let (_, answer) = self
                     .ask(move |store| async move {
                         match store.objects().head(bucket_name, &name, None).await {
-                            // What was lost was never acknowledged: the inspector knows.
+                            // The invariant checker verifies that a lost version was never
+                            // acknowledged.
                             Ok(_)
                             | Err(
                                 Error::NoSuchKey

@@ -16,20 +16,20 @@ use super::clients::Shared;
 use super::node::{self, Machine};
 use super::{REST_MAX, inspect, overflow, scripted};
 
-/// After this nobody counts any more on who was deleting a bucket.
+/// After this time, an unfinished bucket deletion counts as abandoned.
 const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
-/// A drive that is down for this long afterwards is exchanged, and one that is damaged: it may only have been read
-/// wrong, and is read again after 10, 30 and 70 s.
+/// After the faults, a drive is replaced if it stays offline or damaged for these times. Damage may
+/// be a transient read error, so the drive is first read again after 10, 30 and 70 s.
 const EXCHANGE_AFTER: Duration = Duration::from_secs(30);
 const EXCHANGE_DAMAGED_AFTER: Duration = Duration::from_secs(90);
-/// Tasks at rest, for each drive and for each node (I20).
+/// The most tasks in a converged cluster, per drive and per node (I20).
 const TASKS_MAX: (usize, usize) = (8, 32);
-/// At its two ends.
+/// The tasks of one peer connection, at both ends together.
 const TASKS_OF_LANE: usize = 3;
 /// Shorter than the product's timeouts, so that a task which waits for one is noticed.
 const REQUESTS_END_WITHIN: Duration = Duration::from_secs(2);
 
-/// I15: nothing is live but in the buckets that are there.
+/// Checks that no object is live in a deleted bucket (I15).
 pub(super) async fn judge_buckets(runtime: &SimRuntime, shared: &Rc<Shared>) {
     let there = ask(runtime, shared, |store| async move {
         let buckets = store.buckets().list().await.expect("a sound node answers");
@@ -41,7 +41,8 @@ pub(super) async fn judge_buckets(runtime: &SimRuntime, shared: &Rc<Shared>) {
     assert!(dead.is_empty(), "I15: objects are live in buckets that were deleted: {dead:?}");
 }
 
-/// Whatever was tried with a bucket, it takes writes in the end. Clocks may be apart, or go slowly.
+/// Checks that every remaining bucket accepts writes. `may_be_apart` means that clocks may be
+/// skewed or slow.
 pub(super) async fn write_to_every_bucket(
     runtime: &SimRuntime,
     shared: &Rc<Shared>,
@@ -65,13 +66,14 @@ pub(super) async fn write_to_every_bucket(
             };
             let mut written = write().await;
             if written.is_err() && may_be_apart {
-                // Where clocks are apart, whoever meets a closing first looks on for a while.
+                // With skewed clocks, a request that finds the bucket closing must wait longer
+                // before it takes over.
                 store.runtime().clone().sleep(CLOSERS_ARE_GONE).await;
                 written = write().await;
             }
             let may_go = bucket.name != super::clients::BUCKETS[0];
             if may_go && matches!(written, Err(Error::NoSuchBucket)) {
-                // It was closing, and somebody has finished that.
+                // The bucket was closing, and its deletion has now completed.
                 assert_eq!(
                     store.buckets().get(&bucket.name).await.err(),
                     Some(Error::NoSuchBucket)
@@ -93,7 +95,7 @@ pub(super) async fn write_to_every_bucket(
     .await;
 }
 
-/// Whether keys still have to move to sets that were added.
+/// Describes the keys that still have to move to other sets, if there are any.
 pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option<String> {
     let store = |store: node::SimStore| async move {
         let assignment =
@@ -111,7 +113,7 @@ pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option
     ask(runtime, shared, store).await.err()
 }
 
-/// What a store of a node that serves answers.
+/// Runs `question` on the first store of a serving node.
 async fn ask<T: 'static, F: Future<Output = T> + 'static>(
     runtime: &SimRuntime,
     shared: &Rc<Shared>,
@@ -121,7 +123,7 @@ async fn ask<T: 'static, F: Future<Output = T> + 'static>(
     let (sender, receiver) = oneshot::channel();
     let answer = question(node.stores[0].clone());
     node.cores[0].spawn(async move {
-        // It is waited for unless the run has failed.
+        // The receiver is dropped only if the run has failed.
         let _ = sender.send(answer.await);
     });
     let limit = runtime.sleep(REST_MAX);
@@ -143,7 +145,7 @@ async fn check_tasks(runtime: &SimRuntime, drives: usize, machine: &Machine) {
     }
 }
 
-/// Waits until nothing is left to do, and exchanges drives that ask for it.
+/// Waits until the cluster has converged, and replaces drives that stay offline or damaged.
 pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, machine: &Machine) {
     let healed = runtime.now();
     let deadline = healed.plus(REST_MAX + shared.options.body_max());
@@ -159,7 +161,7 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         if machine.growth.sets > 0 || machine.has_several_pools {
             unrest.extend(unmoved(runtime, shared).await);
         }
-        // A request whose client went away may still be on its way to its end.
+        // A request may still be running after its client has stopped waiting.
         let nodes = shared.serving();
         let stores = nodes.iter().flat_map(|node| &node.stores);
         let renewed: usize = stores.clone().map(|store| store.registers().renewed_leases()).sum();
@@ -177,8 +179,8 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
             assert_eq!(spoiled, 0, "connections go on over which a changed bit has come");
             return;
         }
-        // An operator exchanges what is damaged, and what does not come back by itself. One look is not enough: a
-        // drive is down for a moment while it is opened anew.
+        // The operator replaces drives that are damaged or stay offline. That takes two consecutive
+        // checks, because a drive is briefly offline while it is reopened.
         let passed = runtime.now().since(healed);
         let mut hopeless_now = BTreeSet::new();
         for ((set, position), (_, host)) in hosts.iter() {

@@ -113,7 +113,7 @@ impl Operator {
     }
 }
 
-/// Gives a command after `delay`, and repeats it while faults keep it from being answered.
+/// Sends a command after `delay`, and retries it while faults prevent an answer.
 pub(super) async fn command<F: Future<Output = Result<(), PoolError>> + 'static>(
     client: &mut Client,
     delay: Duration,

@@ -35,7 +35,7 @@ pub enum Scenario {
     Outage,
 }
 
-/// Runs one seed. Panics where a promise does not hold.
+/// Runs one seed. Panics if a guarantee is violated.
 pub fn run(seed: u64, scenario: Scenario, tamper: Option<Rc<dyn Tamper>>) -> Ran {
     let mut prng = Prng::new(seed ^ 0xde9_0000);
     let options = options(scenario, &mut prng);
@@ -90,7 +90,7 @@ fn options(scenario: Scenario, prng: &mut Prng) -> Options {
     options
 }
 
-/// Clients that work until they are stopped.
+/// Clients that send requests until they are stopped.
 struct Load {
     is_paused: Cell<bool>,
     is_stopped: Cell<bool>,

@@ -4,8 +4,8 @@
 //! outcome is unknown may take effect at any time after they began, once, or never. Reads that saw a
 //! missing bucket saw every key in it absent.
 //!
-//! The check is exact: it follows every order that real time allows, keeping only what can still
-//! matter (the register's value, and which open operations took effect).
+//! The check is exact: it explores every order that real time allows. Its search state is only the
+//! register's value, and which pending operations took effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -46,13 +46,13 @@ struct Operation {
     client: String,
 }
 
-/// Everything that happened to one register.
+/// The history of one register.
 #[derive(Clone, Default, Debug)]
 pub struct Register {
     operations: Vec<Operation>,
 }
 
-/// More than this many ways to explain a history, or operations open at once, are not followed.
+/// The check gives up above this many search states, or this many concurrent operations.
 const CONFIGURATIONS_MAX: usize = 200_000;
 const OPEN_MAX: usize = 120;
 
@@ -60,7 +60,7 @@ const OPEN_MAX: usize = 120;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Checked {
     Explained,
-    /// Too many operations were open to follow every order.
+    /// Too many operations were concurrent to explore every order.
     GaveUp,
     /// No order explains what this operation reported.
     Violation(String),
@@ -114,7 +114,8 @@ impl Register {
     }
 
     pub fn check(&self) -> Checked {
-        // Ends before starts at the same moment would forbid what touched; starts come first.
+        // Starts sort before ends at the same moment, so that operations that touch count as
+        // concurrent.
         let mut events: Vec<(Moment, bool, usize)> = Vec::new();
         for (index, operation) in self.operations.iter().enumerate() {
             events.push((operation.start, false, index));
@@ -161,7 +162,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// All ways in which the history so far can have come about.
+/// All search states that are consistent with the history so far.
 #[derive(Default)]
 struct Search {
     /// The register's value, and one bit for each open operation that took effect.
@@ -175,7 +176,8 @@ impl Search {
         free.is_some_and(|slot| self.open.insert(slot, index).is_none())
     }
 
-    /// The operation ended: every way must have it. `None` if there are too many ways.
+    /// Ends an operation, keeping the states in which it took effect. Returns whether any remain,
+    /// or `None` if there are too many.
     fn end(&mut self, operations: &[Operation], index: usize) -> Option<bool> {
         let (&slot, _) = self.open.iter().find(|(_, open)| **open == index).expect("it began");
         let mut seen = std::mem::take(&mut self.ways);

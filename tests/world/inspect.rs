@@ -17,13 +17,14 @@ use futures_util::future::{Either, select};
 use super::mailbox::{Hosts, SimHost};
 use super::observer::Observer;
 
-/// A drive that does not answer within this is passed over.
+/// A drive that does not reply within this time is skipped.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// Looks at every key of every drive that answers, and has the answers judged.
+/// Reads every key from every responsive drive, so that the replies are checked against the
+/// invariants.
 pub async fn look(hosts: &Hosts, observer: &Rc<Observer>) {
     for ((set, position), (owner, host)) in hosts.iter() {
-        // A damaged drive takes no part in anything.
+        // A damaged drive does not take part in the protocol.
         if owner.is_paused() || host.drive().is_none_or(|drive| drive.damaged().is_some()) {
             continue;
         }
@@ -36,8 +37,8 @@ pub async fn look(hosts: &Hosts, observer: &Rc<Observer>) {
     }
 }
 
-/// Has every drive read the pages of its index, as the scrub does in days: what went bad there is found, and the drive
-/// is written anew or exchanged, before somebody needs it.
+/// Makes every drive verify its index pages, which takes the scrub days. Corrupt pages are thus
+/// found, and the drive is rebuilt or replaced, before a request needs them.
 pub async fn verify_indexes(hosts: &Hosts) {
     for (owner, host) in hosts.values() {
         let drive = host.drive().filter(|drive| drive.damaged().is_none() && !owner.is_paused());
@@ -52,10 +53,10 @@ pub async fn verify_indexes(hosts: &Hosts) {
     }
 }
 
-/// One key as the drives of its set tell it.
+/// The digests of one key, by drive.
 type Told = BTreeMap<DriveIndex, Digest>;
 
-/// A drive as it is looked at from outside of the node.
+/// Direct access to a drive, bypassing the node's request path.
 struct Seen<'a> {
     owner: &'a SimRuntime,
     host: &'a Rc<SimHost>,
@@ -65,13 +66,14 @@ struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Asks on the drive's own core. `None` where the node dies, or the node or the drive hangs.
+    /// Sends `request` on the drive's owner core. `None` if the node dies, or the node or the drive
+    /// hangs.
     async fn ask(&self, request: Request) -> Option<Reply> {
         let (sender, receiver) = oneshot::channel();
         let (host, observer) = (self.host.clone(), self.observer.clone());
         let (set, position) = (self.set, self.position);
         self.owner.spawn(async move {
-            // Nobody may wait any more.
+            // The caller may have timed out.
             let _ = sender.send(observer.overhear(&host, set, position, request).await);
         });
         let limit = std::pin::pin!(self.owner.sleep(ANSWER_MAX));
@@ -99,8 +101,8 @@ async fn keys(drive: &Seen<'_>) -> Vec<Key> {
     }
 }
 
-/// What is still wrong with a node that has had time to heal; empty if nothing is. Where `uploads_end` nothing
-/// of an upload may be left.
+/// Describes everything that has not converged yet. If `uploads_end` is set, any remains of a
+/// multipart upload count too.
 pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -> Vec<String> {
     let may_stay = |key: &Key| is_of_upload(key) && !uploads_end;
     let mut unrest = Vec::new();
@@ -178,7 +180,8 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
     unrest
 }
 
-/// What is spent on a drive and has no reason to stay. Parts may have one, and objects that have uploads.
+/// Describes the purgeable keys that should have been purged. Parts, and objects with uploads, may
+/// stay.
 pub async fn unpurged(hosts: &Hosts, observer: &Rc<Observer>) -> Vec<String> {
     let mut left = Vec::new();
     for ((set, position), (owner, host)) in hosts.iter() {
@@ -203,7 +206,7 @@ pub async fn unpurged(hosts: &Hosts, observer: &Rc<Observer>) -> Vec<String> {
     left
 }
 
-/// I15: the bucket incarnations in which a key is live, as one drive of each set tells.
+/// The bucket incarnations that have a live key, according to one drive of each set (I15).
 pub async fn live_buckets(hosts: &Hosts, observer: &Rc<Observer>) -> BTreeSet<Incarnation> {
     let mut live = BTreeSet::new();
     for ((set, position), (owner, host)) in hosts.iter().filter(|((_, at), _)| at.0 == 0) {
@@ -230,7 +233,7 @@ fn is_live(digest: &Digest) -> bool {
     head(digest).is_some_and(|record| record.kind().is_live())
 }
 
-/// What a key adds to its bucket.
+/// A key's contribution to its bucket's usage.
 fn usage_of(key: &Key, digest: &Digest) -> Usage {
     let is_object = key.space() == Keyspace::Objects;
     match head(digest) {
@@ -247,14 +250,13 @@ fn usage_of(key: &Key, digest: &Digest) -> Usage {
     }
 }
 
-/// Overwritten parts, and the manifest of a completion that did not come to its end, stay until their
-/// upload ends.
+/// Overwritten parts, and the manifest of an interrupted completion, stay until their upload ends.
 fn is_of_upload(key: &Key) -> bool {
     matches!(key.space(), Keyspace::Parts | Keyspace::Uploads)
 }
 
-/// A key that has moved, and whose payload has not; or an object that has payload on another set. What belongs
-/// to an upload follows when that ends.
+/// Reports a key that has moved without its payload, or an object with payload on another set. An
+/// upload's payloads move only when it ends.
 fn left_payload(set: SetIndex, key: &Key, digest: &Digest) -> Option<String> {
     let records = digest.slots.iter().filter_map(|slot| Some((slot, &slot.accepted.as_ref()?.1)));
     let is_left = |record: &Record| match record.kind() {
@@ -267,7 +269,7 @@ fn left_payload(set: SetIndex, key: &Key, digest: &Digest) -> Option<String> {
     Some(format!("{told}, certified {certified}"))
 }
 
-/// Why the key is not at rest.
+/// Why the key has not converged, if it has not.
 fn restless(key: &Key, told: &Told, drives: usize) -> Option<String> {
     let slots = |digest: &Digest| {
         digest

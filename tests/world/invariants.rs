@@ -24,12 +24,12 @@ type Place = (SetIndex, Key, Slot);
 
 #[derive(Default)]
 pub struct InvariantChecker {
-    /// Who accepted what, by the epoch in which it did or in which it said so.
+    /// The drives that accepted each proposal, by the epoch in which they accepted or reported it.
     votes: BTreeMap<Place, BTreeMap<(Ballot, OperationId, Epoch), Votes>>,
     decided: BTreeMap<Place, OperationId>,
     /// Where each operation was decided.
     places: BTreeMap<OperationId, Place>,
-    /// The epoch of each classic ballot that was accepted at.
+    /// The epoch in which each classic ballot was accepted.
     epochs: BTreeMap<(Place, Ballot), Epoch>,
     operations: BTreeMap<VersionId, BTreeSet<OperationId>>,
     said: BTreeMap<(DriveId, Key), Said>,
@@ -47,21 +47,21 @@ pub struct InvariantChecker {
     forwarded: BTreeSet<(SetIndex, Key)>,
 }
 
-/// Drives that accepted; those that voted then.
+/// The drives that accepted a proposal, and those among them that were voting members at the time.
 #[derive(Clone, Copy, Default)]
 struct Votes {
     all: DriveSet,
     voting: DriveSet,
 }
 
-/// What a drive has said of a key.
+/// The state that a drive has reported for a key.
 #[derive(Clone, Default)]
 struct Said {
     head: Option<Slot>,
     promised: BTreeMap<Slot, (Ballot, Option<Ballot>)>,
 }
 
-/// The drive that answers, as it stands then.
+/// The state of the replying drive.
 #[derive(Clone, Copy)]
 pub struct Speaker {
     pub set: SetIndex,
@@ -71,12 +71,12 @@ pub struct Speaker {
     pub generation: u32,
     pub voting: bool,
     pub has_unreadable_pages: bool,
-    /// Drives of the set.
+    /// The number of drives in the set.
     pub drives: usize,
 }
 
 impl Speaker {
-    /// The drive that stands in the place now, if it is open.
+    /// The drive that is at this position now, if it is open.
     pub fn of(host: &SimHost, set: SetIndex, position: DriveIndex) -> Option<Self> {
         let drive = host.drive()?;
         let (map, id) = (drive.map(), drive.id());
@@ -96,7 +96,7 @@ impl Speaker {
     }
 }
 
-/// A request as it comes to a drive, and what the drive had said until then.
+/// A request that has reached a drive, and the state that the drive had reported before.
 pub struct Asked {
     drive: DriveId,
     key: Key,
@@ -111,7 +111,8 @@ enum What {
 }
 
 impl InvariantChecker {
-    /// A request has come to a drive; `None` where it is not about one key's slots.
+    /// Records a request's arrival at a drive. Returns `None` unless it concerns the slots of one
+    /// key.
     pub fn asks(&mut self, speaker: Speaker, request: &Request) -> Option<Asked> {
         let (set, drive) = (speaker.set, speaker.drive);
         self.note_return(set, request);
@@ -191,13 +192,13 @@ impl InvariantChecker {
         }
     }
 
-    /// Takes note of what a drive may forget, and sees that it does not come back.
+    /// Records purges, and checks that no purged record reappears (I12).
     fn note_purge(&mut self, speaker: Speaker, request: &Request) {
         let generation = steady(speaker.generation);
         if speaker.voting {
             self.generations.entry(speaker.drive).or_insert(generation);
         } else if self.generations.insert(speaker.drive, generation) < Some(generation) {
-            // It was left behind, and has joined without its keys.
+            // The drive missed a purge, and has rejoined without its keys.
             self.excuse(speaker.drive);
         }
         match request {
@@ -236,10 +237,10 @@ impl InvariantChecker {
         *known = steady(generation).max(*known);
     }
 
-    /// The drive has answered.
+    /// Checks a drive's reply against the invariants.
     pub fn answered(&mut self, speaker: Speaker, asked: &Asked, reply: &Reply) {
         if speaker.drive != asked.drive {
-            // Another drive stands there now: the answer is that nothing was done.
+            // The drive was replaced meanwhile, so the reply only says that nothing was done.
             return;
         }
         self.answers += 1;
@@ -270,12 +271,12 @@ impl InvariantChecker {
         self.excuse(drive);
     }
 
-    /// The drive's earlier replies no longer bind it.
+    /// Stops comparing the drive's replies with its earlier ones.
     fn excuse(&mut self, drive: DriveId) {
         self.said.retain(|(said_by, _), _| *said_by != drive);
     }
 
-    /// A write of `version` is answered with success.
+    /// Checks that an acknowledged `version` is decided and not lost.
     pub fn acknowledged(&mut self, version: VersionId) {
         let operations = self.operations.get(&version).expect("what is acknowledged was proposed");
         let decided = operations.iter().any(|operation| self.places.contains_key(operation));
@@ -284,7 +285,7 @@ impl InvariantChecker {
         self.acknowledged.insert(version);
     }
 
-    /// Whether a later record of its key has replaced the version, and no archive keeps it.
+    /// Whether a later record of its key has replaced the version, and no version key preserves it.
     pub fn is_overwritten(&self, version: VersionId) -> bool {
         let operations = &self.operations[&version];
         let mut own = self.decided.iter().filter(|(_, decided)| operations.contains(decided));
@@ -297,7 +298,7 @@ impl InvariantChecker {
             && own.all(|(place, _)| archived(place).is_none() && is_replaced(place))
     }
 
-    /// What a drive tells of a key, held against what it `said`.
+    /// Checks a drive's digest of a key against the state that it reported before (`said`).
     fn note_digest(&mut self, speaker: Speaker, key: &Key, said: &Said, digest: &Digest) {
         let drive = speaker.drive;
         for slot in &digest.slots {
@@ -316,7 +317,7 @@ impl InvariantChecker {
             }
         }
         let head = digest.slots.iter().filter(|slot| slot.certified).map(|slot| slot.slot).max();
-        // A certificate may be lost in a crash; the record that it was about may not.
+        // A crash may lose a certificate, but not the record that it certifies.
         let newest = digest.slots.iter().filter(|slot| slot.accepted.is_some()).map(|s| s.slot);
         let newest = newest.max();
         assert!(
@@ -385,7 +386,7 @@ impl InvariantChecker {
     }
 
     fn note_record(&mut self, record: &Record) {
-        // A seal is no version, though it says of which one it is.
+        // A forwarding record is not a version, although it carries a version id.
         if record.kind() != Kind::Moved {
             self.operations.entry(record.version()).or_default().insert(record.operation());
         }
@@ -395,7 +396,8 @@ impl InvariantChecker {
         let known = *self.decided.entry(place.clone()).or_insert(operation);
         assert_eq!(known, operation, "I1, I3: two records decided in {place:?}");
         if let Some(original) = archived(&place) {
-            // By definition what was decided there, which may be found out later.
+            // A version key must repeat the record decided in the original slot, which may not be
+            // known yet.
             let known = self.decided.get(&original).copied().unwrap_or(operation);
             assert_eq!(known, operation, "I1: {place:?} archives another record");
             return;
@@ -420,7 +422,7 @@ impl Said {
     }
 }
 
-/// The place in the object's key that a slot of its archive repeats; `None` of any other slot.
+/// The slot of the object's key that this slot of a version key repeats. `None` for any other slot.
 fn archived((set, key, slot): &Place) -> Option<Place> {
     if key.space() != Keyspace::Versions || slot.sequence != 1 {
         return None;
@@ -446,7 +448,8 @@ fn judge_ballots(
         now_promised >= promised,
         "I4: drive {drive} took back a promise in {slot:?} of {key:?}"
     );
-    // What was abandoned is gone, below a promise that bars it from coming back.
+    // An abandoned record may be dropped, if a higher promise prevents it from being accepted
+    // again.
     let abandoned = now_accepted.is_none() && accepted.is_none_or(|a| now_promised > a);
     assert!(
         abandoned || now_accepted >= accepted,

@@ -9,12 +9,12 @@ use basalt_net::quorum::Quorums;
 use super::nemesis::Fault;
 use super::{Options, Ran, run_cluster_with, run_with};
 
-/// Runs one seed. Panics where an invariant does not hold.
+/// Runs one seed. Panics if an invariant is violated.
 pub fn run(seed: u64) -> Ran {
     run_adjusted(seed, |_| {})
 }
 
-/// As [`run`], where operators take every empty directory for a new drive, as the store once did by itself.
+/// As [`run`], with operators who wrongly declare every empty directory a replacement drive.
 pub fn run_hasty(seed: u64) -> Ran {
     run_adjusted(seed, |options| options.hasty_operators = true)
 }

@@ -27,25 +27,26 @@ use super::observer::Observer;
 use super::peering::SimPeers;
 use super::processes::Fleet;
 
-/// Between two looks at whether a node is back for which requests are held.
+/// How often a held request checks whether its node is online again.
 const HELD_LOOK: Duration = Duration::from_millis(100);
 
 pub type SimHost = DriveSupervisor<SimDriveLocation, SimRuntime>;
 /// The drives of a node, each with the core that owns it.
 pub type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), (SimRuntime, Rc<SimHost>)>>;
 
-/// How messages fare.
+/// The delays and fault rates of messages.
 #[derive(Clone, Debug)]
 pub struct Wire {
     pub delay: Range<Duration>,
     /// The chance in a million that a message takes `slow` longer.
     pub slow_ppm: u32,
     pub slow: Range<Duration>,
-    /// The queue to the owner is full: nothing is done.
+    /// The chance in a million that the owner core's queue is full and refuses the request.
     pub refused_ppm: u32,
     pub request_lost_ppm: u32,
     pub reply_lost_ppm: u32,
-    /// A request to another node arrives twice, at any time apart.
+    /// The chance in a million that a request to another node arrives twice, with independent
+    /// delays.
     pub doubled_ppm: u32,
 }
 
@@ -71,7 +72,7 @@ impl Wire {
     }
 }
 
-/// What changes requests and replies on their way, to show that the checks would notice.
+/// Alters requests and replies in transit, to prove that the checks detect the resulting errors.
 pub trait Tamper {
     fn request(&self, _host: &SimHost, _drive: DriveIndex, request: Request) -> Request {
         request
@@ -79,15 +80,15 @@ pub trait Tamper {
     fn reply(&self, _host: &SimHost, _drive: DriveIndex, reply: Reply) -> Reply {
         reply
     }
-    /// What the node of the drive answers before the drive has.
+    /// A reply that the drive's node sends before the drive has executed the request.
     fn early(&self, _request: &Request) -> Option<Reply> {
         None
     }
-    /// What is said of a request that was sent and is not answered; nothing should be.
+    /// A made-up reply to a request that was sent but not answered. Correct code gives none.
     fn unanswered(&self) -> Option<Reply> {
         None
     }
-    /// What a node that starts takes to be at a seat.
+    /// Alters the contents that a starting node sees at a drive position.
     fn found(&self, found: LocationContents) -> LocationContents {
         found
     }
@@ -96,7 +97,7 @@ pub trait Tamper {
 /// What every mailbox of a cluster shares.
 pub struct Wires {
     pub fleet: Rc<Fleet>,
-    /// Drives of each set.
+    /// The number of drives in each set.
     pub drives: Vec<usize>,
     pub wire: Rc<RefCell<Wire>>,
     pub tamper: Option<Rc<dyn Tamper>>,
@@ -110,7 +111,7 @@ pub struct SimMailbox {
     here: usize,
     hosts: Hosts,
     wires: Rc<Wires>,
-    /// Where nodes talk by the product's own connections.
+    /// Set if nodes use the production peer connections.
     peers: Option<SimPeers>,
 }
 
@@ -164,7 +165,8 @@ impl SimMailbox {
         }
     }
 
-    /// Waits for a node that is away, as long as it may be back in a moment and somebody wants to know.
+    /// Sends a request. If its reply is required and the node is offline but may return soon, the
+    /// request is held until then.
     fn hold(self, set: SetIndex, drive: DriveIndex, request: Request, answers: ReplySender) {
         let fleet = &self.wires.fleet;
         let node = fleet.seats.node(set, drive);
@@ -242,7 +244,7 @@ impl SimMailbox {
         }
     }
 
-    /// A request that was sent already. Nobody hears what comes of it.
+    /// Sends a duplicate of a request, and discards its reply.
     fn send_again(
         &self,
         node: usize,
@@ -255,11 +257,11 @@ impl SimMailbox {
             let hosts = wires.fleet.hosts(node);
             serve(&wires, hosts.as_ref(), seat, request, answer);
         };
-        // Where it cannot be sent there is no second time.
+        // If the link is down, no duplicate is sent.
         let _ = self.wires.fleet.network.call((self.here, node), delays, ask, drop);
     }
 
-    /// Over the lanes that this core has to the other node.
+    /// Sends requests over this core's peer connections to `node`.
     fn send_to(
         &self,
         node: usize,
@@ -293,7 +295,7 @@ impl SimMailbox {
     }
 }
 
-/// Who waits for a reply. Where none comes, nothing is said, unless something tampers with that.
+/// The receiver of a reply. If no reply comes it is just dropped, unless a `Tamper` makes one up.
 struct Unanswered<F: FnOnce(Reply)> {
     deliver: Option<F>,
     tamper: Option<Rc<dyn Tamper>>,
@@ -319,7 +321,7 @@ impl<F: FnOnce(Reply)> Drop for Unanswered<F> {
     }
 }
 
-/// A request has come to the node of the drive: its owner core handles it.
+/// Handles a request that has reached the drive's node, on the drive's owner core.
 pub fn serve(
     wires: &Rc<Wires>,
     hosts: Option<&Hosts>,

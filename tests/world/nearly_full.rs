@@ -30,7 +30,7 @@ pub fn run(seed: u64) {
             put(keys).await;
             keys += 1;
         }
-        // Objects take twice the space while a node is away, so clients write less then.
+        // Objects take twice the space while a node is offline, so clients write less then.
         let pause = Cell::new(Some(SECOND));
         let client = async |number| {
             while let Some(pause) = pause.get() {
@@ -70,7 +70,7 @@ async fn inject_fault(cluster: &ScriptedCluster) {
     cluster.pass(10 * SECOND).await;
 }
 
-/// Of the fullest drive.
+/// The used capacity of the fullest drive, in percent.
 async fn fill_percent(cluster: &ScriptedCluster) -> u64 {
     let replies = cluster
         .store()

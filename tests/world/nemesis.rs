@@ -31,10 +31,10 @@ use super::{LINKS_STAND, processes};
 
 pub use self::disks::harm_settled;
 
-/// What may happen in a run.
+/// The kinds of injected fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Of all nodes.
+    /// All nodes lose power.
     PowerCut,
     Kill,
     Unplug,
@@ -45,9 +45,9 @@ pub enum Fault {
     Unreadable,
     /// Bits of payload change.
     Rot,
-    /// The drive is exchanged for an empty one.
+    /// The drive is replaced by an empty one.
     Exchange,
-    /// Foreign files stand where the drive was.
+    /// The drive is overwritten with foreign files.
     Overwrite,
     /// Messages are lost for a while.
     Loss,
@@ -56,32 +56,32 @@ pub enum Fault {
     MisdirectedWrite,
     /// A write to the journal is acknowledged and never lands.
     LostJournalWrite,
-    /// Bits change in what the journal has held for a while.
+    /// Bits flip in a journal block that is at least a few seconds old.
     JournalRot,
     /// Bits change in a copy of the superblock.
     SuperblockRot,
-    /// Wall clocks jump and drift, each in its own way.
+    /// Wall clocks jump and drift independently.
     Clocks,
-    /// One node dies, its machine's power with it or not, and comes back.
+    /// One node loses power, or is killed, and restarts later.
     PowerCutOne,
     KillOne,
     /// One node is stopped for up to half a minute.
     Pause,
-    /// One node is stopped for minutes: longer than others leave alone what nobody names.
+    /// One node is stopped for minutes, which exceeds the grace period for orphans.
     Standstill,
-    /// Storage calls of one drive do not return until everything is put right.
+    /// Storage calls of one drive hang until all faults are cleared.
     Stuck,
-    /// Nothing comes from one node to another, or neither way.
+    /// Traffic between two nodes is blocked in one or both directions.
     Partition,
-    /// Nothing comes to or from a node, or only to, or only from it.
+    /// A node's inbound traffic, outbound traffic, or both are blocked.
     Isolate,
     /// Connections between two nodes break.
     CutLink,
-    /// What goes from one node to another takes long.
+    /// Traffic between two nodes is delayed.
     SlowLink,
-    /// Any number of drives of a set return wrong bytes of payload for a while, and then the right ones again.
+    /// Any number of drives of a set temporarily return corrupt data.
     Misread,
-    /// Nodes restart, and find some drives of a set not mounted yet. These come later, with all they had.
+    /// Nodes restart before some drives of a set are mounted. Those drives appear later, intact.
     LateMounts,
 }
 
@@ -106,7 +106,7 @@ impl Fault {
         Self::Clocks,
     ];
 
-    /// What only clusters know.
+    /// The faults that need several nodes.
     pub const OF_CLUSTERS: [Self; 7] = [
         Self::PowerCutOne,
         Self::KillOne,
@@ -121,7 +121,7 @@ impl Fault {
 /// The longest that a node is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const STANDSTILL_MAX: Duration = Duration::from_secs(240);
-/// After everything was put right all nodes serve within this.
+/// After the faults are cleared, all nodes must serve within this time.
 const START_MAX: Duration = Duration::from_secs(60);
 
 pub struct Nemesis {
@@ -131,14 +131,14 @@ pub struct Nemesis {
     pub shared: Rc<Shared>,
     pub faults: Vec<Fault>,
     pub interval: Duration,
-    /// The drive of each set that may lose what it holds.
+    /// The position of the one drive in each set that may lose its data.
     pub victims: Vec<usize>,
-    /// Drives return wrong bytes just now.
+    /// Whether a `Misread` fault is active.
     pub misreads: Rc<Cell<bool>>,
 }
 
 impl Nemesis {
-    /// One that only starts the nodes.
+    /// A nemesis without faults, which only starts the nodes.
     pub fn idle(story: &ScriptedCluster, prng: Prng) -> Self {
         Self {
             runtime: story.world.clone(),
@@ -152,7 +152,7 @@ impl Nemesis {
         }
     }
 
-    /// Does `count` things, then puts everything right.
+    /// Injects `count` faults, then clears all of them.
     pub async fn run(mut self, count: usize) {
         for _ in 0..count {
             let pause = self.prng.duration(self.interval / 4..self.interval * 2);
@@ -349,7 +349,8 @@ impl Nemesis {
         }
     }
 
-    /// All nodes die, and each comes back by itself; on the first of them it is waited for.
+    /// Kills all nodes, which restart independently. Then sleeps for about as long as a restart is
+    /// delayed.
     async fn crash(&mut self, power: bool) {
         for node in 0..self.machine.nodes() {
             self.fell(node, power);
@@ -358,8 +359,8 @@ impl Nemesis {
         self.runtime.sleep(pause).await;
     }
 
-    /// As a controller, a cable or a memory module does that fails and recovers. The journal is spared: one whose end is
-    /// read wrong cannot be told from one that ends there.
+    /// Simulates a transient failure of a controller, cable or memory module. The journal is
+    /// spared, because a misread tail looks like the journal's real end.
     async fn misread(&mut self, set: usize) {
         if self.misreads.replace(true) {
             return;
@@ -377,7 +378,7 @@ impl Nemesis {
                 true => {
                     disk.written_blocks().into_iter().filter(|at| *at >= SEGMENTS_START).collect()
                 }
-                // A drive that cannot be looked at just now is spared.
+                // A drive that cannot be inspected now is spared.
                 false => payload_blocks(&self.runtime, &disk).await.unwrap_or_default(),
             };
             for block in blocks.into_iter().collect::<BTreeSet<_>>() {
@@ -389,14 +390,15 @@ impl Nemesis {
         let pause = self.prng.duration(Duration::from_millis(10)..Duration::from_secs(most));
         let misreads = self.misreads.clone();
         self.later(pause, move || {
-            // What was written since is as it was written.
+            // Blocks that were overwritten meanwhile are already correct.
             let same = misread.iter().filter(|(disk, block, _, then)| *disk.peek(*block) == **then);
             same.for_each(|(disk, block, bit, _)| disk.rot(*block, *bit));
             misreads.set(false);
         });
     }
 
-    /// One node or all of them restart, while up to all drives but one that the set has there are not mounted.
+    /// Restarts one or all nodes while some of their drives in `set` are unmounted. At least one
+    /// drive of the set stays mounted.
     async fn mount_late(&mut self, set: usize) {
         let nodes = self.machine.nodes();
         let only = (nodes > 1 && self.prng.coin()).then(|| self.prng.index(nodes));
@@ -414,7 +416,7 @@ impl Nemesis {
         let mut late: Vec<_> = there.map(|(_, place)| place.clone()).collect();
         let all = late.len() == self.machine.places[set].len();
         let most = late.len() - usize::from(all);
-        // One alone is another case than several.
+        // A single late drive is a special case, so it is drawn half of the time.
         let count = if self.prng.coin() { most.min(1) } else { self.prng.index(most + 1) };
         while late.len() > count {
             late.swap_remove(self.prng.index(late.len()));
@@ -432,7 +434,7 @@ impl Nemesis {
         self.launch_all();
     }
 
-    /// The node dies, and comes back in a while.
+    /// Kills the node, and restarts it after a random delay.
     fn fell(&mut self, node: usize, power: bool) {
         processes::kill(&self.machine, &self.shared, node, power);
         let pause = self.prng.duration(Duration::from_millis(10)..Duration::from_secs(3));
@@ -440,14 +442,14 @@ impl Nemesis {
         let (world, fleet) = (self.runtime.clone(), self.machine.wires.fleet.clone());
         let life = fleet.network.life(node);
         self.later(pause, move || {
-            // Whoever has started it since may have felled it again, for longer.
+            // The node may have been restarted and killed again meanwhile, for a longer outage.
             if fleet.network.life(node) == life {
                 processes::launch_if_down(&machine, &shared, &world, node);
             }
         });
     }
 
-    /// The first start of a deployment that sets are added to: without these. All nodes end after it.
+    /// Formats the deployment without the sets that are added later, then stops all nodes.
     pub async fn found(&mut self) {
         let grown = self.machine.clone();
         self.machine = grown.founded();
@@ -458,7 +460,7 @@ impl Nemesis {
         self.machine = grown;
     }
 
-    /// All nodes start; with `shaky`, while nodes die, are paused and cut off.
+    /// Starts all nodes. With `shaky`, nodes are killed, paused and partitioned meanwhile.
     pub async fn start(&mut self, shaky: bool) {
         self.launch_all();
         if shaky {
@@ -530,8 +532,8 @@ fn calm(wires: &Wires) {
     });
 }
 
-/// Nodes that may be gone together with no set losing more than `most` drives: as many as can be found.
-/// Where payload is needed, the drive that was harmed before counts as gone.
+/// Picks as many nodes as it can that may be offline together without any set losing more than
+/// `most` drives. If `payload` is set, drives that may have been damaged earlier count as lost.
 pub fn spared(prng: &mut Prng, machine: &Machine, most: usize, payload: bool) -> Vec<usize> {
     let is_gone = |(set, position): (SetIndex, DriveIndex), gone: &[usize]| {
         let harmed = payload && machine.place(set, position).may_fail.get();

@@ -19,21 +19,21 @@ use basalt_engine::sim::{Prng, SimRuntime};
 
 use super::streams::{Streams, Weather};
 
-/// A link that has heard nothing for this long is suspect, and for that long is cut; it is looked at so
-/// often.
+/// The silence after which a link is suspect, the silence after which it is cut, and the check
+/// interval.
 const SUSPECT_AFTER: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const SILENCE_LOOK: Duration = Duration::from_millis(500);
-/// Who cannot do without a node that is away waits until it was so for this long.
+/// Requests that require an offline node wait until it has been offline for this long.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
-/// Until the other end hears that a process has died.
+/// The delay until a peer notices that a process has died.
 pub(super) const RESET: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(5);
-/// How long the way takes by itself.
+/// The base one-way latency.
 const WAY: Range<Duration> = Duration::from_micros(30)..Duration::from_micros(300);
-/// Until a new connection stands.
+/// The time to establish a new connection.
 const RECONNECT: Range<Duration> = Duration::from_millis(10)..Duration::from_millis(1200);
 
-/// How long a question and its answer are on their way.
+/// The transit times of a request and its reply.
 #[derive(Clone, Copy, Debug)]
 pub struct Delays {
     pub there: Duration,
@@ -41,7 +41,7 @@ pub struct Delays {
 }
 
 pub struct Network {
-    /// The world's own group of tasks, which outlives every node.
+    /// The simulation's root task group, which outlives every node.
     pub(super) world: SimRuntime,
     pub(super) streams: Streams,
     nodes: Vec<End>,
@@ -53,7 +53,7 @@ pub struct Network {
 /// A node as the network sees it.
 #[derive(Default)]
 struct End {
-    /// Counts the processes, one after the other.
+    /// The number of times that the node's process has started.
     life: Cell<u64>,
     runs: Cell<bool>,
     paused: Cell<bool>,
@@ -64,19 +64,19 @@ struct End {
 #[derive(Default)]
 struct Link {
     up: Cell<bool>,
-    /// When it was up last, or its process began.
+    /// When the link went down, or its sending process started.
     away_since: Cell<Moment>,
     suspect: Cell<bool>,
-    /// Counts the times that it was cut.
+    /// The number of times that the link was cut.
     cuts: Cell<u64>,
-    /// Whether both ends run and hear each other, and how often that has changed.
+    /// Whether both ends run and can reach each other, and how often that has changed.
     sound: Cell<bool>,
     changes: Cell<u64>,
-    /// What ends the wait for each answer that is still to come.
+    /// A callback for each outstanding call, which cancels the wait for its reply.
     waiting: RefCell<BTreeMap<u64, Box<dyn FnOnce()>>>,
 }
 
-/// The way from one node to another.
+/// One direction of the path between two nodes.
 #[derive(Default)]
 struct Way {
     blocked: Cell<bool>,
@@ -89,7 +89,7 @@ struct Way {
 pub struct NotSent;
 
 impl Network {
-    /// A network of nodes none of which runs.
+    /// A network in which no node is running yet.
     pub fn new(world: SimRuntime, nodes: usize) -> Rc<Self> {
         let pairs = || (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)));
         let pairs = || pairs().filter(|(from, to)| from != to);
@@ -103,8 +103,8 @@ impl Network {
         })
     }
 
-    /// Asks node `to`. When the question arrives, `serve` gets what takes its answer; when that has come
-    /// back, `deliver` gets it. Where no answer will come, `deliver` is dropped.
+    /// Calls node `to`. When the request arrives, `serve` gets a callback for the reply, which then
+    /// travels back to `deliver`. If no reply will come, `deliver` is dropped.
     pub fn call<T: 'static>(
         self: &Rc<Self>,
         (from, to): (usize, usize),
@@ -143,7 +143,7 @@ impl Network {
             if !end.runs.get() || end.life.get() != lives.1 {
                 return;
             }
-            // What the kernel has taken of a connection that is closed is read, or it is not.
+            // Data that the kernel received before a connection closed may or may not be read.
             let is_whole = network.links[&(from, to)].cuts.get() == cuts;
             if is_whole || network.world.draw(Prng::coin) {
                 serve(Box::new(answer));
@@ -163,7 +163,7 @@ impl Network {
         responds.then(|| self.others(node).filter(is_connected))
     }
 
-    /// Whether the node cannot be asked, but may be back in a moment.
+    /// Whether the link is down, but so recently that the node may return soon.
     pub fn may_return(&self, pair: (usize, usize)) -> bool {
         let link = &self.links[&pair];
         let away = self.world.now().since(link.away_since.get());
@@ -194,14 +194,14 @@ impl Network {
         });
     }
 
-    /// A process begins on the node.
+    /// Records that a new process has started on the node.
     pub fn begins(self: &Rc<Self>, node: usize) {
         let end = &self.nodes[node];
         end.life.set(end.life.get() + 1);
         end.runs.set(true);
         end.paused.set(false);
         end.dark.set(false);
-        // No connection to the process before it leads to this one.
+        // Connections to the previous process do not reach this one.
         for other in self.others(node) {
             self.links[&(node, other)].away_since.set(self.world.now());
             self.cut((other, node));
@@ -219,7 +219,8 @@ impl Network {
         !self.nodes[node].dark.get()
     }
 
-    /// The process of the node is no more. The others hear of it soon, unless the `machine` went as well.
+    /// Records that the node's process has died. Peers notice at once, or only by timeout if the
+    /// `machine` lost power.
     pub fn ends(self: &Rc<Self>, node: usize, machine: bool) {
         self.nodes[node].runs.set(false);
         self.nodes[node].dark.set(machine);
@@ -242,7 +243,7 @@ impl Network {
         self.changed();
     }
 
-    /// Blocks the way from one node to another, or opens it: what has waited arrives then.
+    /// Blocks or unblocks one direction. Unblocking delivers the messages that were held.
     pub fn block(self: &Rc<Self>, way: (usize, usize), blocked: bool) {
         let at = &self.ways[&way];
         at.blocked.set(blocked);
@@ -254,12 +255,12 @@ impl Network {
         self.changed();
     }
 
-    /// Everything on the way takes longer from now on, or not any more.
+    /// Sets or clears an additional delay in one direction.
     pub fn slow(&self, way: (usize, usize), slower: Option<Range<Duration>>) {
         self.ways[&way].slower.replace(slower);
     }
 
-    /// All ways are open and fast.
+    /// Clears all network faults.
     pub fn calm(self: &Rc<Self>) {
         self.streams.weather.replace(Weather::default());
         let ways: Vec<_> = self.ways.keys().copied().collect();
@@ -271,8 +272,8 @@ impl Network {
         }
     }
 
-    /// Whoever waits for an answer over the link gets none. A link whose ends hear each other comes up
-    /// again by itself.
+    /// Cuts the link, so that outstanding calls get no reply. It reconnects by itself if both ends
+    /// can reach each other.
     pub fn cut(self: &Rc<Self>, pair: (usize, usize)) {
         let link = &self.links[&pair];
         link.suspect.set(false);
@@ -287,7 +288,7 @@ impl Network {
         (0..self.nodes.len()).filter(move |other| *other != node)
     }
 
-    /// Looks at every link after something has changed.
+    /// Updates the state of every link after a node or a path has changed.
     fn changed(self: &Rc<Self>) {
         for (&(from, to), link) in &self.links {
             let hears = |node: usize| self.nodes[node].runs.get() && !self.nodes[node].paused.get();
@@ -339,7 +340,7 @@ impl Network {
 }
 
 impl Link {
-    /// Nothing is sent any more, and nobody waits for an answer.
+    /// Marks the link as down, and cancels all outstanding calls.
     fn close(&self, now: Moment) {
         if self.up.replace(false) {
             self.away_since.set(now);

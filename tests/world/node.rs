@@ -40,10 +40,10 @@ use super::{peering, start};
 
 pub type SimStore = Store;
 
-/// The places by set, then by position. A set that is left off the command line has none.
+/// The drive locations by set, then by position. A set that is left off the command line has none.
 pub type Places = Rc<Vec<Vec<Rc<Place>>>>;
 
-/// What stays the same from one life to the next, of all nodes.
+/// The hardware and configuration of all nodes, which survive restarts.
 #[derive(Clone)]
 pub struct Machine {
     pub places: Places,
@@ -53,44 +53,44 @@ pub struct Machine {
     pub wires: Rc<Wires>,
     /// How far the wall clocks of each node's cores are off when it starts.
     pub skews: Rc<Vec<WallSkew>>,
-    /// The quorums of a set of so many drives.
+    /// Returns the quorums for a set with the given number of drives.
     pub quorums: fn(usize) -> Quorums,
-    /// Nodes talk by the product's frames, and not by the model of its links.
+    /// Whether nodes use the production peer connections instead of the link model.
     pub frames: bool,
     /// The first node's frames are of the previous release's message version.
     pub has_older_node: bool,
     /// The files of a MinIO deployment on the drives.
     pub minio: Option<Rc<super::takeover::MinioFiles>>,
-    /// Drives are scrubbed and compare what they hold.
+    /// Whether the scrub and the comparison of drives run.
     pub mends: bool,
     pub compare_interval: Duration,
     /// The level at which the deployment is formatted. From a lower one, it upgrades to the newest.
     pub first_level: FeatureLevel,
-    /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
+    /// The pause between purge rounds. With `None`, sets get no generation, as during an upgrade.
     pub purge_pause: Option<Duration>,
     /// Whether the cluster records are copied to all sets, which needs generations.
     pub syncs_records: bool,
     /// When offline drives are removed from their set's map.
     pub eviction: eviction::Limits,
-    /// For how long a version is out of reach until it counts as lost.
+    /// How long a version must be unreadable before it is declared lost.
     pub lost_after: Duration,
-    /// Uploads that have rested for longer are ended.
+    /// Uploads that are idle for longer than this are aborted.
     pub upload_expiry: Option<UploadExpiry>,
     pub growth: Growth,
     pub has_several_pools: bool,
 }
 
-/// Sets that are added after the deployment was founded: the last ones. Keys move to them once a node has
-/// served for a while.
+/// The number of sets, at the end of the list, that are added after formatting. Rebalancing starts
+/// once a node has served for the time `after`.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Growth {
     pub sets: usize,
     pub after: Duration,
 }
 
-/// What takes ten minutes outside.
+/// How long a node waits for a late mount: ten minutes in production.
 const MOUNTS_COME_LATE: Duration = Duration::from_secs(20);
-/// What takes a week outside.
+/// The scrub rate. A pass takes a week in production.
 const PACE: ScrubRate = ScrubRate { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
 
 impl Machine {
@@ -99,7 +99,7 @@ impl Machine {
         if self.has_older_node { FeatureLevel::Migrations } else { FeatureLevel::NEWEST }
     }
 
-    /// What the drive at `position` of a set takes: every third one has all of its index in memory.
+    /// The sizes for the drive at `position`. Every third drive keeps its whole index in memory.
     pub fn sizes_at(&self, position: DriveIndex) -> Sizes {
         match position.0 % 3 {
             2 => Sizes { memory_bytes: u64::MAX, ..self.sizes },
@@ -107,7 +107,7 @@ impl Machine {
         }
     }
 
-    /// Without the sets that are added: as the command line was at the first start.
+    /// The machine as configured at the first start, without the sets that are added later.
     pub fn founded(&self) -> Self {
         let sets = self.places.len() - self.growth.sets;
         let growth = Growth::default();
@@ -140,7 +140,7 @@ impl Machine {
         self.wires.fleet.seats.nodes
     }
 
-    /// Connections between nodes at rest.
+    /// The number of peer connections in an idle cluster.
     pub fn lanes(&self) -> usize {
         let ways = self.nodes() * (self.nodes() - 1);
         if self.frames { 2 * self.cores * ways } else { 0 }
@@ -156,7 +156,7 @@ impl Machine {
         &self.places[usize::from(set.0)][usize::from(position.0)]
     }
 
-    /// The seats of a node, by set, then by position.
+    /// The drive positions of a node, ordered by set and position.
     pub fn seats_of(&self, node: usize) -> impl Iterator<Item = (SetIndex, DriveIndex)> + use<> {
         let (seats, places) = (self.wires.fleet.seats, self.places.clone());
         let sets = (0..places.len())
@@ -261,7 +261,8 @@ impl Node {
         };
         let stores: Vec<SimStore> = cores.iter().enumerate().map(store).collect();
         process.stores.get_or_init(|| stores.clone());
-        // Few of the clients' downloads are alike, so the other cores rarely guess.
+        // Few of the clients' downloads are similar, so the other cores rarely read shards
+        // speculatively.
         for store in stores.iter().skip(number % 2).step_by(2) {
             store.objects().always_guess_shards(GUESSED_SHARD_BYTES);
         }
@@ -448,7 +449,7 @@ fn host(
     )
 }
 
-/// Room for hardly more than one window, so that clients have to wait for each other.
+/// Barely more than one window, so that clients have to wait for each other.
 const ADMITTED_BYTES_MAX: u64 = 1 << 20;
 
 /// Some small shards are longer.
@@ -460,7 +461,7 @@ pub const SEGMENTS_START: u64 = JOURNAL_START + JOURNAL_BLOCKS;
 const JOURNAL_BLOCKS: u64 = 256;
 const SEGMENT_BLOCKS: u64 = 288;
 
-/// What a drive keeps of its index in memory, so that most of it is read when it is asked for.
+/// The index memory of a drive. It is tiny, so that most lookups read from the disk.
 const INDEX_BYTES: u64 = 4 << 10;
 
 /// Small regions, so that segments fill and checkpoints come early.

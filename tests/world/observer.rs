@@ -17,10 +17,11 @@ use super::mailbox::SimHost;
 
 #[derive(Default)]
 pub struct Observer {
-    /// The records that were proposed for a version: one that moves to another set is described anew.
+    /// The records proposed for each version. A version that moves to another set gets a new
+    /// record.
     versions: RefCell<BTreeMap<VersionId, BTreeMap<OperationId, Record>>>,
-    /// The drives that hold their shard durably, as was true when they said it; and those of
-    /// which whoever asked has heard it.
+    /// For each payload, the drives that truthfully reported their shard as durable, and those
+    /// whose report reached the requester.
     holders: RefCell<BTreeMap<PayloadId, Holders>>,
     judge: RefCell<InvariantChecker>,
     /// The rebuild jobs that yielded a shard, by node and core.
@@ -33,15 +34,15 @@ struct Holders {
     told: DriveSet,
 }
 
-/// A drive, and the payloads of which it is asked whether it holds its shards.
+/// A drive, and the payloads whose shards a request asks it to confirm.
 pub struct Asked(DriveIndex, Vec<PayloadId>);
 
 impl Asked {
-    /// `None` where the request does not ask for that.
+    /// `None` if the request asks about no shards.
     fn of(set: SetIndex, drive: DriveIndex, request: &Request) -> Option<Self> {
         let payloads = match request {
             Request::Accept { record, .. } | Request::Learn { record, .. } => {
-                // What it does not need is not asked for.
+                // The drive is not asked for shards that the record does not need.
                 if !record.needs_payload() {
                     return None;
                 }
@@ -64,7 +65,7 @@ impl Asked {
 }
 
 impl Observer {
-    /// Has the drive handle a request, and judges its answer.
+    /// Passes a request to the drive, and checks its reply against the invariants.
     pub async fn overhear(
         &self,
         host: &Rc<SimHost>,
@@ -90,7 +91,7 @@ impl Observer {
         if let Some(asked) = holds {
             self.note_holders(host, &asked, &doubted, &reply);
         }
-        // A drive that was fenced at this moment has said it nevertheless.
+        // The reply counts even if the drive has just been fenced.
         if let Some(asked) = asked
             && let Some(speaker) = Speaker::of(host, set, position).or(speaker)
         {
@@ -109,13 +110,13 @@ impl Observer {
         self.judge.take();
     }
 
-    /// How many versions are decided to be lost, and how many answers were judged.
+    /// The number of versions declared lost, and the number of replies checked.
     pub fn verdict(&self) -> (usize, u64) {
         let judge = self.judge.borrow();
         (judge.lost.len(), judge.answers)
     }
 
-    /// A request leaves for a drive.
+    /// Records that a request is sent to a drive.
     pub fn asks(&self, set: SetIndex, drive: DriveIndex, request: &Request) -> Option<Asked> {
         if let Request::Accept { record, .. } | Request::Learn { record, .. } = request
             && record.kind() != Kind::Moved
@@ -127,9 +128,9 @@ impl Observer {
         Asked::of(set, drive, request)
     }
 
-    /// The drive has answered this very moment: what it says must be so, unless the record was
-    /// superseded there, or the drive fenced, meanwhile; or the shard was found to be wrong that was not `doubted` when
-    /// the drive was asked.
+    /// Checks, at the moment of the reply, that the drive has the shards that it reports. Exempt
+    /// are superseded records, a fenced drive, and shards that were marked corrupt only after the
+    /// request arrived (those not in `doubted`).
     fn note_holders(
         &self,
         host: &SimHost,
@@ -140,7 +141,7 @@ impl Observer {
         let drive = asked.0;
         let open = host.drive();
         for payload in asked.said(reply) {
-            // Fenced since: what it said can not be looked at any more.
+            // A drive that was fenced meanwhile cannot be inspected.
             let is_true = open.as_ref().is_none_or(|open| {
                 !open.lacks(payload)
                     || (open.is_marked_corrupt(payload) && !doubted.contains(&payload))
@@ -150,7 +151,7 @@ impl Observer {
         }
     }
 
-    /// The answer has come to whoever asked.
+    /// Records that the reply has reached the requester.
     pub fn told(&self, asked: &Asked, reply: &Reply) {
         for payload in asked.said(reply) {
             let mut holders = self.holders.borrow_mut();
@@ -168,7 +169,7 @@ impl Observer {
         }
     }
 
-    /// A write of `version` is answered with success.
+    /// Checks that an acknowledged `version` is decided and has enough durable shards.
     pub fn acknowledged(&self, version: VersionId) {
         self.judge.borrow_mut().acknowledged(version);
         let versions = self.versions.borrow();
@@ -181,7 +182,7 @@ impl Observer {
         );
     }
 
-    /// Whether whoever asked was told of as many durable shards as an acknowledgement needs.
+    /// Whether the requester received enough reports of durable shards to acknowledge the write.
     fn is_durable(&self, layout: &Layout) -> bool {
         let holders = self.holders.borrow().get(&layout.payload).copied().unwrap_or_default();
         let needed = shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards);

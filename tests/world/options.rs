@@ -30,20 +30,21 @@ pub struct Options {
     pub strike_interval: Duration,
     pub wire: Wire,
     pub slow_disks: bool,
-    /// Segments that a drive has room for.
+    /// The capacity of a drive, in segments.
     pub segments: u64,
-    /// Things go wrong during the first start as well.
+    /// Whether faults are also injected during the first start.
     pub shaky_start: bool,
     /// How far the wall clocks of each node are off.
     pub skews: Vec<WallSkew>,
-    /// Nodes talk by the product's frames over streams of bytes, and not by the model of its links.
+    /// Whether nodes use the production peer connections over byte streams instead of the link
+    /// model.
     pub frames: bool,
     pub growth: Growth,
     /// See [`super::processes::Spread::split`].
     pub split: Option<(SetIndex, usize)>,
     pub decommission: Option<Scenario>,
     pub full_sets: Option<Rc<FullSets>>,
-    /// Operators say of every empty place that its drive is gone for good.
+    /// Whether operators declare the drive of every empty location as permanently lost.
     pub hasty_operators: bool,
     pub first_level: FeatureLevel,
     /// See [`super::node::Machine::purge_pause`].
@@ -111,7 +112,7 @@ impl Options {
         self.purge_pause.get_or_insert(Duration::from_secs(2));
     }
 
-    /// As [`Self::draw`], of two to four nodes.
+    /// As [`Self::draw`], for two to four nodes.
     pub fn draw_cluster(prng: &mut Prng) -> Self {
         let mut options = Self::draw(prng);
         let quiet = options.faults.is_empty();
@@ -169,7 +170,7 @@ impl Options {
         self.strike_interval = Duration::from_secs(2);
     }
 
-    /// A fixed shape: so many nodes, each with a drive of every set or so.
+    /// Sets a fixed topology without clock skew.
     pub fn shape(&mut self, nodes: usize, sets: usize, drives: usize, parity: u8) {
         (self.nodes, self.sets, self.drives, self.parity) = (nodes, sets, drives, parity);
         self.skews = vec![WallSkew::default(); nodes];

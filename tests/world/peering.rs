@@ -23,20 +23,20 @@ use super::processes::Process;
 use super::start::carry_out;
 use super::streams::{self, SimStream};
 
-/// So little that requests have to wait for it.
+/// Small enough that requests have to wait for flow-control credit.
 const CREDIT_BYTES: u32 = 300_000;
 /// The message version of release 0.2.0.
 const RELEASED_VERSION: u8 = 10;
 
 pub type SimPeers = Peers<SimRuntime, SimDial>;
 
-/// The way from one node to the others.
+/// Opens connections from one node to the others.
 pub struct SimDial {
     machine: Machine,
     here: usize,
 }
 
-/// The lanes of one core of the node `here`.
+/// The peer connections of one core of the node `here`.
 pub fn peers(
     machine: &Machine,
     here: usize,
@@ -74,8 +74,8 @@ impl Dial for SimDial {
     }
 }
 
-/// A connection has come to a node: one of its cores serves it, or, until it serves, whoever agrees on the
-/// start. In between nobody listens.
+/// Accepts a connection on one of the node's cores, or in its bootstrap tasks while it starts.
+/// Between these two phases, connections are refused.
 fn accept(machine: &Machine, node: usize, stream: SimStream) -> io::Result<()> {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let process = machine.wires.fleet.process(node).ok_or_else(refused)?;
@@ -90,7 +90,7 @@ fn accept(machine: &Machine, node: usize, stream: SimStream) -> io::Result<()> {
     Ok(())
 }
 
-/// What a node does for its peers.
+/// Serves the requests of a node's peers.
 struct Here {
     machine: Machine,
     node: usize,

@@ -23,9 +23,9 @@ use super::nemesis::Nemesis;
 use super::node::Machine;
 use super::{Options, STEPS_MAX, processes, wires};
 
-/// Once nothing goes wrong any more, every drive is open and has joined its set within this.
+/// After the last fault, every drive must be open and have joined its set within this time.
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
-/// In this time a node would have formed what it may form, or would serve.
+/// Long enough for a node to format drives or start serving, if it were going to.
 const LONG: Duration = Duration::from_secs(20);
 
 /// What a crash left of the new sets.
@@ -39,7 +39,7 @@ pub enum Left {
     Formed,
 }
 
-/// Runs one seed. Panics where something is not as it should be.
+/// Runs one seed. Panics if a check fails.
 pub fn run(seed: u64) -> Left {
     let mut prng = Prng::new(seed ^ 0x9001_0000);
     let mut options = Options::draw_cluster(&mut prng);
@@ -75,7 +75,7 @@ impl Adding {
         let new = &all.places[before.places.len()..];
         let mut most = Duration::from_secs(3);
         if self.prng.coin() {
-            // Right after the first drive was begun.
+            // Crash just after the first new drive starts being formatted.
             while new.iter().flatten().all(|place| place.disk().is_none()) {
                 self.world.sleep(Duration::from_millis(1)).await;
             }
@@ -135,7 +135,7 @@ impl Adding {
         }
     }
 
-    /// Who stands at the places of `machine`, by what their disks say.
+    /// The contents of every drive location of `machine`, read from the disks.
     async fn found(&self, machine: &Machine) -> Vec<LocationContents> {
         let mut found = Vec::new();
         for place in machine.places.iter().flatten() {

@@ -21,10 +21,10 @@ use super::mailbox::Hosts;
 use super::network::Network;
 use super::node::{Machine, Node, SimStore};
 
-/// A process that was refused its start is started again after this.
+/// The delay before a process whose start was refused is restarted.
 const RESTART: Duration = Duration::from_secs(1);
 
-/// Which node each drive is on: the drives of all sets in turn.
+/// The placement of drives on nodes: round-robin over the drives of all sets.
 #[derive(Clone, Copy, Debug)]
 pub struct Spread {
     pub nodes: usize,
@@ -58,22 +58,22 @@ pub struct Fleet {
     pub command_lines: RefCell<BTreeMap<usize, Machine>>,
 }
 
-/// One life of a node.
+/// One run of a node's process, from its start to its death.
 pub struct Process {
     pub group: SimRuntime,
-    /// As its command line has it.
+    /// The machine as this process's command line describes it.
     pub machine: Machine,
     /// The shorter command lines that it accepts while it starts.
     pub starting_views: Views,
     /// Set when it opens its drives.
     pub pools: OnceCell<Arc<PoolChange>>,
-    /// What others may do to its drives during a first start.
+    /// The bootstrap state, which decides what peers may do to its drives during a first start.
     pub ground: RefCell<BootstrapState>,
     /// Its drives, once it has opened them.
     pub hosts: OnceCell<Hosts>,
-    /// Whose connections are served while the nodes agree on a start.
+    /// The task group that serves connections until the nodes agree on how to start.
     pub forming: RefCell<Option<SimRuntime>>,
-    /// What it serves, and the cores that do, from then on.
+    /// The deployment and the cores, once the process is serving.
     pub serving: OnceCell<(DeploymentId, Vec<SimRuntime>)>,
     /// What the serving cores know of the other nodes.
     pub reach: Reachability,
@@ -96,7 +96,7 @@ impl Fleet {
         self.process(node)?.hosts.get().cloned()
     }
 
-    /// The run is over. Processes hold the fleet, and the fleet holds them.
+    /// Ends the run by breaking the reference cycle between the fleet and its processes.
     pub fn dismiss(&self) {
         self.processes.iter().for_each(|process| drop(process.take()));
         self.command_lines.take();
@@ -107,7 +107,8 @@ impl Fleet {
     }
 }
 
-/// Starts the process of a node, and again should it be refused. Once it serves, clients are told.
+/// Starts a node's process, and restarts it if its start is refused. Once it serves, clients can
+/// use it.
 pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: usize) {
     let fleet = &machine.wires.fleet;
     let own = fleet.command_lines.borrow().get(&node).cloned();
@@ -135,7 +136,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
             Err(refusal) => {
                 tracing::info!(node, %refusal, "the start is refused");
                 let (again, outer) = (shared.clone(), world.clone());
-                // From outside, for the process ends itself.
+                // Scheduled outside the process, because the kill would stop this task.
                 world.schedule(Duration::ZERO, move || {
                     kill(&machine, &again, node, false);
                     let next = outer.clone();
@@ -152,12 +153,13 @@ pub fn launch_if_down(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime
     }
 }
 
-/// The process dies where it stands, its machine's power with it or not.
+/// Kills the process at once. With `power`, its machine also loses power.
 pub fn kill(machine: &Machine, shared: &Rc<Shared>, node: usize, power: bool) {
     let fleet = &machine.wires.fleet;
     shared.nodes.borrow_mut()[node] = None;
     if let Some(process) = fleet.processes[node].take() {
-        // First, for a machine without power says nothing more.
+        // This comes first, so that a machine without power sends nothing while its tasks are
+        // dropped.
         fleet.network.ends(node, power);
         process.group.stop();
     }
@@ -165,12 +167,12 @@ pub fn kill(machine: &Machine, shared: &Rc<Shared>, node: usize, power: bool) {
         if power {
             place.power_cut();
         }
-        // A hung process's disks answer the next one.
+        // Disks that were stalled respond again for the next process.
         place.disk().iter().for_each(SimDisk::release);
     }
 }
 
-/// Nothing of the process runs for a while, as after SIGSTOP.
+/// Suspends the process for `pause`, as SIGSTOP does.
 pub fn pause(machine: &Machine, world: &SimRuntime, node: usize, pause: Duration) {
     let fleet = machine.wires.fleet.clone();
     let Some(process) = fleet.process(node).filter(|process| !process.group.is_paused()) else {
@@ -189,7 +191,7 @@ fn resume(fleet: &Rc<Fleet>, node: usize, process: &Rc<Process>) {
     }
 }
 
-/// Every process runs.
+/// Resumes all paused processes.
 pub fn resume_all(fleet: &Rc<Fleet>) {
     for node in 0..fleet.seats.nodes {
         if let Some(process) = fleet.process(node) {

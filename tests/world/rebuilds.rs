@@ -20,7 +20,7 @@ use super::start::call_over_model;
 pub struct SimRebuilds {
     pub machine: Machine,
     pub here: usize,
-    /// Set if nodes use the product's own connections.
+    /// Set if nodes use the production peer connections.
     pub peers: Option<SimPeers>,
 }
 

@@ -37,19 +37,19 @@ const LOOKERS: u64 = 4;
 const BYSTANDERS: u64 = 2;
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Default)]
 pub struct Came {
     pub acknowledged: usize,
-    /// Requests that were judged.
+    /// The number of requests whose result was checked.
     pub judged: usize,
     pub wrong: Vec<String>,
 }
 
-/// What one core knows of users.
+/// One core's IAM cache.
 type Known = Identities;
 
-/// One life of a node, and what its cores know in it.
+/// One process of a node, and the IAM caches of its cores.
 type Life = (Rc<Node>, Vec<Known>);
 
 /// How the user is locked out.
@@ -65,7 +65,8 @@ enum Bar {
 const BARS: [Bar; 5] =
     [Bar::Disabled, Bar::Removed, Bar::OutOfGroup, Bar::GroupDisabled, Bar::PolicyRemoved];
 
-/// Writes the user, its key, its group and that one's policy, all in order but for `bar`. Whether that was done.
+/// Writes the user, its key, its group and the group's policy, so that only `bar` denies access.
+/// Returns whether all writes succeeded.
 async fn write(known: &Known, bar: Option<Bar>, now_ms: u64) -> bool {
     async fn set<T: IamRecord + Clone>(known: &Known, name: &str, value: Option<T>) -> bool {
         known.change(name, |_| Ok::<_, Infallible>(value.clone())).await.is_ok()
@@ -108,14 +109,15 @@ fn may_read(subject: &Subject) -> bool {
 
 #[derive(Default)]
 struct Door {
-    /// The present ones, by node.
+    /// The current process of each node.
     lives: RefCell<BTreeMap<usize, Life>>,
-    /// Whether the user is let in, as was acknowledged last, and since when; nothing while it is being changed.
+    /// Whether the last acknowledged change grants access, and its time. `None` during a change.
     stands: Cell<Option<(bool, Moment)>>,
     came: RefCell<Came>,
 }
 
-/// `publishes`: changes are acknowledged once they bind everywhere. A mistaken server would not wait for that.
+/// With `publishes`, a change is acknowledged only once it is in force on every core. Without it,
+/// the run models a faulty server that does not wait.
 pub fn run(seed: u64, publishes: bool) -> Came {
     let setting = Setting { nodes: NODES, drives: DRIVES, ..Setting::default() };
     tell(seed, setting, async move |story: &ScriptedCluster| {
@@ -149,7 +151,7 @@ pub fn run(seed: u64, publishes: bool) -> Came {
 }
 
 impl Door {
-    /// A core of a node that serves, and what it knows of users; `None` where none does.
+    /// A random core of a serving node, and its IAM cache. `None` if no node serves.
     fn any(&self, shared: &Shared, prng: &mut Prng) -> Option<(SimRuntime, Known)> {
         let serving = shared.serving();
         if serving.is_empty() {
@@ -170,7 +172,7 @@ impl Door {
         Some((node.cores[core].clone(), lives[&node.number].1[core].clone()))
     }
 
-    /// Whether a change was acknowledged.
+    /// Grants or revokes access. Returns whether the change was acknowledged.
     async fn change(
         &self,
         world: &SimRuntime,
@@ -231,7 +233,7 @@ async fn publish_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, 
     }
 }
 
-/// Asks for the user on one core after the other.
+/// Repeatedly checks the user's access on random cores.
 async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut prng: Prng) {
     loop {
         world.sleep(prng.duration(Duration::ZERO..Duration::from_millis(60))).await;
@@ -261,7 +263,7 @@ async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut
     }
 }
 
-/// One node at a time dies or stands still.
+/// Kills or pauses one node at a time.
 async fn strike_forever(world: SimRuntime, machine: Machine, shared: Rc<Shared>, mut prng: Prng) {
     loop {
         world.sleep(prng.duration(Duration::ZERO..Duration::from_secs(4))).await;

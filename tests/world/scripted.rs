@@ -36,17 +36,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Parts that are uploaded at the same time.
 const PARTS_IN_FLIGHT: usize = 16;
 
-/// What a story begins with.
+/// The initial configuration of a scenario.
 pub struct Setting {
     pub nodes: usize,
     pub cores: usize,
-    /// Nodes talk by the product's frames, and not by the model of its links.
+    /// Whether nodes use the production peer connections instead of the link model.
     pub frames: bool,
     /// The number of erasure sets at the first start.
     pub sets: usize,
     pub drives: usize,
     pub parity: u8,
-    /// Segments that a drive has room for.
+    /// The capacity of a drive, in segments.
     pub segments: u64,
     pub latency: Latency,
     pub lost_after: Duration,
@@ -87,7 +87,7 @@ pub struct ScriptedCluster {
     pub shared: Rc<Shared>,
 }
 
-/// Tells a story from the first start on. One seed is one run.
+/// Starts a new cluster and runs the scenario `story` on it. The seed determines the run.
 pub fn tell<T: 'static>(
     seed: u64,
     setting: Setting,
@@ -117,7 +117,7 @@ pub fn tell<T: 'static>(
         places: Rc::new(places),
         cores: setting.cores,
         parity,
-        // Drives with memory for what is asked for, as those of a node have.
+        // Enough memory to cache the index, as in production.
         sizes: Sizes { memory_bytes: 64 << 20, ..node::sizes() },
         wires,
         skews: Rc::new(vec![WallSkew::default(); nodes]),
@@ -154,7 +154,7 @@ impl ScriptedCluster {
         processes::all_serve(&self.shared, &self.world, START_MAX).await;
     }
 
-    /// All nodes end and start again, with the sets that are added.
+    /// Restarts all nodes, now including the added sets.
     pub async fn restart(&self) {
         for node in 0..self.machine.nodes() {
             processes::kill(&self.machine, &self.shared, node, false);
@@ -186,7 +186,7 @@ impl ScriptedCluster {
         node_failure::recover(&self.machine, &self.shared, &self.world).await;
     }
 
-    /// What a run with `strikes` faults came to.
+    /// The statistics of a run with `strikes` faults.
     pub fn ran(&self, strikes: u64) -> Ran {
         Ran {
             // Every simulated delay advances this sequence.
@@ -225,8 +225,8 @@ impl ScriptedCluster {
         completed.await.expect("the upload is completed");
     }
 
-    /// Reads an object that was written in `parts` parts of `bytes` bytes each. What is wrong with it, if anything
-    /// is.
+    /// Reads an object that was written in `parts` parts of `bytes` bytes each, and verifies its
+    /// contents.
     pub async fn read(&self, key: &str, parts: u32, bytes: usize) -> Result<(), String> {
         Self::read_on(&self.store(), key, parts, bytes).await
     }
@@ -254,7 +254,7 @@ impl ScriptedCluster {
     }
 }
 
-/// Runs `work` on a core of a node; `None` where that dies, or takes too long.
+/// Runs `work` on a core. Returns `None` if the node dies or the work times out.
 pub async fn run_on<T: 'static>(
     world: &SimRuntime,
     core: &SimRuntime,
@@ -262,7 +262,7 @@ pub async fn run_on<T: 'static>(
 ) -> Option<T> {
     let (sender, receiver) = oneshot::channel();
     core.spawn(async move {
-        // Whoever asked may have given up.
+        // The caller may have timed out.
         let _ = sender.send(work.await);
     });
     let patience = std::pin::pin!(world.sleep(PATIENCE));
@@ -290,14 +290,15 @@ pub async fn put_on(
     store.objects().put(put, &mut Whole::new(body(1, bytes))).await
 }
 
-/// The bytes of a part of that number, which tell every place in it from any other.
+/// The contents of part number `part`. They vary with the offset, so that misplaced bytes are
+/// detected.
 pub fn body(part: u32, bytes: usize) -> Bytes {
     let byte =
         |at: usize| ((part as usize).wrapping_mul(31) ^ at.wrapping_mul(7) ^ (at >> 8)) as u8;
     (0..bytes).map(byte).collect()
 }
 
-/// Bytes at hand as a body.
+/// A request body that is entirely in memory.
 pub struct Whole(Option<Bytes>);
 
 impl Whole {

@@ -30,9 +30,9 @@ use super::node::Machine;
 use super::peering::{self, SimPeers};
 use super::processes::Process;
 
-/// A node asks again after this.
+/// The interval between a starting node's bootstrap rounds.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
-/// A node that does not answer within this has not answered.
+/// The timeout for a call to another node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// How a node calls the others.
@@ -40,7 +40,7 @@ struct SimCalls {
     machine: Machine,
     here: usize,
     process: Rc<Process>,
-    /// Where nodes talk by the product's own connections.
+    /// Set if nodes use the production peer connections.
     peers: Option<SimPeers>,
 }
 
@@ -50,7 +50,7 @@ pub async fn agree(
     here: usize,
     process: &Rc<Process>,
 ) -> Result<Plan, LayoutMismatch> {
-    // Connections that are made until then end with it.
+    // Stopping this group closes the connections that were made during the bootstrap.
     let forming = process.group.subgroup();
     forming.set_wall(machine.skews[here]);
     process.forming.replace(Some(forming.clone()));
@@ -82,7 +82,7 @@ async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch
                     plan.start_at(machine.first_level.min(machine.supported_level()));
                 }
                 match rounds.form(ticket, &plan).await {
-                    // Now to see what has become of it.
+                    // The next round sees the formatted drives.
                     Ok(()) => continue,
                     Err(trouble) => tracing::info!(trouble, "not formed yet"),
                 }
@@ -166,7 +166,7 @@ pub async fn call_over_model(
             });
         },
         move |told| {
-            // Nobody may wait any more.
+            // The caller may have timed out.
             let _ = sender.send(told);
         },
     );
@@ -174,7 +174,7 @@ pub async fn call_over_model(
     receiver.await.ok()
 }
 
-/// What a node does when an order comes to its process.
+/// Executes a call from another node.
 pub async fn carry_out(
     machine: &Machine,
     node: usize,
@@ -259,7 +259,7 @@ async fn mark(
     {
         let of = (deployment, SetCount::default());
         let host = host(machine, of, process, set, position);
-        // One that cannot be marked now is marked when it is opened.
+        // A drive that cannot be marked now is marked when it is next opened.
         if host.open().await.is_ok() {
             host.close().await;
         }
@@ -268,7 +268,7 @@ async fn mark(
     Ok(CallAnswer::Done)
 }
 
-/// What stands at the seats of this node.
+/// The contents of this node's drive locations.
 async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<LocationContents> {
     let mut told = Vec::new();
     for (set, position) in machine.seats_of(node) {

@@ -23,14 +23,14 @@ use futures_util::task::AtomicWaker;
 
 use super::network::{Network, RESET};
 
-/// Written and not yet read, in one direction.
+/// The most unread bytes in one direction.
 const BUFFER_BYTES: usize = 512 << 10;
-/// One of so many reads and writes moves less than it could.
+/// One in this many reads and writes is short.
 const SHORT_ONE_IN: u64 = 16;
-/// How long a connection is kept that nobody answers.
+/// How long an accepted but unanswered connection stays open.
 const DEAF: Duration = Duration::from_secs(10);
 
-/// What may happen to any piece, in a million.
+/// Fault rates, in parts per million for each piece of data.
 #[derive(Clone, Debug, Default)]
 pub struct Weather {
     pub slow_ppm: u32,
@@ -57,23 +57,23 @@ pub struct Streams {
 struct Connection {
     network: Rc<Network>,
     ends: [End; 2],
-    /// Nothing passes any more.
+    /// Whether all further data is dropped.
     is_broken: Cell<bool>,
-    /// A bit was changed, and nobody has ended the connection for it yet.
+    /// Whether a bit was flipped and neither end has closed the connection yet.
     is_spoiled: Cell<bool>,
 }
 
-/// One end of a connection, and what comes to it.
+/// One end of a connection, with its incoming data.
 struct End {
     node: usize,
-    /// On its way; `None` says that the other end was closed.
+    /// Data in transit. `None` marks that the other end was closed.
     flying: RefCell<VecDeque<Option<Bytes>>>,
     arrived: RefCell<VecDeque<Bytes>>,
-    /// Of both.
+    /// The bytes in `flying` and `arrived` together.
     unread_bytes: Cell<usize>,
     state: Cell<State>,
     reader: AtomicWaker,
-    /// The other end, when it waits for room.
+    /// Wakes the other end when it waits for buffer space.
     writer: AtomicWaker,
 }
 
@@ -87,13 +87,14 @@ enum State {
     Closed,
 }
 
-/// One end of a connection, as its owner has it.
+/// The owner's handle to one end of a connection.
 pub struct SimStream {
     connection: Rc<Connection>,
     this: usize,
 }
 
-/// Connects two nodes. When the wish arrives, `accept` gets the other end, or refuses it.
+/// Connects two nodes. When the connection request arrives, `accept` gets the other end and may
+/// refuse it.
 pub async fn connect(
     network: &Rc<Network>,
     (from, to): (usize, usize),
@@ -115,7 +116,7 @@ pub async fn connect(
             false => accept(other),
         };
         let answer = move || {
-            // Whoever connects may have given up.
+            // The caller may have timed out.
             let _ = sender.send(accepted.map(|()| one));
         };
         there.travel((to, from), Duration::ZERO, Box::new(answer));
@@ -123,7 +124,7 @@ pub async fn connect(
     network.travel((from, to), Duration::ZERO, Box::new(arrive));
     match receiver.await {
         Ok(connected) => connected,
-        // Nobody is there to refuse it.
+        // The machine has no power, so the attempt hangs.
         Err(oneshot::Canceled) => pending().await,
     }
 }
@@ -138,7 +139,7 @@ impl Streams {
         }
     }
 
-    /// Connections over which a changed bit has come, and that go on.
+    /// The number of connections that are still open after a bit flip.
     pub fn spoiled(&self) -> usize {
         let is_spoiled = |connection: &Rc<Connection>| connection.is_spoiled.get();
         self.open().into_iter().filter(is_spoiled).count()
@@ -161,7 +162,8 @@ impl Connection {
         &self.network.world
     }
 
-    /// Puts a piece on its way to an end. Each piece has an event, which brings the oldest one.
+    /// Sends a piece to end `to`. Each piece schedules an event that delivers the oldest one, which
+    /// preserves the order.
     fn send(self: &Rc<Self>, to: usize, piece: Option<Bytes>) {
         self.ends[to].flying.borrow_mut().push_back(piece);
         let delay = {
@@ -217,7 +219,7 @@ impl Connection {
         bytes.freeze()
     }
 
-    /// The end learns that the connection is no more.
+    /// Resets the connection at end `to`.
     fn reset(&self, to: usize) {
         let end = &self.ends[to];
         if end.state.get() != State::Closed {
@@ -227,7 +229,8 @@ impl Connection {
         }
     }
 
-    /// What is on its way is cut off at any byte. One end in four is never told.
+    /// Breaks the connection, truncating the data in transit at a random byte. Each end has a one
+    /// in four chance of never being notified.
     fn break_off(self: &Rc<Self>) {
         if self.is_broken.replace(true) {
             return;
@@ -272,7 +275,7 @@ impl SimStream {
         (Self { connection: connection.clone(), this: 0 }, Self { connection, this: 1 })
     }
 
-    /// Mostly all of it.
+    /// Returns `length`, or occasionally less, to simulate a short read or write.
     fn some_of(&self, length: usize) -> usize {
         let draw = |prng: &mut Prng| match prng.below(SHORT_ONE_IN) {
             0 => 1 + prng.index(length),
@@ -292,7 +295,7 @@ impl SimStream {
         }
         let other = &connection.ends[1 - self.this];
         other.unread_bytes.set(other.unread_bytes.get() + length);
-        // A broken connection takes what it is given, and loses it.
+        // A broken connection accepts writes and drops them.
         if !connection.is_broken.get() {
             connection.send(1 - self.this, Some(bytes.freeze()));
             let cut_ppm = connection.network.streams.weather.borrow().cut_ppm;

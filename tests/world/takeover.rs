@@ -89,7 +89,8 @@ fn run_with(seed: u64, faults: Faults) -> Ran {
     let encryptions = [Encryption::Customer(CUSTOMER_KEY), Encryption::S3, Encryption::Kms];
     let encryptions = if seed.is_multiple_of(2) { &encryptions[..1] } else { &encryptions };
     let victims: Vec<usize> = (0..options.sets).map(|_| prng.index(options.drives)).collect();
-    // Remains on one drive are doubtful while another is lost or offline, so only victims are stale.
+    // Leftovers on one drive are ambiguous while another is lost or offline, so only the drives
+    // that may fail are stale.
     let stale = (faults == Faults::Random && prng.coin()).then_some(&victims[..]);
     let files = generate(&mut prng, (&options, stale), encryptions, &expected);
     let of_run = expected.clone();
@@ -301,7 +302,7 @@ impl Run {
         self.world.sleep(DETECTION).await;
     }
 
-    /// Without those of replaced drives.
+    /// MinIO's remaining object files, except those on replaced drives.
     fn remaining_files(&self) -> Vec<Bytes> {
         let drives = self.files.drives.iter().filter(|(id, _)| {
             !self.machine.places[usize::from(id.set)][usize::from(id.position)].has_lost_files()

@@ -18,19 +18,19 @@ use bytes::{Bytes, BytesMut};
 use super::clients::{Answer, BUCKETS, Client, Name};
 use super::history::{Need, Register};
 
-/// The bucket that keeps versions.
+/// The index of the versioned bucket.
 pub const KEEPS: usize = 2;
-/// Keys of which versions are removed; what is current there is not followed.
+/// The keys whose versions clients delete. Their current version is not checked.
 const REMOVED_FROM: [&[u8]; 3] = [b"r", b"r\x01", b"r/a"];
-/// Whether what is current in the key is not followed, because versions are removed.
+/// Whether `name` is a key whose versions are deleted, so that its current version is not checked.
 pub fn is_removed_from(name: &Name) -> bool {
     matches!(name, Name::Key(KEEPS, key) if REMOVED_FROM.contains(&&key[..]))
 }
 
-/// In the place of a delete marker's ETag.
+/// The placeholder for a delete marker's ETag.
 const MARKER: &str = "marker";
 
-/// Everything that was seen of versions.
+/// The recorded operations on versions.
 #[derive(Default)]
 pub struct Versions {
     writes: RefCell<Vec<Write>>,
@@ -52,7 +52,7 @@ struct Read {
     version: VersionName,
     start: Moment,
     end: Option<Moment>,
-    /// What was found; a removal finds nothing out.
+    /// The value that was read, or `None` for a removal.
     found: Option<Option<u16>>,
     client: String,
 }
@@ -74,7 +74,7 @@ struct Listed {
 }
 
 impl Versions {
-    /// One register for each version that anybody has seen.
+    /// One register for each version that any client has seen.
     pub fn registers(&self) -> Vec<(Name, Register)> {
         let (writes, reads) = (self.writes.borrow(), self.reads.borrow());
         let listings = self.listings.borrow();
@@ -96,7 +96,7 @@ impl Versions {
             .filter(|(_, (version, _))| *version != VersionName::Null)
             .map(|((key, id), (version, value))| {
                 let mut register = Register::default();
-                // Without a value nobody ever found it.
+                // The value is `None` if no client ever found the version.
                 if let Some(value) = value {
                     let (start, end) = write_of(&writes, &key, version, value);
                     let client = format!("written {:?}", value);
@@ -154,7 +154,8 @@ impl Versions {
     }
 }
 
-/// When the version was written: by the write that was told its id, or by one that never was.
+/// The start and end of the write that created the version: the one that returned its id, or else
+/// the earliest unacknowledged one.
 fn write_of(
     writes: &[Write],
     key: &Bytes,
@@ -190,7 +191,7 @@ impl Client {
         }
     }
 
-    /// Notes what became of a write of a new version or delete marker. `name`: as it was acknowledged.
+    /// Records the write of a new version or delete marker. `name` is set if it was acknowledged.
     pub(super) fn note_version(
         &mut self,
         key: &Bytes,
@@ -239,7 +240,7 @@ impl Client {
         let _ = self.get_this_version(key, version).await;
     }
 
-    /// Answers whether there was an answer.
+    /// Reads and checks one version. Returns whether the request got a definite answer.
     async fn get_this_version(&mut self, key: Bytes, version: VersionName) -> bool {
         let name = key.clone();
         let (start, answer) = self
@@ -265,7 +266,7 @@ impl Client {
             .await;
         let found = match answer {
             Answer::Done(Ok(found)) => found,
-            // It was never acknowledged: the judge knows.
+            // The invariant checker verifies that a lost version was never acknowledged.
             Answer::Done(Err(Error::Lost { .. })) => return true,
             Answer::Done(Err(_)) | Answer::Lost => return false,
         };
@@ -286,7 +287,7 @@ impl Client {
         let version = match known.len() {
             0 => VersionName::Null,
             _ if self.prng.below(8) == 0 => VersionName::Null,
-            // The newest ones most of the time: those are current.
+            // Prefers the newest versions, because one of them is current.
             count => known[count - 1 - self.prng.index(count.min(3))].1,
         };
         let deletion = Deletion {
@@ -373,7 +374,7 @@ impl Client {
         Some(found)
     }
 
-    /// After the storm: every version answers, and the newest is current.
+    /// Checks after the faults that every version is readable, and that the newest is current.
     pub async fn check_versions(&mut self) {
         for (key, version) in self.shared.versions.known() {
             let answered = self.get_this_version(key.clone(), version).await;
@@ -408,8 +409,8 @@ impl Client {
         }
     }
 
-    /// Once all versions are removed, so can the bucket be. Answers `false` where a drive that was harmed
-    /// was noticed only now: then the node comes to rest again first.
+    /// Deletes all versions, and then the bucket. Returns `false` if an earlier drive fault was
+    /// detected only now, so that the caller must wait for convergence and retry.
     pub async fn remove_versions(mut self) -> bool {
         let (_, bucket) =
             self.ask(|store| async move { store.buckets().get(BUCKETS[KEEPS]).await }).await;

@@ -12,7 +12,7 @@ use md5::{Digest, Md5};
 
 use super::Client;
 
-/// A bit of a body's number.
+/// The flag in a body's number that makes the body compressible.
 const COMPRESSIBLE: u64 = 1 << 63;
 /// The bits that a compressible body keeps of a stretch of random bytes.
 const MASKS: [u64; 4] = [0, 0xf, 0x3f3f_3f3f_3f3f_3f3f, u64::MAX];
@@ -39,7 +39,7 @@ pub(super) fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-/// Between two pieces, where a client does not take its time.
+/// The pause between two pieces of a body, for a fast client.
 pub(super) const QUICK: Duration = Duration::from_micros(5);
 
 /// A body as a client sends it, in pieces.
@@ -49,11 +49,11 @@ pub(super) struct Sent {
     pub runtime: SimRuntime,
     /// The connection breaks before the end.
     pub breaks: bool,
-    /// Before each piece.
+    /// The pause before each piece.
     pub rest: Duration,
 }
 
-/// A body that takes its time comes in so many pieces at most.
+/// A slow body is sent in at most this many pieces.
 pub(super) const SLOW_PIECES: u32 = 8;
 
 impl Source for Sent {
@@ -76,7 +76,7 @@ impl Source for Sent {
 /// The kind of span that covers the whole object.
 pub(super) const WHOLE: u64 = 0;
 
-/// A span of an object: all of it, its end, or anything.
+/// A span of an object: all of it, or a random range.
 pub(super) fn span(size: u64, (one, other, kind): (u64, u64, u64)) -> Span {
     if kind == WHOLE || size == 0 {
         return Span { start: 0, end: size };

@@ -72,7 +72,7 @@ impl Client {
             let need = match found {
                 None => Need::Is(None),
                 Some(Some(etag)) => Need::Is(Some(self.shared.value(&etag, None))),
-                // Some key of the group is there; which, it does not say.
+                // A common prefix shows that some key under it exists, but not which.
                 Some(None) => continue,
             };
             let client =

@@ -17,14 +17,14 @@ use crate::world::versions::{self, Versions};
 
 /// What all clients share.
 pub struct Shared {
-    /// Those that serve.
+    /// Each node while it is serving, by node number.
     pub nodes: RefCell<Vec<Option<Rc<Node>>>>,
     pub options: Workload,
     pub observer: Rc<Observer>,
     pub versions: Versions,
-    /// How long the node needed to come to rest.
+    /// How long the cluster took to converge.
     pub rest: Cell<Duration>,
-    /// Things that went wrong.
+    /// The number of injected faults.
     pub strikes: Cell<u64>,
     /// GETs that a read copy served.
     pub read_copy_hits: Cell<u64>,
@@ -42,24 +42,24 @@ pub struct Workload {
     pub operations: usize,
     pub keys: usize,
     pub pause: Duration,
-    /// Bodies above this are not drawn.
+    /// The maximum size of a body.
     pub bytes_max: u64,
-    /// The longest that a client rests between two pieces of a body. Without, none does.
+    /// The longest pause of a client between two pieces of a body. Zero disables slow clients.
     pub rest_max: Duration,
     /// Bodies have the sizes of training samples, and each GET is repeated, so that read copies are made.
     pub rereads_samples: bool,
     /// Most bodies can be compressed, and some of them still fill several windows.
     pub is_compressible: bool,
-    /// Some objects are of the storage class with less parity.
+    /// Whether some objects use the reduced redundancy storage class.
     pub reduced_redundancy: bool,
-    /// How long uploads may rest until nodes end them; some are neither completed nor aborted then.
+    /// The idle time after which nodes abort uploads. If it is set, clients abandon some uploads.
     pub upload_expiry: Option<UploadExpiry>,
     /// Relative frequencies.
     pub weights: Weights,
 }
 
 impl Workload {
-    /// No clients: who tells a story asks for what it needs.
+    /// No clients: a scripted scenario sends its own requests.
     pub fn none() -> Self {
         Self {
             clients: 0,
@@ -78,7 +78,7 @@ impl Workload {
 }
 
 impl Workload {
-    /// The longest that a body takes to come, whoever waits for it still.
+    /// The longest time to send a body, even if the client has stopped waiting for the response.
     pub fn body_max(&self) -> Duration {
         SLOW_PIECES * self.rest_max
     }
@@ -115,9 +115,9 @@ pub(super) type Sample = (u64, u64);
 pub enum Name {
     Bucket(usize),
     Key(usize, Bytes),
-    /// A version of a key in the bucket that keeps them, by its id.
+    /// A version of a key in the versioned bucket, by its id.
     Version(Bytes, String),
-    /// Whether that bucket gives out ids.
+    /// Whether versioning is enabled on that bucket.
     Versioning,
 }
 
@@ -154,11 +154,11 @@ impl Shared {
     pub fn unknown(&self) -> u64 {
         self.unknown.get()
     }
-    /// Versions that were decided to be lost.
+    /// Versions that the cluster declared lost.
     pub fn lost(&self) -> u64 {
         self.lost.get()
     }
-    /// Answers of drives that were judged.
+    /// Drive replies that were checked against the invariants.
     pub fn judged(&self) -> u64 {
         self.judged.get()
     }
@@ -169,7 +169,7 @@ impl Shared {
         self.lost.set(count as u64);
     }
 
-    /// Every register with what happened to it.
+    /// Every register with its history.
     pub fn registers(&self) -> Vec<(Name, Register)> {
         let history = self.history.borrow();
         let registers = history.registers.iter();

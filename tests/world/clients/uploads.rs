@@ -15,8 +15,8 @@ use crate::world::history::Need;
 use crate::world::versions::KEEPS;
 
 impl Client {
-    /// An upload of a part, two, or so many that a manifest lists them, completed (sometimes twice), aborted,
-    /// or forgotten.
+    /// Uploads one part, two, or enough to need a manifest. The upload is then completed (with
+    /// retries), aborted or abandoned.
     pub(in crate::world) async fn multipart(&mut self, bucket: usize, key: Bytes) {
         let name = key.clone();
         let class = self.class();

@@ -34,7 +34,7 @@ impl Nemesis {
                 let copies: Vec<u64> =
                     written.into_iter().filter(|&block| block < JOURNAL_START).collect();
                 if copies.is_empty() {
-                    // A new drive that nobody has formatted yet.
+                    // A new drive that is not formatted yet.
                     return;
                 }
                 let block = copies[self.prng.index(copies.len())];
@@ -43,8 +43,8 @@ impl Nemesis {
         }
     }
 
-    /// What was the tail of the journal until a moment ago is left alone: a drive that loses its last
-    /// batch before the mark that follows it cannot know.
+    /// Corrupts a journal block after a delay, so that it is no longer the tail: a drive cannot
+    /// detect the loss of its last batch until the following mark is written.
     fn spoil_journal(&mut self, disk: &SimDisk, written: &[u64], node: usize) {
         let journal: Vec<u64> = written
             .iter()
@@ -69,8 +69,8 @@ impl Nemesis {
         });
     }
 
-    /// The drive finds out when it is opened again, by what it has written since. Until it has written
-    /// something it cannot, so until then it is not opened again but exchanged.
+    /// Drops the next journal write. On reopening, the drive can detect that only from later
+    /// writes. Until it has made one, it is therefore replaced instead of reopened.
     pub(super) fn lose_journal_write(&self, place: &Rc<Place>) {
         let Some(disk) = place.disk().filter(|_| !place.forgets.get()) else { return };
         place.forgets.set(true);
@@ -98,7 +98,7 @@ impl Nemesis {
     }
 }
 
-/// Payload and pages of the index go bad; the superblock and the journal are left alone.
+/// Corrupts payload and index blocks, or makes them unreadable. Spares the superblock and journal.
 fn spoil(prng: &mut Prng, disk: &SimDisk, rot: bool, blocks: u64) {
     let payload: Vec<u64> =
         disk.written_blocks().into_iter().filter(|&block| block >= SEGMENTS_START).collect();
@@ -115,9 +115,9 @@ fn spoil(prng: &mut Prng, disk: &SimDisk, rot: bool, blocks: u64) {
     }
 }
 
-/// What every set survives once all is settled: up to `harmed` drives of it go away, or much of their
-/// payload goes bad. The one that was harmed before is among them, for nobody has looked at all of its
-/// payload since. Answers whether they went away.
+/// Injects the worst fault that a set must survive once everything is settled: up to `harmed`
+/// drives are unplugged or heavily corrupted. They include the earlier victim, whose payloads were
+/// not all verified since. Returns whether the drives were unplugged.
 pub fn harm_settled(prng: &mut Prng, places: &Places, harmed: usize) -> bool {
     let away = prng.coin();
     for places in places.iter() {
@@ -132,7 +132,7 @@ pub fn harm_settled(prng: &mut Prng, places: &Places, harmed: usize) -> bool {
                 Some(disk) => {
                     let (rot, blocks) = (prng.coin(), 1 + prng.below(200));
                     spoil(prng, &disk, rot, blocks);
-                    // Pages of its index may be among them: then it has to be exchanged.
+                    // Index pages may be hit too, in which case the drive must be replaced.
                     place.may_fail.set(true);
                 }
                 None => {}

@@ -46,7 +46,7 @@ impl Client {
         let at = (prng.index(BUCKETS.len()), prng.index(KEYS.len()));
         let ((bucket, versioning), key) = (BUCKETS[at.0], Bytes::from(KEYS[at.1]));
         let old = self.expected.keys.borrow()[&at].old.clone();
-        // Elsewhere the null version may be a client's by now.
+        // Unless versioning is enabled, a client may have overwritten the null version by now.
         let old = old.get(prng.index(old.len() + 1));
         let old = old.filter(|(name, _)| name != "null" || versioning == Versioning::Enabled);
         let objects = self.store.objects();
