@@ -25,12 +25,13 @@ use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::{Options, Ran, late_mounts, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
-/// Where some were found last, after many seeds: they are looked for there first.
+/// Seeds that last detected a rarely triggered canary. They are tried first.
 const FOUND_LAST: [(&str, u64); 1] = [("a bucket that is opened again only once", 312)];
 
 type Adjust = fn(&mut Options);
 
-/// Runs seeds of one node until one fails that does not fail without the mistake, and says which.
+/// Runs single-node seeds until one fails with the mistake and passes without it, and prints that
+/// seed.
 fn find(
     name: &str,
     tamper: impl Fn() -> Option<Rc<dyn Tamper>>,
@@ -54,7 +55,8 @@ fn find_in_cluster(
     find_failure(name, mistaken, |seed| run_cluster_with(seed, None, Quorums::of, adjust));
 }
 
-/// Unless a canary asks for them: a wire that lies about maps would be noticed at the first new one.
+/// Disables generations unless a canary enables them: falsified maps would be detected at the first
+/// new map.
 fn without_generations(adjust: Adjust) -> impl Fn(&mut Options) + Copy {
     move |options| {
         options.purge_pause = None;
@@ -77,7 +79,8 @@ fn find_failure(name: &str, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -
     println!("{name}: found by seed {seed}: {noticed}");
 }
 
-/// Such a panic is hoped for, and not printed. Those of other threads are: the hook is one for all tests.
+/// Returns the expected panic of `run` without printing it. All tests share the hook, so it still
+/// prints the panics of other threads.
 fn panic_of(run: impl FnOnce() -> Ran) -> Option<Box<dyn Any + Send>> {
     thread_local!(static IS_HOPED_FOR: Cell<bool> = const { Cell::new(false) });
     static HOOK: Once = Once::new();
@@ -99,7 +102,7 @@ fn nothing() -> Option<Rc<dyn Tamper>> {
     None
 }
 
-/// Four or five drives, hurried, small objects: where decisions collide.
+/// Four or five drives, short pauses and small objects, so that proposals conflict.
 fn races(options: &mut Options) {
     options.drives = if options.drives.is_multiple_of(2) { 4 } else { 5 };
     options.sets = 1;
@@ -138,7 +141,7 @@ fn possibly_chosen_off_by_one() {
     find("possibly-chosen threshold off by one", nothing, quorums, races_with_crashes);
 }
 
-/// Nothing else finds what went bad unread.
+/// No other mechanism finds corruption in data that is never read.
 #[test]
 fn drives_that_are_neither_scrubbed_nor_compared() {
     let wrong = (0..20).map(|seed| basalt_tests::world::bit_rot::run(seed, false));
@@ -155,7 +158,7 @@ fn fast_quorum_lowered() {
     find("F lowered by one", nothing, quorums, races_with_crashes);
 }
 
-/// A wire that lies.
+/// Falsifies requests and replies with the given functions.
 struct Lies {
     request: fn(&SimHost, DriveIndex, Request) -> Request,
     reply: fn(u64, &SimHost, DriveIndex, Reply) -> Reply,
@@ -200,7 +203,7 @@ fn a_blank_drive_that_votes() {
 
 #[test]
 fn uncertified_reads() {
-    // Nothing that is not certified is mentioned, so it cannot be taken for possibly chosen.
+    // Digests hide uncertified slots, so no reader treats one as possibly chosen.
     let certified = lying_replies(|_, _, _, reply| match reply {
         Reply::Digest(mut digest) => {
             digest.slots.retain(|slot| slot.certified);
@@ -224,7 +227,8 @@ fn a_corrupt_record_answered_as_absent() {
 
 #[test]
 fn a_retry_without_the_outcome() {
-    // A drive that says "full" has done nothing, so the proposer moves on with the same operation.
+    // A "full" reply means that the drive did nothing, so the proposer moves on with the same
+    // operation.
     let denies = lying_replies(|number, _, _, reply| match reply {
         Reply::Accepted { .. } if number % 5 == 0 => {
             Reply::Failed(Error::Full { free_bytes: 0, capacity_bytes: 0 })
@@ -272,7 +276,7 @@ fn staging_forgotten_over_a_restart() {
 
 #[test]
 fn no_epoch_fence() {
-    // Every request is of the drive's own epoch, and no drive says that it has a newer map.
+    // Every request gets the drive's own epoch, so no drive reports a newer map.
     let unfenced = || -> Option<Rc<dyn Tamper>> {
         let request = |host: &SimHost, _, mut request| {
             if let Some(map) = host.map()
@@ -293,7 +297,7 @@ fn no_epoch_fence() {
     find("no epoch fence", unfenced, Quorums::of, replacements);
 }
 
-/// Nodes that start know the first map of each set only, and so do their drives.
+/// Starting nodes, and their drives, know only the first map of each set.
 #[derive(Default)]
 struct Forgetful {
     first: RefCell<BTreeMap<SetIndex, SetMap>>,
@@ -307,7 +311,7 @@ impl Tamper for Forgetful {
         if identity.map.epoch < first.epoch {
             *first = identity.map.clone();
         }
-        // A newcomer cannot forget the map that names it.
+        // A replacement drive cannot forget the map that added it.
         if first.drives[usize::from(identity.position.0)].drive == identity.drive {
             identity.map = first.clone();
         }
@@ -343,7 +347,7 @@ fn a_node_that_forgets_its_map() {
     });
 }
 
-/// Nodes die and lose each other while keys are written all the time.
+/// Nodes are killed and partitioned while keys are written continuously.
 fn besieged(options: &mut Options) {
     races(options);
     options.workload.keys = 2;
@@ -360,7 +364,7 @@ fn a_lookup_that_trusts_one_answer() {
     find_in_cluster("a lookup that trusts one answer", nothing, trusting, besieged);
 }
 
-/// Says that a record is accepted when it has come, not when it is durable.
+/// Acknowledges an accept when it arrives, before it is durable.
 struct Hasty;
 
 impl Tamper for Hasty {
@@ -379,7 +383,7 @@ fn a_node_that_answers_before_its_drives() {
     });
 }
 
-/// As it was once: whoever has read a shard wrong never sees anything of it again.
+/// Treats a shard as permanently missing after one corrupt read.
 #[derive(Default)]
 struct Resentful(RefCell<BTreeSet<PayloadId>>);
 
@@ -413,7 +417,7 @@ fn a_shard_that_was_read_wrong_taken_for_gone() {
     });
 }
 
-/// As it was once: drives hear of a bucket that is opened again at that moment, or never.
+/// Delivers a bucket's reopening only once to the first drive, and drops the retries.
 #[derive(Default)]
 struct SaidOnce(RefCell<BTreeSet<Incarnation>>);
 
@@ -448,7 +452,7 @@ fn a_bucket_that_is_opened_again_only_once() {
     });
 }
 
-/// As it was once: six drives whose mounts were late at a start cost everything.
+/// Treating late mounts as replacement drives can lose all data.
 #[test]
 fn every_empty_place_taken_for_a_new_drive() {
     find_failure(
@@ -458,7 +462,7 @@ fn every_empty_place_taken_for_a_new_drive() {
     );
 }
 
-/// Nodes refuse each other where their clocks are five minutes apart: such a cluster is never formed.
+/// Nodes reject peers whose clocks are five minutes off, so such a cluster is never formatted.
 #[test]
 fn a_clock_that_is_off() {
     let run = |seed, offset_ms| {
@@ -493,7 +497,8 @@ fn a_drive_that_does_not_purge() {
     find("a drive that does not purge", keeps, Quorums::of, churn_with_losses);
 }
 
-/// Drives purge a key as soon as they have told that it is spent, when they are next asked for their closed buckets.
+/// Drives purge the keys that they reported as purgeable without waiting for a new generation, at
+/// the next request for their closed buckets.
 #[derive(Default)]
 struct Impatient(RefCell<BTreeMap<DriveIndex, Vec<(Key, Slot)>>>);
 

@@ -77,7 +77,7 @@ fn proposal(drives: usize, fast: bool) -> Proposal {
     Proposal::new(ground(drives), key(), Slot::first(1), None, Some(value(1)), fast)
 }
 
-/// The drives that are sent what `wanted` accepts; nothing else may be sent.
+/// Asserts that all requests of `step` match `wanted`, and returns their drives.
 fn sent_to<T: std::fmt::Debug>(step: Step<T>, wanted: fn(&Request) -> bool) -> Vec<u8> {
     let Step::Send(requests) = step else { panic!("{step:?}") };
     assert!(requests.iter().all(|(_, request)| wanted(request)), "{requests:?}");
@@ -94,9 +94,9 @@ fn is_copy(request: &Request) -> bool {
 
 #[test]
 fn copies_go_along_where_every_quorum_has_one() {
-    // Of six drives five have to accept, and four get no copy.
+    // Five of six drives must accept, and only four get no copy.
     assert_eq!(sent_to(proposal(6, true).start(), is_accept).len(), 6);
-    // Of sixteen twelve have to, and fourteen get none.
+    // Twelve of sixteen drives must accept, and fourteen get no copy.
     assert_eq!(sent_to(proposal(16, true).start(), is_copy), [0, 1]);
 }
 
@@ -130,7 +130,7 @@ fn nothing_is_proposed_while_the_drives_of_the_copies_are_gone() {
     assert!(!proposal.may_be_accepted());
 }
 
-/// A record that may have been chosen is proposed again by whoever meets it.
+/// Any proposer that finds a possibly chosen record proposes it again.
 #[test]
 fn a_copy_that_was_read_wrong_is_not_proposed_again() {
     let Value { record, copy } = value(1);
@@ -202,7 +202,8 @@ fn a_write_that_learns_who_won_its_slot_moves_on_unless_it_is_bound_to_it() {
     assert!(matches!(step, Step::Done(Outcome::Busy)), "{step:?}");
 }
 
-/// Its record is decided, by itself or by another, and a drive with a copy has a newer map by then.
+/// The write's record is decided, by it or another proposer, when a drive with a copy reports a
+/// newer map.
 #[test]
 fn a_write_that_counts_its_copies_hears_of_a_newer_map() {
     let newer = || Reply::Refused {

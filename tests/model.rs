@@ -56,7 +56,7 @@ use explore::{explore, told_both_ways};
 use rules::Rules;
 use walk::walk_all;
 
-/// Walks of every run, and of the long form.
+/// The number of random walks in a default run, and in a long run.
 const WALKS: u64 = 20_000;
 const WALKS_LONG: u64 = 5_000_000;
 
@@ -64,7 +64,7 @@ fn is_long() -> bool {
     std::env::var("BASALT_MODEL").is_ok_and(|form| form == "long")
 }
 
-/// Explores every state of each configuration, in which nothing may be violated.
+/// Explores every state of each configuration, and fails on any violation.
 fn explore_all(short: Vec<Rules>, long: Vec<Rules>) {
     let only = std::env::var("BASALT_MODEL_ONLY").unwrap_or_default();
     let long = if is_long() { long } else { Vec::new() };
@@ -95,7 +95,7 @@ fn faults() {
     explore_all(setups::faults(), setups::faults_long());
 }
 
-/// Walks through configurations with everything in them, in which nothing may be violated.
+/// Random walks through configurations with all client types and faults must find no violation.
 #[test]
 fn walks() {
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
@@ -113,7 +113,7 @@ fn walks() {
     println!("{} walks from {first}, {} events", walked.walks, walked.events);
 }
 
-/// Each mistake is met by walks as well.
+/// Random walks detect each canary too.
 #[test]
 fn walking_canaries() {
     for canary in canaries::all() {
@@ -123,7 +123,7 @@ fn walking_canaries() {
     }
 }
 
-/// What the steps put together and leave out makes no difference that anybody could tell.
+/// The reduced steps give the same observable results as single events.
 #[test]
 fn reductions() {
     for rules in setups::small() {
@@ -137,7 +137,7 @@ fn reductions() {
     }
 }
 
-/// Each mistake is noticed in a configuration that is explored without one above.
+/// Each canary is detected in a configuration that the tests above explore without it.
 #[test]
 fn canaries() {
     for canary in canaries::all() {

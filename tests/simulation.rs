@@ -21,8 +21,9 @@ use basalt_tests::world::{
     self, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages, takeover,
 };
 
-/// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
-/// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
+/// The default seed counts: about two thousand with those of the tests below. A cluster run takes
+/// twice as long as a single-node run, and only the latter covers small sets and drives that all
+/// fail together.
 const SEEDS: u64 = 700;
 const CLUSTERS: u64 = 350;
 const BESIEGED: u64 = 150;
@@ -52,14 +53,14 @@ const SET_OUTAGES: u64 = 40;
 const SERVICES: u64 = 20;
 /// For the workers whose runs take longest.
 const SLOW_SERVICES: u64 = 10;
-/// Seeds that have failed once, and in which test.
+/// Seeds that have failed before, each with its test.
 const FOUND: &str = include_str!("seeds.txt");
-/// One seed of so many is run twice, to see that nothing but the seed decides.
+/// One in this many seeds is run twice, to check that the run is deterministic.
 const TWICE: u64 = 50;
-/// The checker may give up on one history in so many.
+/// The checker may give up on one in this many histories.
 const GIVEN_UP_ONE_IN: u64 = 1_000;
 
-/// As the server has it: a run is mostly small pieces of memory that come and go.
+/// The server's allocator, since a run mostly makes small, short-lived allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -68,7 +69,7 @@ fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
     hold_exactly(test, scaled(count), run)
 }
 
-/// Runs seeds on all cores, and says what they came to.
+/// Runs seeds on all cores, and prints and returns their totals.
 #[expect(clippy::print_stdout, reason = "it says what the seeds came to")]
 fn hold_exactly(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
     trace();
@@ -98,7 +99,7 @@ fn every_seed_of_a_cluster_holds_the_invariants() {
     hold("every_seed_of_a_cluster_holds_the_invariants", CLUSTERS, world::run_cluster);
 }
 
-/// Clients that take their time, while nodes die, are paused and lose each other all the time.
+/// Clients with long pauses, while nodes are constantly killed, paused and partitioned.
 fn besieged(seed: u64) -> Ran {
     world::run_cluster_with(seed, None, Quorums::of, |options| {
         options.workload.operations = 20;
@@ -146,8 +147,8 @@ fn wrong_reads_that_pass_lose_nothing() {
     });
 }
 
-/// Bodies that take minutes, on many keys, while drives do not answer at all and nodes stand still for longer than
-/// others leave alone what nobody names.
+/// Bodies that take minutes, on many keys, while drives hang and nodes are paused for longer than
+/// the grace period for orphans.
 fn lasting(seed: u64) -> Ran {
     let shape = |options: &mut world::Options| {
         options.workload.rest_max = Duration::from_secs([20, 60, 150][seed as usize % 3]);
@@ -219,7 +220,8 @@ fn read_copies_return_only_current_data() {
     assert!(totals.seeds < 10 || hits >= totals.seeds, "read copies served only {hits} GETs");
 }
 
-/// By turns: bodies of several windows, slow clients with little memory, added pools and a decommission.
+/// Alternates between bodies of several windows, slow clients with little memory, added pools and a
+/// decommission.
 #[test]
 fn compressed_objects_hold_the_invariants() {
     let totals = hold("compressed_objects_hold_the_invariants", COMPRESSION, |seed| {
@@ -247,7 +249,7 @@ fn nearly_full_drives_take_every_overwrite() {
     check_seeds_on_all_cores(name, scaled(NEARLY_FULL), world::nearly_full::run, drop);
 }
 
-/// Sets were added, and keys move to them while clients work and things go wrong.
+/// Keys move to added sets while clients work and faults are injected.
 fn grow(seed: u64, options: &mut world::Options) {
     let (drives, parity) = [(1, 0), (2, 1), (3, 1), (4, 2), (4, 1), (5, 2)][seed as usize % 6];
     (options.drives, options.parity) = (drives.max(options.nodes.min(2)), parity);
@@ -289,7 +291,7 @@ fn data_overflows_to_other_pools_and_returns() {
     hold("data_overflows_to_other_pools_and_returns", OVERFLOWS, world::overflow::run);
 }
 
-/// Keys are deleted, purged and written again while things go wrong.
+/// Keys are deleted, purged and written again while faults are injected.
 fn churning(seed: u64) -> Ran {
     match seed.is_multiple_of(2) {
         true => world::run_with(seed, None, Quorums::of, world::Options::churn),
@@ -383,7 +385,7 @@ fn pools_are_added_once_and_whole() {
     assert!(few || counts.iter().all(|(_, count)| *count > 0), "not every stage was cut");
 }
 
-/// Whatever has failed once.
+/// Reruns every seed that has failed before.
 #[test]
 fn seeds_that_were_found_stay_good() {
     trace();
@@ -412,8 +414,8 @@ fn seeds_that_were_found_stay_good() {
     assert!(runs > 0, "the list is empty");
 }
 
-/// Drives are exchanged in the middle of writes to sets that lack a drive: some of what was not yet
-/// acknowledged is gone for good. It is decided to be lost, and everything comes to rest.
+/// Drives are replaced during writes to degraded sets, which destroys some unacknowledged data. It
+/// must be declared lost, and the cluster must converge.
 #[test]
 fn what_is_lost_is_decided_so() {
     let totals = hold("what_is_lost_is_decided_so", LOSSES, |seed| {
@@ -433,8 +435,8 @@ fn what_is_lost_is_decided_so() {
     assert!(totals.all.lost > 0 || totals.seeds < LOSSES, "nothing was ever lost");
 }
 
-/// Writers die under their writes while their bucket is deleted and made again, drives are away: whoever
-/// recovers what they left behind must not bring it to life in a bucket that is gone.
+/// Writers crash mid-write and drives are offline while a bucket is deleted and recreated.
+/// Recovering the unfinished writes must not create objects in the deleted bucket.
 #[test]
 fn a_deleted_bucket_stays_empty() {
     // The checker gives up on some of these histories, and its limit is a rate per thousand.
@@ -457,7 +459,7 @@ fn a_deleted_bucket_stays_empty() {
     });
 }
 
-/// Uploads that nobody completes or aborts end after a while, on whichever node: nothing of them is left.
+/// Abandoned uploads expire, on any node, and leave nothing behind.
 #[test]
 fn forgotten_uploads_end() {
     hold("forgotten_uploads_end", FORGETFUL, |seed| {
@@ -466,7 +468,7 @@ fn forgotten_uploads_end() {
             options.workload.upload_expiry = Some(UploadExpiry { age, interval });
             options.workload.weights.multipart = 12;
             options.skews.fill(WallSkew::default());
-            // An upload from the future rests until then.
+            // An upload with a future timestamp would not expire before that time.
             options.faults.retain(|fault| *fault != Fault::Clocks);
         })
     });
@@ -622,7 +624,7 @@ fn stale_caches_and_a_special_first_set_are_noticed() {
     }
 }
 
-/// Payload rots and a drive forgets, and no client reads anything.
+/// Payloads suffer bit rot and a drive is rolled back, while no client reads.
 #[test]
 fn what_nobody_reads_is_mended() {
     trace();
@@ -643,7 +645,7 @@ fn trace() {
     }
 }
 
-/// What all seeds of a test came to.
+/// The totals of all seeds of a test.
 struct Totals {
     began: Instant,
     seeds: u64,

@@ -29,7 +29,7 @@ const SMALL_BYTES: usize = 4 << 10;
 const LARGE_BYTES: usize = 1 << 20;
 const SMALL_REQUESTS: usize = 1_000;
 const LARGE_REQUESTS: usize = 400;
-/// So many that no single one is more than the 99th percentile tells of.
+/// Enough objects that a single outlier does not determine the 99th percentile.
 const NAMES: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +54,7 @@ struct Latencies {
 fn a_slow_or_missing_drive_is_hardly_felt() {
     let whole = run(State::Whole);
     println!("{whole:?}");
-    // Without a node fewer drives answer than one round takes: a PUT proposes in two.
+    // With one node offline, too few drives remain for the fast quorum, so a PUT needs two rounds.
     let limits =
         [(State::SlowDrive, 1.5, 1.3), (State::HungDrive, 1.5, 1.3), (State::DeadNode, 1.2, 1.2)];
     for (state, put, get) in limits {
@@ -92,7 +92,8 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
                     join_all((0..readers).map(|_| gets(world, &store, "large", 32))).await;
                 }
             };
-            // Until most drives have had such a read, it cannot be told from a drive that hangs.
+            // Until most drives have had such a slow read, it is indistinguishable from a hung
+            // drive.
             pass().await;
             let learnt = store.payload_io().windows();
             for _ in 0..32 / readers {
@@ -118,7 +119,7 @@ fn run(state: State) -> Latencies {
         tamper: None,
         observer: shared.observer.clone(),
     });
-    // No drive is slow by chance: it would be what the 99th percentile tells of.
+    // No random slow operations, because they would dominate the 99th percentile.
     let latency = Latency { slow_ppm: 0, ..Latency::default() };
     let place = |position: usize| {
         let (name, length) = (format!("drive {position}"), node::disk_length(100));
@@ -129,7 +130,8 @@ fn run(state: State) -> Latencies {
         places: Rc::new(vec![(0..DRIVES).map(place).collect()]),
         cores: 1,
         parity: PARITY,
-        // The least that a node gives a drive. With none, how many runs there are just then would be what is measured.
+        // The least index memory that a node gives a drive. Without a cache, the results would
+        // depend on the current number of runs.
         sizes: Sizes { memory_bytes: 16 << 20, ..node::sizes() },
         wires,
         skews: Rc::new(vec![WallSkew::default(); NODES]),
@@ -167,7 +169,7 @@ async fn script(
     let store = shared.serving()[0].stores[0].clone();
     store.buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
     measure(&world, &store, 50, 50).await;
-    // The last node's: clients are at the first.
+    // The last node's disk, because clients use the first node.
     let disk = machine.places[0][NODES - 1].disk().expect("it was formatted");
     match state {
         State::Whole => {}
@@ -178,7 +180,7 @@ async fn script(
     measured.set(Some(measure(&world, &store, SMALL_REQUESTS, LARGE_REQUESTS).await));
 }
 
-/// Asks for each kind of work, one request after the other.
+/// Measures each kind of request, one request at a time.
 async fn measure(world: &SimRuntime, store: &SimStore, small: usize, large: usize) -> Latencies {
     Latencies {
         put_small: puts(world, store, "small", SMALL_BYTES, small).await,

@@ -5,7 +5,7 @@ use basalt_net::quorum::Quorums;
 use super::rules::{Mistakes, Rules};
 use super::setups;
 
-/// A mistake, and where it is made. Without it the configuration is explored without a violation.
+/// A deliberate mistake, and a configuration that has no violation without it.
 pub(crate) struct Canary {
     pub(crate) name: &'static str,
     pub(crate) right: Rules,
@@ -21,8 +21,8 @@ fn other_quorums(name: &'static str, right: Rules, change: fn(Quorums) -> Quorum
     Canary { name, right, wrong: Box::new(wrong) }
 }
 
-/// The right configuration decides by the lowered quorum too: what it leads to is to be noticed, not that
-/// it is another.
+/// Lowers the fast quorum for the model's decisions too, so that the check must detect the
+/// consequences and not just the mismatch.
 fn lower_fast(right: Rules) -> Canary {
     let wrong = |rules: Rules| {
         let (fast, chosen_fast) = (rules.quorums.fast - 1, rules.quorums.chosen_fast - 1);
@@ -45,7 +45,7 @@ pub(crate) fn all() -> Vec<Canary> {
             setups::two_writers(3, 2),
             |right| Quorums { chosen_fast: right.chosen_fast + 1, ..right },
         ),
-        // Where all drives are left, they tell which of two records was chosen by whatever quorum.
+        // If no drive is lost, the drives show which of two records was chosen under any quorum.
         lower_fast(setups::replacement_in_a_race(3, 1)),
         canary(
             "a blank drive that counts in R and F",

@@ -21,35 +21,35 @@ use super::rules::{DRIVES_MAX, InvariantChecker, Rules};
 
 #[derive(Clone)]
 pub(crate) enum Stage {
-    /// Has not begun.
+    /// The client has not started.
     Waiting,
     Looking(Lookup),
     Updating(Update<InvariantChecker>),
-    /// Written; the drives that have not answered yet are waited for.
+    /// The write has succeeded, and the client waits for the remaining drives.
     Spreading(Update<InvariantChecker>),
-    /// Makes a map durable on W drives; the drives that said so.
+    /// Installing a map on W drives. `done` has those that confirmed it.
     Installing {
         epoch: Epoch,
         needed: usize,
         done: DriveSet,
     },
-    /// A replacement is given the head.
+    /// Sending the head to a replacement drive.
     Teaching {
         slot: Slot,
         record: Record,
     },
-    /// A replacement is asked whether it has the head, or a later one.
+    /// Asking a replacement drive whether it has the head, or a later one.
     Checking {
         slot: Slot,
     },
-    /// What is the newest record? All drives are asked.
+    /// Asking all drives for the newest record.
     Surveying(QuorumRead),
-    /// How many of its shards are left?
+    /// Counting the remaining shards of that record.
     Counting {
         newest: NewestRecord,
         census: ShardCensus,
     },
-    /// Has a record decided whose payload is gone.
+    /// Deciding a record whose payload is lost.
     Deciding {
         newest: NewestRecord,
         proposal: Box<Proposal>,
@@ -57,17 +57,17 @@ pub(crate) enum Stage {
     Ended,
 }
 
-/// Where the replacement of a drive stands.
+/// The phase of a drive replacement.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Replacing {
     No,
     /// The map in which the replacement does not vote is being installed.
     Joining,
-    /// The head is looked up, and taught.
+    /// The head is looked up and sent to the replacement.
     Filling,
     /// The map is decided once more, because a payload seems to be lost.
     Renewing,
-    /// A record is decided that says so.
+    /// A record that declares the payload lost is being decided.
     Declaring,
     /// The head is looked up again, and the replacement has to have it.
     Comparing,
@@ -75,10 +75,10 @@ pub(crate) enum Replacing {
     Admitting,
 }
 
-/// From when on a read has to find what was decided: from before its first question was answered.
+/// The lowest slot that a read must find: the highest one decided before its first reply.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Floor {
-    /// Nobody has answered yet, so it may as well begin later.
+    /// No drive has replied yet, so the read could equally have started later.
     Open,
     /// The highest slot that was decided then.
     At(Option<Slot>),
@@ -86,39 +86,39 @@ pub(crate) enum Floor {
 
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// Its place among the clients.
+    /// The client's index.
     pub(crate) at: u8,
     pub(crate) stage: Stage,
     pub(crate) epoch: Epoch,
-    /// Machines begun: each has its own classic ballots.
+    /// The number of state machines started. Each has its own classic ballots.
     pub(crate) begun: u8,
     pub(crate) floor: Floor,
     pub(crate) replacing: Replacing,
-    /// What seems to be lost.
+    /// The record whose payload appears to be lost.
     pub(crate) suspicion: Option<SuspectedLoss>,
 }
 
-/// What a machine came to.
+/// The outcome of a state machine.
 #[derive(Debug)]
 pub(crate) enum Came {
     Lookup(lookup::Outcome),
     Update(update::Outcome),
-    /// Every drive that was asked has answered, or no more is waited for.
+    /// Every drive has replied, or the client has stopped waiting.
     Spread {
         everywhere: bool,
     },
     Installed(bool),
     Taught(bool),
     Checked(bool),
-    /// The newest record, where all drives told theirs.
+    /// The newest record, if all drives replied.
     Surveyed(Option<NewestRecord>),
-    /// Whether too few of its shards are left, where all drives told theirs.
+    /// Whether too few of its shards remain, if all drives replied.
     Counted(NewestRecord, Option<bool>),
     Decided(NewestRecord, proposer::Outcome),
 }
 
 impl Came {
-    /// What can be seen of it from outside, whichever drives took part.
+    /// The externally visible part of the outcome, independent of which drives took part.
     pub(crate) fn summary(&self) -> Option<String> {
         let ended = |ended: &ProposalError| match ended {
             ProposalError::OtherMap(map) => format!("OtherMap({})", map.epoch.0),
@@ -128,14 +128,14 @@ impl Came {
         Some(match self {
             Self::Lookup(Ok(found)) => format!("{:?}", found.head),
             Self::Lookup(Err(error)) | Self::Update(update::Outcome::Ended(error)) => ended(error),
-            // Who has written has come to its end, whatever more it waits for.
+            // The write already has its outcome, whichever replies follow.
             Self::Spread { .. } => return None,
             other => format!("{other:?}"),
         })
     }
 }
 
-/// What a machine is told.
+/// An input to a state machine.
 pub(crate) enum Input {
     Start,
     Reply(DriveIndex, Reply),
@@ -259,7 +259,7 @@ impl Client {
     }
 }
 
-/// A client with the hashes of its state: of what concerns no drive, and of what concerns each.
+/// A client with the hashes of its state: one for the drive-independent part, and one per drive.
 pub(crate) struct Kept {
     pub(crate) client: Client,
     pub(crate) common: u64,
@@ -307,7 +307,7 @@ impl Parts for Client {
                 proposal.hash_part(drive, into);
             }
         }
-        // What a client that has ended knew makes no difference any more.
+        // The state of a finished client no longer matters.
         if drive.is_none() && !matches!(stage, Stage::Ended) {
             (at, epoch, begun, floor, replacing, suspicion).hash(into);
         }

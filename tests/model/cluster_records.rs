@@ -105,7 +105,7 @@ impl World {
         copies
     }
 
-    /// Returns the new copies that the caller hears of.
+    /// Compare-and-swaps each copy. Returns the new copies whose replies reach the caller.
     async fn swap(
         &self,
         before: &[SetCopy],

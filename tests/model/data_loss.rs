@@ -59,7 +59,7 @@ impl Steps<'_> {
         self.act(world, at, went, trace);
     }
 
-    /// Too few shards are left. Whether that is certain takes a newer map to know.
+    /// Handles a record with too few shards. Only a newer map can confirm that they are lost.
     pub(crate) fn missed(
         &mut self,
         mut world: World,
@@ -136,7 +136,7 @@ impl Steps<'_> {
         self.act(world, at, went, trace);
     }
 
-    /// Goes on with the replacement of the drive.
+    /// Continues the drive replacement after an attempt to declare a record lost.
     pub(crate) fn declared(
         &mut self,
         mut world: World,

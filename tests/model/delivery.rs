@@ -14,15 +14,15 @@ use super::drive::{Drive, Fault};
 use super::interner::{Interner, Number};
 use super::message::{Seen, hash_of};
 
-/// Something under way to a drive, or in store for it.
+/// A request in flight to a drive, or a fault that may hit it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Event {
-    /// What a client waits for an answer to.
+    /// A request whose reply a client awaits.
     Asked {
         client: u8,
         request: Number,
     },
-    /// What nobody waits for an answer to any more.
+    /// A request whose reply no client awaits any more.
     Stale {
         request: Number,
     },
@@ -40,13 +40,13 @@ impl Event {
 
 pub(crate) struct Outcome {
     pub(crate) place: Number,
-    /// What was handled first.
+    /// The events that were handled before the request.
     pub(crate) first: Rc<Vec<Event>>,
     /// The answers to clients' requests that were handled first.
     pub(crate) answers: Vec<(u8, Number)>,
-    /// The answer to the request itself, where somebody waits for it.
+    /// The reply to the request itself, if a client awaits it.
     pub(crate) own: Option<Number>,
-    /// What is still under way, and nobody listens to its answer.
+    /// The requests still in flight whose replies no client awaits.
     pub(crate) stale: Number,
     pub(crate) violation: Option<&'static str>,
 }
@@ -60,16 +60,16 @@ struct Search<'a> {
     outcomes: Vec<Outcome>,
 }
 
-/// What events did to a drive, in order.
+/// The result of applying a sequence of events to a drive.
 #[derive(Clone)]
 pub(crate) struct Handled {
     pub(crate) drive: Drive,
-    /// An answer for each event, in the order of the events; `None` where none is waited for.
+    /// The reply to each event, in order. `None` if no client awaits it.
     pub(crate) answers: Vec<Option<Number>>,
     pub(crate) violation: Option<String>,
 }
 
-/// The outcomes of `own` at `place`, of which `first` may come before.
+/// The outcomes of `own` at drive `place`, where any of the events in `first` may precede it.
 pub(crate) fn search(
     interner: &Interner<'_>,
     place: Number,
@@ -133,7 +133,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether one of those handled first could as well come after `own`.
+    /// Whether one of the earlier events could equally be handled after `own`.
     fn is_put_off_better(&self, order: &[usize], done: &Handled) -> bool {
         (0..order.len()).any(|at| {
             let mut later = Handled::nothing(self.start.clone());
@@ -160,7 +160,7 @@ impl Search<'_> {
         let mut used: Vec<usize> = order.to_vec();
         used.sort_unstable();
         let place = self.interner.place(done.drive);
-        // What was handled may arrive again, and what was not is under way as before.
+        // A handled request may arrive again, and the others stay in flight.
         let handled = first.iter().chain([self.own]).copied();
         let others =
             self.first.iter().copied().filter(|event| matches!(event, Event::Stale { .. }));

@@ -14,14 +14,14 @@ use basalt_engine::units::{Ballot, BlockIndex, Epoch, PayloadId, Slot};
 
 use super::rules::{Rules, copy_of, key, operation};
 
-/// An acceptance that was durable once.
+/// An acceptance that was durable at some time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub(crate) struct Vote {
     pub(crate) slot: Slot,
     pub(crate) ballot: Ballot,
     pub(crate) operation: u8,
     pub(crate) epoch: Epoch,
-    /// By a drive that votes in the map of the epoch.
+    /// Whether the drive is a voting member in that epoch's map.
     pub(crate) voting: bool,
 }
 
@@ -34,7 +34,7 @@ impl Vote {
     }
 }
 
-/// What is accepted where a request to accept is not refused.
+/// The acceptance that `request` causes, if it is an accept and is not refused.
 pub(crate) fn acceptance(request: &Request) -> Option<Acceptance> {
     match request {
         Request::Accept { slot, ballot, record, .. } => Some((*slot, *ballot, operation(record))),
@@ -44,7 +44,7 @@ pub(crate) fn acceptance(request: &Request) -> Option<Acceptance> {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Drive {
-    /// The operations whose records name this place for a shard, one bit each.
+    /// The operations whose records place a shard on this drive, one bit each.
     pub(crate) named: u8,
     pub(crate) state: KeyState,
     /// The state after a restart.
@@ -54,17 +54,17 @@ pub(crate) struct Drive {
     pub(crate) epoch: Epoch,
     /// This is the replacement of a drive that was lost.
     pub(crate) replaced: bool,
-    /// What the drive had that was lost, where it may return; its replacement is gone then.
+    /// The state of the lost drive, if it may return and displace its replacement.
     old: Option<Box<Old>>,
-    /// It has returned, and stands here in place of its replacement.
+    /// Whether the lost drive has returned and displaced its replacement.
     returned: bool,
-    /// The operations of whose payload a shard is here, one bit each.
+    /// The operations for which this drive stores a shard, one bit each.
     pub(crate) shards: u8,
     pub(crate) damaged: bool,
     pub(crate) votes: Vec<Vote>,
 }
 
-/// What a drive keeps that is not there.
+/// The state that a lost drive retains while it is offline.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Old {
     state: KeyState,
@@ -77,16 +77,16 @@ pub(crate) enum Fault {
     Restart,
     /// A record that was acknowledged turns out to be unreadable.
     Damage,
-    /// The drive is lost, a blank one takes its place.
+    /// The drive is lost and replaced by an empty one.
     Wipe,
-    /// The drive that was lost stands in its place again, and knows the newest map there was.
+    /// The lost drive returns to its position, with the newest map installed.
     Return,
 }
 
 /// Epoch of the map in which a replacement does not vote yet.
 pub(crate) const JOINED: Epoch = Epoch(2);
-/// Epoch of the map that follows where a payload seems to be lost: the same once more. Or where the drive that
-/// was lost has returned: it does not vote either.
+/// Epoch of the next map. It repeats the previous one if a payload seems lost, or adds the returned
+/// drive without a vote.
 pub(crate) const RENEWED: Epoch = Epoch(3);
 /// Epoch of the map in which it votes.
 pub(crate) const ADMITTED: Epoch = Epoch(4);
@@ -108,12 +108,12 @@ impl Drive {
         }
     }
 
-    /// Whether the place votes in the map of `epoch`.
+    /// Whether the drive at this position votes in the map of `epoch`.
     pub(crate) fn votes_in(&self, epoch: Epoch) -> bool {
         !self.replaced || epoch < JOINED || epoch >= ADMITTED
     }
 
-    /// The first map that names what stands here.
+    /// The epoch of the first map that lists this drive.
     fn joins_in(&self) -> Epoch {
         match (self.replaced, self.returned) {
             (false, _) => Epoch::default(),
@@ -122,7 +122,7 @@ impl Drive {
         }
     }
 
-    /// What stands here is named by no map yet.
+    /// Whether this drive has not yet installed a map that lists it.
     pub(crate) fn is_candidate(&self) -> bool {
         self.epoch < self.joins_in()
     }
@@ -175,7 +175,8 @@ impl Drive {
         if self.damaged {
             return Reply::Failed(Error::Corrupt { what: "a record", at: BlockIndex(0) });
         }
-        // Which drive was lost is no matter here: of a map that refuses, the epoch counts.
+        // The identity of the lost drive is irrelevant here: a refusal depends only on the map's
+        // epoch.
         let map = rules.map(None, self.epoch);
         let refuse = |epoch| match rules.mistakes.no_fence {
             true => None,
@@ -238,7 +239,7 @@ impl Drive {
                 self.state.certify(*certificate, settled);
                 self.superseded.note(&key(), before, Some(&self.state));
                 if rules.restarts == 0 {
-                    // Nothing will ever ask for the difference.
+                    // Without restarts, the durable state never matters separately.
                     self.durable = self.state.clone();
                 }
                 Reply::Done
@@ -267,8 +268,7 @@ impl Drive {
         }
     }
 
-    /// One step of the protocol: what it changes is durable before it is answered, and with it
-    /// everything before.
+    /// One protocol step. Its change, and all earlier ones, are durable before the reply.
     fn step<T>(
         &mut self,
         refusal: Option<Refusal>,
@@ -280,7 +280,7 @@ impl Drive {
         let before = self.state.clone();
         let result = change(&mut self.state);
         if self.state != before {
-            // As the index of a drive has it.
+            // The same check as in a real drive's index.
             assert_eq!(self.state.violated_invariant(&before), None, "{:?}", self.state);
             self.durable = self.state.clone();
             self.superseded.note(&key(), superseded::before(&before), Some(&self.state));
@@ -343,8 +343,9 @@ impl Drive {
         }
     }
 
-    /// A drive that votes from now on does so with what it accepted at ballot 0 while it was blank, and
-    /// holds still: its digests show that to whoever counts to F (docs/internals/protocol.md, "Membership").
+    /// When a learner becomes a voting member, the ballot 0 acceptances that it still holds become
+    /// votes: its digests show them to any proposer that counts to F (docs/internals/protocol.md,
+    /// "Membership").
     fn vote_with_what_is_held(&mut self) {
         if !self.votes_in(self.epoch) {
             return;
@@ -360,7 +361,7 @@ impl Drive {
         }
     }
 
-    /// Whether the request does nothing here, now and whatever comes: nobody waits for its answer.
+    /// Whether a request whose reply no client awaits can never have an effect on this drive.
     pub(crate) fn is_spent(&self, rules: &Rules, request: &Request) -> bool {
         let now = self.durable.digest(1, |_| false);
         let head = now.slots.first().filter(|state| state.certified);
@@ -419,12 +420,12 @@ impl Drive {
         let passed = head.is_some_and(|head| head.slot >= slot);
         let here = digest.slots.iter().find(|state| state.slot == slot);
         let promised = here.is_some_and(|state| state.promised >= ballot);
-        // What a lost drive had promised was lost with it.
+        // A lost drive's promises were lost with it, so they cannot be checked.
         let lost = self.replaced && epoch < JOINED;
         self.votes_in(epoch) && (passed || promised || lost)
     }
 
-    /// I4: what a drive must not take back while its identity lives.
+    /// Reports any state that the drive retracted in `later` while keeping its id (I4).
     pub(crate) fn went_back(&self, later: &Self) -> Option<String> {
         if later.epoch < self.epoch {
             return Some(format!("I4: epoch {} after {}", later.epoch.0, self.epoch.0));

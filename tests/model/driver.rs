@@ -24,7 +24,7 @@ use super::steps::Steps;
 use super::trace::{Did, Trace};
 use super::world::{Sent, World};
 
-/// Machines that one client begins at most: one look and one write for each map there is.
+/// The most state machines that one client starts: one lookup and one write for each map.
 const MACHINES_MAX: u8 = 8;
 
 impl Interner<'_> {
@@ -84,7 +84,7 @@ impl Steps<'_> {
         }
     }
 
-    /// The same client, with something else on its mind.
+    /// The same move, with `change` applied to the client's state.
     pub(crate) fn changed(&self, from: Move, change: impl Fn(&mut Client)) -> Move {
         let mut client = self.interner.kept(from.client).client.clone();
         change(&mut client);
@@ -103,7 +103,7 @@ impl Steps<'_> {
             });
             return self.act(world, at, went, trace);
         }
-        // Who reads asks R drives first, whichever they are, and the others soon after.
+        // A reader asks any R drives first, and the others soon after.
         let Quorums { drives, read, .. } = interner.rules.quorums;
         let chosen = |choice: u32| (0..drives).filter(move |drive| choice >> drive & 1 == 1);
         let choices = (1..1 << drives).map(|choice| chosen(choice).map(DriveIndex::at).collect());
@@ -150,7 +150,7 @@ impl Steps<'_> {
         self.act(world, at, went, trace);
     }
 
-    /// Has the newest map that the client knows of installed on W drives.
+    /// Installs the client's newest map on W drives.
     pub(crate) fn install(&mut self, mut world: World, at: usize, from: Move, trace: Trace) {
         let interner = self.interner;
         self.stop_listening(&mut world, at);
@@ -168,7 +168,7 @@ impl Steps<'_> {
         self.act(world, at, went, trace);
     }
 
-    /// What a machine came to, and what its client does then.
+    /// Handles the outcome of a state machine, and starts the client's next action.
     pub(crate) fn came(
         &mut self,
         mut world: World,
@@ -218,8 +218,8 @@ impl Steps<'_> {
         }
     }
 
-    /// The drive that was lost stands in its place again: it joins in a next map, with what it has, and is
-    /// brought into the set like any other.
+    /// The lost drive returns. It joins in the next map with its old state, and is healed like a
+    /// replacement.
     fn take_back(&mut self, world: &World, at: usize, from: Move, trace: &Trace) {
         let interner = self.interner;
         let place = usize::from(world.lost.expect("it is being replaced").0);
@@ -312,7 +312,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Whatever anybody takes for the head was decided.
+    /// Checks that the record that a client takes for the head was decided.
     fn judge_head(&self, world: &mut World, head: Option<&Head>) {
         let Some((slot, record)) = head else { return };
         if world.decided.in_slot(*slot) != Some(operation(record)) {
@@ -322,14 +322,14 @@ impl Steps<'_> {
 
     fn fill(&mut self, mut world: World, at: usize, from: Move, head: Option<&Head>, trace: Trace) {
         let interner = self.interner;
-        // A key that does not exist lacks nothing.
+        // An absent key needs no healing.
         let Some((slot, record)) = head else { return self.admit(world, at, from, trace) };
         let newcomer = world.lost.expect("it is being replaced");
         let bit = 1 << operation(record);
         let mut drives = world.drives[world.drives()].iter();
         let any = drives.any(|at| interner.at(at.place, |place| place.drive.shards & bit != 0));
         if record.payload_count() > 0 {
-            // The copies that there are may be out of reach.
+            // Even existing copies may be unreachable.
             self.survey(world, at, from, trace.clone());
             if !any {
                 return;
@@ -388,7 +388,7 @@ impl Steps<'_> {
                     return self.look(world, at, from, trace);
                 }
                 if update.may_be_accepted() {
-                    // Its client goes away, or it goes on.
+                    // The client may either give up or continue.
                     self.end(world, at, from, trace.clone());
                     return self.resume(world, at, from, ended, trace);
                 }
@@ -406,7 +406,7 @@ impl Steps<'_> {
         }
     }
 
-    /// A write whose outcome is open goes on in its slot.
+    /// Resumes a write with an unknown outcome in the same slot.
     fn resume(
         &mut self,
         mut world: World,
@@ -435,8 +435,8 @@ impl Steps<'_> {
         self.act(world, at, went, trace);
     }
 
-    /// Who has written waits for the drives that have not answered yet, as long as all may still have
-    /// everything.
+    /// After a successful write, waits for the remaining drives while the record can still be
+    /// settled.
     fn spread(&mut self, mut world: World, at: usize, from: Move, mut trace: Trace) {
         let kept = self.interner.kept(from.client);
         let Stage::Updating(update) = &kept.client.stage else { unreachable!("it updated") };
@@ -468,7 +468,7 @@ impl Steps<'_> {
         self.emit(world, at, has_prospects.client, trace);
     }
 
-    /// I6: what a condition was about is what stands in the slot before.
+    /// Checks that the write's condition holds for the record in the preceding slot (I6).
     fn judge_base(&self, world: &mut World, at: usize, slot: Slot) {
         let rules = self.interner.rules;
         let Plan::Write { judge, .. } = rules.clients[at] else { unreachable!("a writer") };
@@ -495,7 +495,8 @@ impl Steps<'_> {
         }
         let kept = self.interner.kept(from.client);
         let newer = self.newer_map(&world, ended);
-        // Only one replacement is under way: where one is the client's, the newer map is its own.
+        // There is only one replacement at a time, so a client that runs it made the newer map
+        // itself.
         if newer <= kept.client.epoch || kept.client.replacing != Replacing::No {
             return self.end(world, at, from, trace);
         }

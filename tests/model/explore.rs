@@ -19,7 +19,7 @@ use super::steps::{Steps, Told};
 use super::trace::Trace;
 use super::world::{At, Decided, World};
 
-/// What an exploration saw.
+/// The statistics of an exploration.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Explored {
     pub(crate) states: usize,
@@ -47,7 +47,7 @@ pub(crate) fn explore(rules: &Rules) -> (Explored, Option<Violation>) {
     explore_by(&mut Steps::new(&interner), |steps, world| steps.after(world))
 }
 
-/// What is told of all runs, by the steps of `steps` and by single events.
+/// The observable results of all runs, once with the reduced steps and once with single events.
 pub(crate) fn told_both_ways(rules: &Rules) -> [(Explored, Told); 2] {
     let told = |plain: bool| {
         let interner = Interner::new(rules);
@@ -107,7 +107,7 @@ fn explore_by(
     (explored, None)
 }
 
-/// Takes the same steps again, and says what they were.
+/// Replays `path` with tracing, to describe the steps that led to the violation.
 fn violation(interner: &Interner<'_>, path: &[World]) -> Violation {
     let again = |step: &[World]| {
         let [before, after] = step else { unreachable!("two states") };
@@ -123,7 +123,7 @@ fn violation(interner: &Interner<'_>, path: &[World]) -> Violation {
     Violation { what: last.violation.expect("it is violated").to_owned(), steps }
 }
 
-/// The state in which everything begins: what there is, is settled on every drive.
+/// The initial state, in which any existing record is settled on every drive.
 pub(crate) fn initial(interner: &Interner<'_>) -> World {
     let rules = interner.rules;
     let slot = Slot::first(1);

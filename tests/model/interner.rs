@@ -26,10 +26,10 @@ struct Table<T> {
     things: RefCell<Vec<(u64, Rc<T>)>>,
 }
 
-/// A drive, and what is asked about it often.
+/// A drive, with cached properties.
 pub(crate) struct Place {
     pub(crate) drive: Drive,
-    /// A restart would take something.
+    /// Whether a restart would lose some state.
     pub(crate) forgetful: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Interner<'a> {
     places: Table<Place>,
     requests: Table<Request>,
     answers: Table<Reply>,
-    /// For one drive: the requests to whose answers nobody listens, in order.
+    /// The sorted lists of requests in flight to one drive whose replies no client awaits.
     stale: Table<Vec<Number>>,
     clients: Table<Kept>,
     whats: RefCell<Vec<Rc<What>>>,
@@ -99,7 +99,7 @@ impl<T> Table<T> {
     }
 }
 
-/// The answer to a question, worked out once.
+/// Memoises `answer` under the key `question`.
 fn once<Q: Eq + Hash, A: Clone>(
     known: &RefCell<Known<Q, A>>,
     question: Q,
@@ -169,9 +169,9 @@ impl<'a> Interner<'a> {
     }
 
     pub(crate) fn stale(&self, mut requests: Vec<Number>) -> Number {
-        // Not by number: what happens first in a walk must not depend on what was met before it.
+        // Sorted by hash, because interned numbers depend on earlier walks and a walk must not.
         requests.sort_unstable_by_key(|request| self.requests.hash(*request));
-        // Handling the very same twice is as good as once.
+        // Identical requests have the same effect as one.
         requests.dedup();
         self.stale.number(hash_of(&requests), || requests)
     }
@@ -180,7 +180,7 @@ impl<'a> Interner<'a> {
         self.stale.thing(stale)
     }
 
-    /// What is under way once nobody listens to the answer to `request` any more.
+    /// The stale requests of a drive after the client stops waiting for `request`.
     pub(crate) fn abandoned(&self, place: Number, stale: Number, request: Number) -> Number {
         if self.is_spent(place, request) {
             return stale;
@@ -205,7 +205,7 @@ impl<'a> Interner<'a> {
         self.clients.with(client, ask)
     }
 
-    /// The client, whose read begins no later than now.
+    /// The client with its read's floor set to `decided`, unless it was set already.
     pub(crate) fn since(&self, client: Number, decided: Option<Slot>) -> Number {
         if !self.with_kept(client, |kept| kept.client.floor == Floor::Open) {
             return client;
@@ -221,7 +221,7 @@ impl<'a> Interner<'a> {
         self.whats.borrow()[went.what as usize].clone()
     }
 
-    /// A client that rests.
+    /// The move of a client that takes no action.
     pub(crate) fn resting(client: Number) -> Move {
         Move { client, what: 0 }
     }
@@ -250,7 +250,8 @@ impl<'a> Interner<'a> {
         self.went(client, step)
     }
 
-    /// Where a client goes on with another machine; `why` tells apart all ways of doing so.
+    /// Starts the client's next state machine. The result is cached, so `why` must identify what
+    /// `make` does.
     pub(crate) fn begin(
         &self,
         from: Move,
@@ -291,8 +292,8 @@ impl<'a> Interner<'a> {
         Move { client, what: whats.len() as Number - 1 }
     }
 
-    /// The outcomes of `own` at a drive where `first` may come before. The question is put in numbers:
-    /// the events are looked for only where it is new.
+    /// The outcomes of an event at a drive, cached under the hash `question`. `events` returns the
+    /// possible earlier events and the event itself, and is called only on a miss.
     pub(crate) fn outcomes(
         &self,
         question: u64,
@@ -305,22 +306,22 @@ impl<'a> Interner<'a> {
         })
     }
 
-    /// Whether the request does nothing at the drive any more, whatever comes.
+    /// Whether the request can no longer have any effect on the drive.
     pub(crate) fn is_spent(&self, place: Number, request: Number) -> bool {
         once(&self.spent, (place, request), || {
             self.drive(place).drive.is_spent(self.rules, &self.requested(request))
         })
     }
 
-    /// Whether the drive, as one that votes in `epoch`, has promised the ballot, or had, or knows that
-    /// the slot is decided.
+    /// Whether the drive has promised the ballot as a voting member of `epoch`, or knows that the
+    /// slot is decided.
     pub(crate) fn promised(&self, place: Number, slot: Slot, ballot: Ballot, epoch: Epoch) -> bool {
         once(&self.promised, (place, slot, ballot, epoch), || {
             self.drive(place).drive.promised(slot, ballot, epoch)
         })
     }
 
-    /// The drive without what it remembers of acceptances that count no more.
+    /// The drive without its votes for values that are already decided.
     pub(crate) fn without_votes(&self, place: Number, decided: Decided) -> Number {
         once(&self.without_votes, (place, decided), || {
             let mut drive = self.drive(place).drive.clone();
@@ -337,7 +338,7 @@ impl<'a> Interner<'a> {
         })
     }
 
-    /// What is accepted where the request is one to accept, and not refused.
+    /// The acceptance that `request` causes, if it is an accept and is not refused.
     pub(crate) fn acceptance(&self, request: Number) -> Option<Acceptance> {
         self.requests.with(request, acceptance)
     }

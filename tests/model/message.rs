@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 use ahash::AHasher;
 use basalt_engine::request::{Refusal, Reply, Request};
 
-/// Keyed by fixed numbers, and never walked through: the same in every run.
+/// A hasher with fixed keys, for tables that are never iterated, so that runs are reproducible.
 type Fixed = BuildHasherDefault<AHasher>;
 #[expect(clippy::disallowed_types, reason = "a fixed ahash state")]
 pub(crate) type Seen = std::collections::HashSet<u64, Fixed>;
@@ -54,7 +54,8 @@ pub(crate) fn answer_hash(reply: &Reply) -> u64 {
         Reply::Digest(digest) => hash_of((0u8, digest)),
         Reply::Promised { accepted, copy } => hash_of((1u8, accepted, copy)),
         Reply::Accepted { has_shards } => hash_of((2u8, has_shards)),
-        // Which place is blank is told by the drives; here it would hide that states are alike.
+        // The map's members are omitted: the drives already show which is new, and they would hide
+        // symmetry.
         Reply::Refused { refusal: Refusal::OldEpoch(map), digest } => {
             hash_of((3u8, map.epoch, digest))
         }
@@ -66,7 +67,7 @@ pub(crate) fn answer_hash(reply: &Reply) -> u64 {
     }
 }
 
-/// A reply for a machine to have.
+/// A copy of a reply, to pass to a state machine.
 pub(crate) fn given(answer: &Reply) -> Reply {
     match answer {
         Reply::Digest(digest) => Reply::Digest(digest.clone()),

@@ -73,16 +73,16 @@ struct World {
     quorums: Quorums,
     lost_ppm: u32,
     drives: RefCell<Vec<Drive>>,
-    /// Of the newest map that was decided.
+    /// The generation of the newest decided map.
     generation: Cell<u32>,
     votes: RefCell<BTreeMap<(Slot, Ballot, OperationId), DriveSet>>,
-    /// What was decided, in that order, but for bridges. It begins with the absent key.
+    /// The decided records in order, without bridges. The first entry is the absent key.
     log: RefCell<Vec<Option<Head>>>,
     purges: Cell<u64>,
     violation: RefCell<Option<String>>,
 }
 
-/// Answers how often a drive purged the key, or what was violated.
+/// Returns how often a drive purged the key, or the violation.
 pub(crate) fn walk(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
     let simulation = Simulation::new(seed);
     let (runtime, drives) = (simulation.group(), 2 + seed as usize % 4);
@@ -105,7 +105,7 @@ pub(crate) fn walk(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
     })
 }
 
-/// What the operation of that number writes, and after what.
+/// The kind of record that `operation` writes, and its condition.
 fn plan(operation: u8) -> (Kind, InvariantChecker) {
     match operation % 6 {
         0 => (Kind::Data, always),
@@ -133,7 +133,8 @@ impl World {
         }
     }
 
-    /// A moment, and with that chance in a million several turns.
+    /// A short delay or, with a chance of `long_ppm` in a million, one of up to several
+    /// generations.
     fn delay(&self, long_ppm: u32) -> Duration {
         let most = if self.runtime.chance(long_ppm) { 300 } else { 2 };
         self.runtime.delay(Duration::ZERO..Duration::from_millis(most))
@@ -212,7 +213,7 @@ impl World {
         done.unwrap_or_else(|refusal| Reply::Refused { refusal, digest: Digest::default() })
     }
 
-    /// Counts an acceptance, and judges what it decides.
+    /// Counts an acceptance, and checks any decision that it causes.
     fn vote(&self, drive: DriveIndex, slot: Slot, ballot: Ballot, record: Record) {
         let (mut votes, mut log) = (self.votes.borrow_mut(), self.log.borrow_mut());
         let votes = votes.entry((slot, ballot, record.operation())).or_default();
@@ -238,7 +239,7 @@ impl World {
     fn send(self: &Rc<Self>, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (answers, replies) = Replies::expect(requests.len());
         for (drive, request) in requests {
-            // Nobody waits for what is lost; half of that arrives after all.
+            // The sender does not wait for a lost request, but half of them still arrive.
             let (world, is_lost) = (self.clone(), self.runtime.chance(self.lost_ppm));
             let answers = (!is_lost).then(|| answers.clone());
             if is_lost && self.runtime.chance(500_000) {
@@ -290,7 +291,7 @@ impl World {
         }
     }
 
-    /// Reads the key, and judges what is found.
+    /// Reads the key, and checks the result.
     async fn look(self: &Rc<Self>) -> Option<FoundHead> {
         let floor = self.log.borrow().len() - 1;
         let mut lookup = Lookup::of_all(self.ground(), key());
@@ -363,7 +364,7 @@ impl World {
         self.certify(certificate(&head), learned == self.quorums.drives);
     }
 
-    /// Has each drive take the present map, one after the other, and tell something.
+    /// Installs the current map on each drive in turn, and collects the results of `tell`.
     async fn each<T>(&self, tell: impl Fn(&mut Drive) -> T) -> Vec<T> {
         let mut told = Vec::new();
         for at in 0..self.quorums.drives {
@@ -375,7 +376,8 @@ impl World {
         told
     }
 
-    /// The newest slot, and whether it is decided, if the key is spent or absent on every drive.
+    /// The newest slot, and whether it is decided, if the key is purgeable or absent on every
+    /// drive.
     async fn spent(&self) -> Option<(Slot, bool)> {
         let tell = |drive: &mut Drive| {
             if !self.makes(Mistake::CertificateNotDurable) {
@@ -428,7 +430,7 @@ impl World {
         }
     }
 
-    /// Answers whether no slot needs a bridge any more.
+    /// Proposes a bridge. Returns whether no slot needs one any more.
     async fn bridge(self: &Rc<Self>) -> bool {
         assert!(is_turning(self.generation.get()));
         let Some(FoundHead { head, .. }) = self.look().await else { return false };

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::drive::{ADMITTED, JOINED};
 
-/// Of a configuration.
+/// The most drives and clients in a configuration.
 pub(crate) const DRIVES_MAX: usize = 6;
 pub(crate) const CLIENTS_MAX: usize = 4;
 
@@ -27,21 +27,22 @@ pub(crate) struct Rules {
     pub(crate) name: String,
     pub(crate) drives: usize,
     pub(crate) clients: Vec<Plan>,
-    /// The operation that slot 1 is decided for at the start.
+    /// The operation that is already decided in slot 1 at the start.
     pub(crate) before: Option<u8>,
-    /// What each operation writes; its number is its place here.
+    /// The record of each operation, indexed by its number.
     pub(crate) records: Vec<Record>,
-    /// Classic ballots that are begun, by all clients together.
+    /// The most classic ballots that all clients together may start.
     pub(crate) ballots: u8,
-    /// Draws the numbers that tell proposers apart; without it they ascend with the clients.
+    /// The seed for the proposer ids. Without it, they ascend with the client index.
     pub(crate) order: Option<u64>,
     pub(crate) restarts: u8,
     pub(crate) damages: u8,
     /// The drive that was lost comes back before its replacement votes.
     pub(crate) returns: bool,
-    /// What clients take for the quorums.
+    /// The quorums that clients use.
     pub(crate) quorums: Quorums,
-    /// What decides: the right ones, but for one canary.
+    /// The quorums by which the model counts a value as decided. They are correct, except in one
+    /// canary.
     pub(crate) deciding: Quorums,
     pub(crate) mistakes: Mistakes,
     /// More states than this fail the exploration.
@@ -51,8 +52,8 @@ pub(crate) struct Rules {
 /// What a client does, once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Plan {
-    /// Has an operation decided after the head, as long as the judge agrees; looks at the key first, or
-    /// has done so before anything else happened.
+    /// Writes `operation` after the head if the condition `judge` allows it. With `looks` it reads
+    /// the key first. Otherwise it uses the initial head.
     Write { operation: u8, judge: InvariantChecker, looks: bool },
     /// Reads the head.
     Read,
@@ -154,10 +155,10 @@ fn live(head: Option<&Head>) -> bool {
     head.is_some_and(|(_, record)| record.kind() == Kind::Data)
 }
 
-/// Operations from here on say that the one that is so many below is lost.
+/// Operation `LOST + n` declares operation `n` lost.
 pub(crate) const LOST: u8 = 3;
 
-/// Follows the record of this operation only.
+/// A condition that holds only if the head is the record of `OPERATION`.
 fn after<const OPERATION: u8>(head: Option<&Head>) -> WriteIntent {
     let slot = head.map_or(Slot::default(), |(slot, _)| *slot);
     loss::loss_write_intent(OperationId(OPERATION.into()), slot, head)

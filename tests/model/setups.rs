@@ -50,7 +50,7 @@ pub(crate) fn races_long() -> Vec<Rules> {
     ]
 }
 
-/// Restarts, damage, and the replacement of a drive; deletions and copies, for which these matter.
+/// Restarts, damage and drive replacements, with the deletes and copies that they affect.
 pub(crate) fn faults() -> Vec<Rules> {
     vec![
         deletion(2, 2),
@@ -92,7 +92,7 @@ pub(crate) fn faults_long() -> Vec<Rules> {
     ]
 }
 
-/// Those that can be explored event by event as well.
+/// The configurations that are small enough to explore with single events too.
 pub(crate) fn small() -> Vec<Rules> {
     vec![
         two_writers(1, 2),
@@ -117,7 +117,7 @@ pub(crate) fn small() -> Vec<Rules> {
     ]
 }
 
-/// All kinds of clients and faults together; a draw says how many of each.
+/// All kinds of clients and faults together, in random numbers.
 pub(crate) fn everything(draw: &mut Draw, order: u64) -> Rules {
     let drives = draw.one_of(&[2, 3, 3, 3, 4, 4, 5, 6]);
     let ballots = draw.one_of(&[1, 2, 2, 3, 4]);
@@ -133,7 +133,7 @@ pub(crate) fn everything(draw: &mut Draw, order: u64) -> Rules {
     let copies = draw.one_of(&[0, 0, 1, 2, 3]).min(drives as u8);
     let records = (0..3)
         .map(|operation| match rules.clients.get(usize::from(operation).wrapping_sub(1)) {
-            // Who writes only where something is live deletes it.
+            // A writer that requires a live key is a DELETE.
             Some(Plan::Write { judge, .. }) if judge(None) == WriteIntent::Nothing => {
                 bare(operation, Kind::Tombstone)
             }
@@ -146,7 +146,7 @@ pub(crate) fn everything(draw: &mut Draw, order: u64) -> Rules {
     if drives == 4 && draw.below(2) == 0 {
         rules = by_three_quarters(rules);
     }
-    // Without payload: a copy may go with the replacement as well.
+    // Only without payloads, because a copy could be lost with the displaced replacement.
     rules.returns = copies == 0 && draw.below(2) == 0;
     if rules.returns {
         rules = returning(rules);
@@ -178,8 +178,8 @@ fn setup(name: &str, drives: usize, ballots: u8, clients: Vec<Plan>) -> Rules {
     }
 }
 
-/// As sets of 12 and 16 drives do: W voting drives are needed to tell which of two records was chosen at ballot 0,
-/// and so three quarters decide there.
+/// Uses the quorums of sets with 12 and 16 drives: three quarters decide at ballot 0, and recovery
+/// needs W voting drives to tell which of two records was chosen.
 fn by_three_quarters(rules: Rules) -> Rules {
     let usual = Quorums::of(rules.drives);
     let quorums = Quorums::with_recovery_quorum(rules.drives, usual.accept);
@@ -221,7 +221,7 @@ pub(crate) fn writer_and_reader(drives: usize, ballots: u8) -> Rules {
     setup("a writer and a reader", drives, ballots, clients)
 }
 
-/// Two PUTs that look first.
+/// Two PUTs that read the key first.
 pub(crate) fn looking_writers(drives: usize, ballots: u8) -> Rules {
     let look = |operation| Plan::Write { operation, judge: always, looks: true };
     setup("two writers that look first", drives, ballots, vec![look(1), look(2)])
@@ -255,13 +255,13 @@ pub(crate) fn damage(drives: usize, ballots: u8) -> Rules {
     rules
 }
 
-/// A PUT and a GET while a drive is lost, replaced, filled and admitted.
+/// A PUT and a GET while a drive is lost, replaced, healed and admitted.
 pub(crate) fn replacement(drives: usize, ballots: u8) -> Rules {
     let clients = vec![write(1, always), Plan::Read, Plan::Replace];
     setup("a writer, a reader, a replaced drive", drives, ballots, clients)
 }
 
-/// A PUT while a drive is lost, replaced, filled and admitted.
+/// A PUT while a drive is lost, replaced, healed and admitted.
 pub(crate) fn replaced_under_a_writer(drives: usize, ballots: u8) -> Rules {
     setup("a writer, a replaced drive", drives, ballots, vec![write(1, always), Plan::Replace])
 }
@@ -272,13 +272,13 @@ pub(crate) fn returning(rules: Rules) -> Rules {
     Rules { name, returns: true, ..rules }
 }
 
-/// Two PUTs while a drive is lost, replaced, filled and admitted.
+/// Two PUTs while a drive is lost, replaced, healed and admitted.
 pub(crate) fn replacement_in_a_race(drives: usize, ballots: u8) -> Rules {
     let clients = vec![write(1, always), write(2, always), Plan::Replace];
     setup("two writers, a replaced drive", drives, ballots, clients)
 }
 
-/// Two PUTs and a GET while a drive is lost, replaced, filled and admitted.
+/// Two PUTs and a GET while a drive is lost, replaced, healed and admitted.
 pub(crate) fn replacement_in_all(drives: usize, ballots: u8) -> Rules {
     let clients = vec![write(1, always), write(2, always), Plan::Read, Plan::Replace];
     setup("two writers, a reader, a replaced drive", drives, ballots, clients)
@@ -292,8 +292,8 @@ pub(crate) fn copies(drives: usize, copies: u8, ballots: u8) -> Rules {
     rules
 }
 
-/// A PUT whose `copies` copies travel with its record, while a drive is lost and replaced: where the
-/// copies go with it, the record is declared lost.
+/// A PUT whose `copies` copies are sent with its record, while a drive is lost and replaced. If
+/// that drive had the only copy, the record is declared lost.
 pub(crate) fn losses(drives: usize, copies: u8, ballots: u8) -> Rules {
     let mut rules = replaced_under_a_writer(drives, ballots);
     rules.name = format!("{}, a copy on {copies}", rules.name);
@@ -301,7 +301,7 @@ pub(crate) fn losses(drives: usize, copies: u8, ballots: u8) -> Rules {
     rules
 }
 
-/// With the records that say that these are lost.
+/// Appends the records that declare each of `records` lost.
 fn with_losses(mut records: Vec<Record>) -> Vec<Record> {
     for lost in 0..LOST {
         let operation = OperationId(u128::from(LOST + lost));

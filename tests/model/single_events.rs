@@ -18,7 +18,7 @@ use super::world::{Sent, World};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Happening {
-    /// A client begins; who replaces a drive, by losing this one.
+    /// A client starts. If it replaces a drive, `lost` is that drive.
     Begins {
         client: usize,
         lost: Option<usize>,
@@ -28,7 +28,7 @@ pub(crate) enum Happening {
         drive: usize,
         event: Event,
     },
-    /// A client takes the answer of this drive.
+    /// A client receives this drive's reply.
     Hears {
         client: usize,
         drive: usize,
@@ -67,7 +67,7 @@ pub(crate) fn happenings(interner: &Interner<'_>, world: &World) -> Vec<Happenin
 }
 
 impl Steps<'_> {
-    /// The states that follow when this happens, but for those that were found before.
+    /// The new states that follow from the event `what`.
     pub(crate) fn happens(&mut self, world: &World, what: Happening) -> Vec<(Trace, World)> {
         let interner = self.interner;
         let mut world = *world;

@@ -43,10 +43,10 @@ use super::rules::{DRIVES_MAX, Plan};
 use super::trace::{Did, Trace};
 use super::world::{Decided, Sent, World};
 
-/// What can be seen of runs from outside.
+/// The externally visible results of runs.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Told {
-    /// What each client came to.
+    /// The outcomes of each client.
     pub(crate) came: BTreeSet<(usize, String)>,
     pub(crate) decided: BTreeSet<Decided>,
 }
@@ -59,33 +59,34 @@ pub(crate) struct Steps<'a> {
     seen: Seen,
     pub(crate) transitions: usize,
     pub(crate) tracing: bool,
-    /// Clients end, begin and spread in steps of their own, and no two drives are alike.
+    /// Disables the reductions: clients start, finish and send certificates in separate steps, and
+    /// drives are not interchangeable.
     pub(crate) plain: bool,
     /// Every state counts as new.
     pub(crate) forgetful: bool,
     pub(crate) told: Option<Told>,
 }
 
-/// A client taking answers.
+/// The state of the search over the orders in which a client receives replies.
 struct Taking {
     at: usize,
-    /// Drives with the same signature are interchangeable before the first is heard.
+    /// Drives with the same signature are interchangeable until the first reply is received.
     signatures: [u64; DRIVES_MAX],
     seen: Seen,
 }
 
-/// How far a client has got with it.
+/// One point in that search.
 #[derive(Clone, Copy)]
 struct Taken {
     world: World,
     client: Number,
-    /// The drives that were heard.
+    /// The drives whose replies were received.
     heard: DriveSet,
 }
 
 impl Taking {
-    /// One hash for whatever is alike from here on: for each drive what it was before, what has been
-    /// handled there since, and what the client knows of it.
+    /// A hash that is equal for equivalent points. For each drive it covers the earlier state, the
+    /// events handled since, and what the client knows of it.
     fn canonical(&self, interner: &Interner<'_>, taken: &Taken) -> u64 {
         let Taken { world, client, heard } = taken;
         let mut drives = [0; DRIVES_MAX];
@@ -114,7 +115,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// The states that follow `world` in one step, but for those that were found before.
+    /// The new states that follow `world` in one step.
     pub(crate) fn after(&mut self, world: &World) -> Vec<(Trace, World)> {
         let world = World { posted: false, ..*world };
         let signatures = world.signatures(self.interner);
@@ -136,7 +137,7 @@ impl<'a> Steps<'a> {
         std::mem::take(&mut self.follow)
     }
 
-    /// The start of everything: clients that had looked before, and those that begin at once.
+    /// The states after starting every client that needs no separate step to start.
     pub(crate) fn begin_all(&mut self, world: World) -> Vec<(Trace, World)> {
         let mut worlds = vec![world];
         for (at, plan) in self.interner.rules.clients.iter().enumerate() {
@@ -238,7 +239,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Has a client do what its machine says.
+    /// Carries out the action that a client's state machine returned.
     pub(crate) fn act(&mut self, mut world: World, at: usize, went: Move, mut trace: Trace) {
         match &*self.interner.what(went) {
             What::Rest => self.emit(world, at, went.client, trace),
@@ -299,7 +300,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Sends to all drives what nobody waits for.
+    /// Sends a request to all drives without waiting for replies.
     pub(crate) fn post(&self, world: &mut World, trace: &mut Trace, request: Request) {
         world.judge_request(self.interner, &request);
         let number = self.interner.request(request);
@@ -311,7 +312,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// From now on nobody listens to the answer of this request.
+    /// Marks the request as stale: no client awaits its reply.
     fn abandon(&self, world: &mut World, drive: usize, request: Number) {
         let at = &mut world.drives[drive];
         at.stale = self.interner.abandoned(at.place, at.stale, request);
@@ -345,7 +346,7 @@ impl<'a> Steps<'a> {
         self.found(trace, world);
     }
 
-    /// Takes note of a state that follows.
+    /// Records a successor state.
     pub(crate) fn found(&mut self, trace: Trace, mut world: World) {
         world.posted = false;
         if !self.plain {
@@ -364,8 +365,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Values that are decided without anybody hearing of it: the acceptances that are missing are
-    /// handled, no more of them than it takes.
+    /// Generates the decisions that no client learns of, by handling just enough of the accepts in
+    /// flight.
     fn decide_silently(&mut self, world: &World, signatures: &[u64]) {
         let mut accepts: Vec<(usize, Event, Acceptance)> = Vec::new();
         for drive in world.drives() {
@@ -452,7 +453,7 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// A value on its way to being decided.
+/// The state of the search for the acceptances that decide one value.
 struct Silent<'w> {
     open: &'w [(usize, Event)],
     signatures: &'w [u64],

@@ -23,7 +23,7 @@ struct Told {
     did: Vec<Did>,
 }
 
-/// At which drive, what was handled there first, and what it answered then.
+/// A drive, the events that it handled first, and its reply.
 type Handled = (usize, Rc<Vec<Event>>, Option<Rc<Reply>>);
 
 /// What a client did.

@@ -1,8 +1,8 @@
 //! Samples the steps that replication adds to the versions of one key: naming a noncurrent version as
 //! current, and updating a delete marker. Replicas arrive in any order while others are deleted.
 //!
-//! The key and each archive key are registers with compare-and-swap, which the other models justify. A
-//! client may stall or stop between any two accesses.
+//! The key and each version key are registers with compare-and-swap, which the other models
+//! justify. A client may stall or stop between any two accesses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -96,7 +96,7 @@ impl World {
         head
     }
 
-    /// Archives the head, or carries out the deletion that it records.
+    /// Copies the head to its version key, or carries out the deletion that it records.
     async fn preserve(&self, (slot, record): Head) {
         stall().await;
         match record {

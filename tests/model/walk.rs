@@ -19,13 +19,13 @@ use super::single_events::{Happening, happenings};
 use super::steps::Steps;
 use super::world::World;
 
-/// Walks through one configuration, one after the other: what is known of it is kept that long.
+/// The number of consecutive walks that share one configuration and its caches.
 pub(crate) const WALKS_ALIKE: u64 = 128;
 
-/// No walk is longer.
+/// The most events in one walk.
 const EVENTS_MAX: usize = 1000;
 
-/// What walks saw.
+/// The statistics of a series of walks.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Walked {
     pub(crate) walks: u64,
@@ -57,7 +57,7 @@ impl Draw {
     }
 }
 
-/// How eager events are.
+/// The relative probabilities of events.
 struct Weights {
     begins: u64,
     asked: u64,
@@ -102,8 +102,8 @@ impl Weights {
     }
 }
 
-/// Walks from `first` on, `walks` of them, in configurations that `change` may change. A violation ends
-/// them.
+/// Runs `walks` walks from seed `first`, with `change` applied to each configuration. Stops at the
+/// first violation.
 pub(crate) fn walk_all(
     first: u64,
     walks: u64,

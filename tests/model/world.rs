@@ -16,27 +16,27 @@ use super::interner::{Interner, Number, Place};
 use super::message::hash_of;
 use super::rules::{CLIENTS_MAX, DRIVES_MAX, LOST};
 
-/// What became of a client's present request to one drive.
+/// The state of a client's current request to one drive.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub(crate) enum Sent {
-    /// There is none, or its answer was taken.
+    /// There is no request, or the client has received its reply.
     #[default]
     Nothing,
     Asked(Number),
     Answered(Number),
 }
 
-/// The place of a drive, and what is under way there.
+/// A drive's state, and the messages in flight to and from it.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct At {
     pub(crate) place: Number,
-    /// Requests to whose answers nobody listens.
+    /// Requests whose replies no client awaits.
     pub(crate) stale: Number,
-    /// For each client.
+    /// The current request of each client.
     pub(crate) sent: [Sent; CLIENTS_MAX],
 }
 
-/// The operations that were decided, by slot: one more than the operation, 0 where there is none yet.
+/// The decided operation of each slot, plus one. 0 means undecided.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Hash, Debug)]
 pub(crate) struct Decided([u8; 6]);
 
@@ -54,9 +54,9 @@ pub(crate) struct World {
     pub(crate) lost: Option<DriveIndex>,
     /// The newest map that was decided.
     pub(crate) newest_map: Epoch,
-    /// Operations with payloads that were answered as written, one bit each.
+    /// The acknowledged operations with payloads, one bit each.
     pub(crate) acknowledged: u8,
-    /// In this step something was sent that nobody waits for.
+    /// Whether this step sent a request whose reply no client awaits.
     pub(crate) posted: bool,
     pub(crate) violation: Option<&'static str>,
 }
@@ -90,7 +90,7 @@ impl World {
         0..usize::from(self.client_count)
     }
 
-    /// Everything that the state says of one drive.
+    /// A hash of all state that concerns one drive.
     pub(crate) fn signature(&self, interner: &Interner<'_>, drive: usize) -> u64 {
         let At { place, stale, sent } = &self.drives[drive];
         let mut parts = [0; CLIENTS_MAX];
@@ -119,7 +119,7 @@ impl World {
         hash_of((signatures, common, rest))
     }
 
-    /// One hash for this state alone, whichever drives are alike.
+    /// A hash of this state that distinguishes permutations of drives.
     pub(crate) fn exact(&self, interner: &Interner<'_>) -> u64 {
         hash_of((self.canonical(interner), self.signatures(interner)))
     }
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// What may be handled at `drive` before a request of `client`.
+    /// The events that may be handled at `drive` before a request of `client`.
     pub(crate) fn first_at(
         &self,
         interner: &Interner<'_>,
@@ -183,7 +183,7 @@ impl World {
         })
     }
 
-    /// Brings about an outcome at `drive`, all but the answer to the request itself.
+    /// Applies an outcome at `drive`, except for the reply to the request itself.
     pub(crate) fn take(&mut self, interner: &Interner<'_>, drive: usize, outcome: &Outcome) {
         if self.violation.is_none() {
             self.violation = outcome.violation;
@@ -203,13 +203,13 @@ impl World {
         self.drives[drive].stale = outcome.stale;
     }
 
-    /// A question of the client has an answer.
+    /// Notes that a drive has replied to the client, which fixes the floor of its read.
     pub(crate) fn was_answered(&mut self, interner: &Interner<'_>, client: usize) {
         let decided = self.decided.last().map(|(slot, _)| slot);
         self.clients[client] = interner.since(self.clients[client], decided);
     }
 
-    /// Whether there is a read of which nobody can tell yet when it began.
+    /// Whether some read has had no reply yet, so that it may count as starting later.
     pub(crate) fn may_begin_to_read(&self, interner: &Interner<'_>) -> bool {
         let open = |client: usize| {
             interner.with_kept(self.clients[client], |kept| kept.client.floor == Floor::Open)
@@ -217,7 +217,7 @@ impl World {
         self.clients().any(open)
     }
 
-    /// Takes note of what the drives have decided by now; judges it.
+    /// Records and checks the values that the drives' votes have decided.
     pub(crate) fn note_decisions(&mut self, interner: &Interner<'_>) {
         let open = |drive: usize| {
             interner.at(self.drives[drive].place, |place| !place.drive.votes.is_empty())
@@ -260,7 +260,7 @@ impl World {
         self.forget_votes(interner);
     }
 
-    /// A client says that it has written.
+    /// Records that a client has acknowledged its write.
     pub(crate) fn acknowledge(&mut self, interner: &Interner<'_>, operation: u8) {
         if interner.rules.records[usize::from(operation)].payload_count() > 0 {
             self.acknowledged |= 1 << operation;
@@ -268,8 +268,8 @@ impl World {
         }
     }
 
-    /// I7: what survives the loss of one drive, and was acknowledged, is not declared to be lost; nor is
-    /// anything but what was decided just before.
+    /// Checks that no acknowledged write with parity is declared lost (I7), and that a "lost"
+    /// record directly follows the record that it refers to (I6).
     fn judge_losses(&mut self, interner: &Interner<'_>) {
         let decided = self.decided;
         for (slot, operation) in decided.all() {
@@ -286,7 +286,7 @@ impl World {
         }
     }
 
-    /// What was accepted of a value that is decided says nothing any more.
+    /// Drops the votes for decided values, which no longer matter.
     fn forget_votes(&mut self, interner: &Interner<'_>) {
         let decided = self.decided;
         for drive in self.drives() {
@@ -298,8 +298,8 @@ impl World {
         }
     }
 
-    /// What was accepted at a ballot that can decide nothing any more says nothing either: its request
-    /// went to all who will ever have it, and too few have accepted it, or may yet.
+    /// Drops the votes of ballots that can no longer decide: too few drives have accepted, or still
+    /// have the request in flight.
     pub(crate) fn forget_vain_votes(&mut self, interner: &Interner<'_>) {
         for drive in self.drives() {
             let place = self.drives[drive].place;
@@ -351,7 +351,7 @@ impl World {
         }
     }
 
-    /// Judges what a client is about to send.
+    /// Checks a request that a client is about to send.
     pub(crate) fn judge_request(&mut self, interner: &Interner<'_>, request: &Request) {
         let certificate = match request {
             Request::Prepare { base, .. } | Request::Accept { base, .. } => *base,

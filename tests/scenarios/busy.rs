@@ -20,12 +20,12 @@ use futures_util::future::join_all;
 
 const DRIVES: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
-/// As many as an object can have.
+/// The most parts that an object can have.
 const PARTS: u32 = 10_000;
 
 type Drives = Vec<Option<Rc<Drive<SimRuntime, SimStorage>>>>;
 
-/// A node whose four drives stand on one core.
+/// Runs `test` on a node whose four drives share one core.
 fn with_node(test: impl AsyncFnOnce(&ScriptedCluster) + 'static) {
     let latency = Latency { slow_ppm: 0, ..Latency::default() };
     tell(7, Setting { drives: DRIVES, segments: 40, latency, ..Setting::default() }, test);
@@ -53,7 +53,7 @@ async fn payload_bytes(node: &ScriptedCluster) -> u64 {
     bytes
 }
 
-/// Where each drive is in use, and the same as before, unopened since.
+/// For each position, whether the same drive is still in use and was not reopened.
 fn stayed(before: &Drives, now: &Drives) -> Vec<bool> {
     let same = |(before, now): (&Option<Rc<_>>, &Option<Rc<_>>)| match (before, now) {
         (Some(before), Some(now)) => Rc::ptr_eq(before, now),
@@ -66,7 +66,7 @@ fn stayed(before: &Drives, now: &Drives) -> Vec<bool> {
 fn a_core_that_is_late_fences_no_drive() {
     with_node(async |node| {
         let before = drives(node);
-        // Each second it has time for one step of what it does.
+        // The node runs for only one short step each second.
         let (works, stands) = (Duration::from_micros(50), SECOND);
         for _ in 0..100 {
             processes::pause(&node.machine, &node.world, 0, stands);
@@ -121,7 +121,7 @@ fn a_drive_that_hangs_for_long_is_opened_anew() {
     });
 }
 
-/// An object of many parts is deleted: its room does not come back part by part.
+/// The space of a deleted object with many parts is freed in bulk, not one part at a time.
 #[test]
 fn the_room_of_many_parts_comes_back_soon() {
     with_node(async |node| {
@@ -129,7 +129,7 @@ fn the_room_of_many_parts_comes_back_soon() {
         let before = payload_bytes(node).await;
         let deletion = Deletion::of(Bytes::from_static(b"of many parts"));
         node.store().objects().delete(BUCKET, &deletion).await.expect("it is deleted");
-        // Until nobody can be reading it any more, and for the walk through all parts.
+        // Allows for the read grace period, and for the pass over all parts.
         node.pass(3 * 60 * SECOND).await;
         let left = payload_bytes(node).await;
         assert!(left < before / 100, "{left} of {before} bytes are left");
@@ -145,7 +145,7 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
         };
         for number in (0..2_000).step_by(20) {
             if number == 800 {
-                // Others have taken the room that one of the devices still had.
+                // Other programs have used up the free space of one device.
                 disk(node, 0).limit_free(Some(0));
             }
             join_all((number..number + 20).map(put)).await;

@@ -58,7 +58,7 @@ fn a_core_that_only_reads_learns_that_versioning_was_enabled() {
     }
 }
 
-/// Lets `request` make that many round trips. Returns whether it has ended.
+/// Lets `request` make `steps` round trips. Returns whether it has ended.
 async fn advance(store: &Store, request: &mut (impl Future + Unpin), steps: u32) -> bool {
     for _ in 0..steps {
         if poll_immediate(&mut *request).await.is_some() {
@@ -69,8 +69,8 @@ async fn advance(store: &Store, request: &mut (impl Future + Unpin), steps: u32)
     false
 }
 
-/// Of three versions, the second is deleted slowly. Meanwhile the third is deleted, and a slow PUT
-/// on the condition of the second begins. Returns whether a reader saw the first while `offline`
+/// The second of three versions is deleted slowly. Meanwhile the third is deleted, and a slow PUT
+/// starts that is conditional on the second. Returns whether a reader saw the first while `offline`
 /// drives were missing.
 async fn race_deletes_with_a_put(
     store: &Store,

@@ -104,14 +104,14 @@ fn repair(seed: u64, setting: Setting, at: &'static [u64]) -> (usize, usize) {
     tell(seed, setting, async move |story: &ScriptedCluster| {
         let members = story.store().sets().map(SetIndex(0)).drives;
         corrupt(story, at).await;
-        // Less time than a salvage waits for.
+        // This is shorter than the delay before a salvage.
         let failed = load(story, 18 * SECOND).await;
         assert_eq!(partly_damaged(story), 0, "seed {seed}");
         assert_eq!(story.store().sets().map(SetIndex(0)).drives, members, "no drive lost its vote");
         story.pass(200 * SECOND).await;
         verify_indexes(&story.shared.hosts()).await;
         assert_eq!(unrest(&story.shared.hosts(), &story.shared.observer, false).await, [""; 0]);
-        // The first half of the drives has everything.
+        // The first half of the drives can serve all objects alone.
         let places = &story.machine.places[0];
         places[places.len() / 2..].iter().for_each(|place| place.unplug());
         assert_eq!(unreadable_objects(story).await, 0, "seed {seed}");
@@ -128,7 +128,7 @@ fn two_of_four_drives_are_repaired_without_a_failed_request() {
     assert_eq!(repair(1, roomy(), &[10, 25]), (0, 0));
 }
 
-/// Of four drives, such a write needs the one that is rebuilding.
+/// With four drives, such a write needs the vote of the drive that is rebuilding.
 #[test]
 fn keys_that_one_drive_has_lost_are_written_while_another_rebuilds() {
     tell(1, roomy(), async |story: &ScriptedCluster| {
@@ -271,7 +271,8 @@ async fn read_errors(story: &ScriptedCluster, objects: usize) -> Vec<String> {
     errors
 }
 
-/// The set takes writes again long before a salvage would begin, and its first half has everything in the end.
+/// Asserts that the set accepts writes again long before a salvage would start, and that the first
+/// half of its drives ends up with all data.
 async fn assert_recovers(story: &ScriptedCluster, objects: usize) {
     story.pass(10 * SECOND).await;
     story.put("written afterwards", BYTES).await.expect("the set has a write quorum again");
@@ -341,7 +342,7 @@ fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
                 assert!(!errors.iter().any(|error| is_wrong.iter().any(|it| error.contains(it))));
                 assert!(story.put("written afterwards", BYTES).await.is_err());
 
-                // The page was only read wrong.
+                // The read error was transient.
                 disk.rot(blocks[0], 100);
                 story.pass(600 * SECOND).await;
                 assert_eq!(read_errors(story, OBJECTS).await, [""; 0]);

@@ -38,7 +38,7 @@ async fn unsettled_on(story: &ScriptedCluster, position: u8) -> u64 {
     }
 }
 
-/// Records the objects that drive 0 is taught, in order.
+/// Records the objects that healing sends to drive 0, in order.
 #[derive(Default)]
 struct Taught(RefCell<Vec<Key>>);
 
@@ -94,7 +94,7 @@ fn the_least_redundant_objects_are_healed_first() {
     }
 }
 
-/// Objects whose names begin with `a` are never taught to any drive.
+/// Prevents healing from sending objects whose names begin with `a` to any drive.
 struct Unteachable;
 
 impl Tamper for Unteachable {

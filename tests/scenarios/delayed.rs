@@ -28,7 +28,7 @@ fn put_of(key: &Bytes, size: u64, condition: Condition) -> Put {
     Put { bucket, key, size, class, metadata: Vec::new(), tags: Vec::new(), condition }
 }
 
-/// Gives the purge something to do, until the present generation has expired.
+/// Creates purgeable keys until the current generation has expired.
 async fn outlast_generation(story: &ScriptedCluster) {
     let (store, key) = (story.store(), Bytes::from_static(b"passing"));
     let seen = store.sets().generation(SET);
@@ -38,7 +38,7 @@ async fn outlast_generation(story: &ScriptedCluster) {
     assert!(has_expired(seen, store.sets().generation(SET)));
 }
 
-/// Drives that do not hear who reads an object, so that they are asked again.
+/// Makes the listed drives give no valid reply to reads of object keys, so that readers retry.
 #[derive(Default)]
 struct Deaf {
     drives: RefCell<Vec<Member>>,
@@ -59,7 +59,8 @@ impl Tamper for Deaf {
     }
 }
 
-/// A request finds its key absent at the destination, and reads the source only when the seal has ended there.
+/// A request finds its key absent at the destination, and reads the source only after the
+/// forwarding record there is gone.
 fn overtaken_by_a_move(writes: bool) -> Option<Error> {
     let deaf = Rc::new(Deaf::default());
     let growth = Growth { sets: 1, after: 3600 * SECOND };
@@ -168,7 +169,7 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
     });
 }
 
-/// A body that takes two turns of the generation.
+/// A body that arrives only after the current generation has expired.
 struct Slow<'a>(&'a ScriptedCluster, Whole);
 
 impl Source for Slow<'_> {
@@ -207,11 +208,11 @@ fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
     });
 }
 
-/// Drives that take nothing of a payload while it is staged: one for each in turn.
+/// Makes drive `n` miss the staging of the `n`th payload.
 #[derive(Default)]
 struct LeftBehind {
     payloads: RefCell<Vec<PayloadId>>,
-    /// The last drive answers nothing from the first proposal of an object on.
+    /// Whether the last drive fails all requests from the first proposal of an object on.
     loses_drive: bool,
     is_proposed: Cell<bool>,
 }
@@ -248,7 +249,8 @@ impl Tamper for LeftBehind {
     }
 }
 
-/// Each payload had three shards of four, and two drives are left that have all that the record names.
+/// Each payload has three of its four shards, and only two online drives have all shards that the
+/// record references.
 #[test]
 fn a_drive_that_was_left_behind_stands_in_for_one_that_goes() {
     const BYTES: usize = 300_000;

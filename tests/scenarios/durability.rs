@@ -18,15 +18,15 @@ use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
 
-/// Changes one bit in every block of payload. Done twice, nothing has happened.
+/// Flips one bit in each of the blocks. A second call restores them.
 fn spoil(disks: &[SimDisk], blocks: &[Vec<u64>]) {
     for (disk, blocks) in disks.iter().zip(blocks) {
         blocks.iter().for_each(|block| disk.rot(*block, 77));
     }
 }
 
-/// A controller, a cable or a memory module that fails: more drives than there is parity return wrong bytes, and
-/// after a while the right ones again.
+/// A transient failure of a controller, cable or memory module: more drives than the parity return
+/// corrupt data for a while.
 #[test]
 fn wrong_reads_that_pass_lose_nothing() {
     for seed in 0..10 {
@@ -53,8 +53,8 @@ fn wrong_reads_that_pass_lose_nothing() {
     }
 }
 
-/// Writes objects, has a page of the index rot on the first `harmed` drives while the node is down, and waits. Says
-/// which drives the set had, and where it rotted.
+/// Writes objects, corrupts an index page on the first `harmed` drives, restarts and waits. Returns
+/// the set's earlier members, and the corrupted disks and blocks.
 async fn rot_indexes(
     story: &ScriptedCluster,
     harmed: usize,
@@ -83,7 +83,7 @@ fn voters(story: &ScriptedCluster) -> Vec<DriveId> {
     members.filter(|member| member.voting).map(|member| member.drive).collect()
 }
 
-/// The first two drives have everything without the others.
+/// Checks that the first two drives can serve all objects alone.
 async fn check_the_first_two(story: &ScriptedCluster) {
     story.machine.places[0][2..].iter().for_each(|place| place.disk().expect("a drive").vanish());
     for number in 0..200 {
@@ -115,7 +115,7 @@ fn of_two_damaged_drives_nothing_is_given_up() {
     });
 }
 
-/// Drives that say, while it lasts, that they have never had any payload.
+/// While it is set, makes drives report all payloads as missing.
 #[derive(Default)]
 struct Emptied(Cell<bool>);
 
@@ -131,7 +131,8 @@ impl Tamper for Emptied {
     }
 }
 
-/// Most shards of an object are gone, for longer than one waits until it counts as lost. Then they turn up.
+/// Most shards of an object are missing for long enough that it is declared lost. Then they
+/// reappear.
 #[test]
 fn what_was_lost_is_taken_back() {
     let emptied = Rc::new(Emptied::default());
@@ -146,7 +147,7 @@ fn what_was_lost_is_taken_back() {
         let key = Key::new(Keyspace::Objects, bucket, b"object");
         let mut told = String::new();
         for _ in 0..200 {
-            // Drives that have lost payload would ask for that.
+            // Drives that have really lost a payload would trigger this healing.
             drop(store.repair().settle_key(SetIndex(0), &key).await);
             told = story.read("object", 1, MIB).await.expect_err("most of it is gone");
             if told.contains("lost") {
@@ -162,7 +163,7 @@ fn what_was_lost_is_taken_back() {
     });
 }
 
-/// DeleteBucket meets a PUT, and two of four drives are away while the bucket is opened again.
+/// DeleteBucket races with a PUT, and two of four drives are offline while the bucket is reopened.
 #[test]
 fn a_bucket_that_is_not_deleted_takes_writes() {
     let mut kept = 0;
@@ -199,8 +200,8 @@ fn a_bucket_that_is_not_deleted_takes_writes() {
 
 const MS: Duration = Duration::from_millis(1);
 
-/// An object follows its key to a set that was added, which takes longer than anything that nobody names is left
-/// alone.
+/// An object's data follows its key to an added set, which takes longer than the grace period for
+/// orphans.
 #[test]
 fn an_object_of_many_parts_follows_its_key() {
     let ms = |from, to| from * MS..to * MS;
@@ -213,7 +214,7 @@ fn an_object_of_many_parts_follows_its_key() {
         slow: ms(5, 50),
     };
     let growth = Growth { sets: 1, after: 5 * SECOND };
-    // Whether a key has to move is chance.
+    // Whether a key has to move depends on the seed.
     let moved = (0..4).any(|seed| {
         let setting =
             Setting { latency: latency.clone(), growth, segments: 800, ..Setting::default() };

@@ -18,7 +18,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
 static KEY: Bytes = Bytes::from_static(b"key");
 
-/// An empty body. What its writer sends right after it, the record, takes 2 s each way with this chance in a million.
+/// An empty body. The record that is sent right after it is delayed by 2 s each way, with the given
+/// chance in a million.
 struct Delaying<'a>(&'a ScriptedCluster, u32);
 
 impl Source for Delaying<'_> {
@@ -34,14 +35,15 @@ impl Source for Delaying<'_> {
     }
 }
 
-/// Writes a key that was never there, is there, or was just deleted. Answers whether two turns overtook the write.
+/// Writes a key that never existed, exists, or was just deleted. Returns whether the generation
+/// turned twice during the write.
 fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
     let parity = (drives / 2) as u8;
     let setting = Setting { drives, parity, purge_pause: Some(SECOND / 5), ..Setting::default() };
     tell(seed, setting, async move |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
         let (store, other) = (story.store(), story.store());
-        // The purge turns only while it finds something to purge.
+        // The purge advances the generation only while it finds purgeable keys.
         story.world.spawn(async move {
             let key = Bytes::from_static(b"passing");
             while let Ok(id) = other.uploads().create(BUCKET, &key, NewUpload::default()).await {

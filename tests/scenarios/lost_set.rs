@@ -1,4 +1,4 @@
-//! The operator gives up an erasure set that has lost its drives.
+//! The operator declares an erasure set lost after it has lost its drives.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ use bytes::Bytes;
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
 
-/// Requests to drives, and the rows that their listings answer with.
+/// Counts the requests to drives, and the rows in their listing replies.
 #[derive(Default)]
 struct Work {
     all: Cell<u64>,
@@ -266,7 +266,8 @@ fn pending_replication_is_found_and_noted_between_writes() {
     });
 }
 
-/// Each version has more parts than a record lists, so it has a manifest. Each removal is followed by a look at its parts.
+/// Each version has more parts than a record lists, so it has a manifest. Each removal triggers a
+/// check of its parts.
 #[test]
 fn parts_of_removed_versions_are_released() {
     let upload = async |story: &ScriptedCluster, versions: u32| {

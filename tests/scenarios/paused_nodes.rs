@@ -9,11 +9,11 @@ use basalt_tests::world::processes;
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
-/// Of shards that ride in the journal, and of shards in three runs.
+/// Object sizes whose shards are stored in the journal, and in three runs.
 const SIZES: [usize; 2] = [20_000, 4_300_000];
-/// The moments of a request at which the node goes.
+/// The number of points during a request at which the node is paused.
 const MOMENTS: u32 = 24;
-/// Until nobody remembers that it was away.
+/// Long enough for all nodes to forget the previous outage.
 const REST: Duration = Duration::from_secs(20);
 
 fn shown(error: Error) -> String {
@@ -28,8 +28,8 @@ fn four_nodes(frames: bool) -> Setting {
     Setting { nodes: 4, ..two_nodes(frames) }
 }
 
-/// Does something once for each moment, at which so many nodes behind the first begin to stand still. What came of it, and how
-/// long it took.
+/// Runs `what` once for each point in its duration at which nodes 1 to `nodes` are paused. Returns
+/// each result and duration.
 async fn while_still<T>(
     story: &ScriptedCluster,
     (nodes, pause): (usize, Duration),
@@ -53,7 +53,7 @@ async fn while_still<T>(
     outcomes
 }
 
-/// After one second a node is suspect, and after three its lanes are cut.
+/// After one second a node is suspect, and after three its connections are closed.
 fn outlasts_pauses(
     setting: fn(bool) -> Setting,
     nodes: usize,
@@ -107,7 +107,7 @@ fn versions_are_made_and_removed_meanwhile() {
     });
 }
 
-/// The others are enough to write a record, and not to have its parts.
+/// The other drives are a write quorum for the record, but hold too few shards of its parts.
 #[test]
 fn an_upload_of_low_parity_is_completed_meanwhile() {
     let low_parity = |frames| Setting { drives: 8, parity: 1, ..four_nodes(frames) };
@@ -153,7 +153,7 @@ fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed
     }
 }
 
-/// The lane of payload is connected a moment after that of the steps, or before it.
+/// The payload connection is established shortly before or after the one for protocol steps.
 #[test]
 fn the_first_put_after_a_start_is_taken() {
     for seed in 0..8 {

@@ -225,7 +225,7 @@ fn deleted_parts_do_not_wait_for_the_scan_of_all_parts() {
 
 #[test]
 fn a_key_that_begins_anew_keeps_its_null_version() {
-    // With the archives of before still there, and without.
+    // Once while the earlier version keys still exist, and once after they are purged.
     for rounds in [1, 3] {
         tell(3, Setting::default(), async move |story: &ScriptedCluster| {
             for overwrites in [5, 1] {
@@ -310,7 +310,7 @@ fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
     }
 }
 
-/// While it lasts, drives do not hear of records in a keyspace, from a slot on.
+/// While it is set, drops the accepts for one keyspace from the given slot on.
 struct Cut(Cell<Option<(Keyspace, u32)>>);
 
 impl Tamper for Cut {
@@ -326,8 +326,8 @@ impl Tamper for Cut {
     }
 }
 
-/// It is cut off before its object is decided, or after that. The object is deleted, and much later it is
-/// repeated, by its client or by the sweep.
+/// A completion is interrupted before or after its object is decided. The object is deleted, and
+/// much later the client or the sweep repeats the completion.
 #[test]
 fn a_completion_that_is_repeated_makes_its_object_once() {
     for (was_made, is_swept) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -391,7 +391,8 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
     });
 }
 
-/// Writers on all nodes, and readers that finish their writes for them, while maps follow each other.
+/// Writers on all nodes, and readers that complete their undecided writes, while the map keeps
+/// changing.
 #[test]
 fn no_request_fails_for_a_new_map() {
     for (seed, (nodes, drives)) in (0..).zip([(1, 4), (4, 4), (4, 8), (2, 6)]) {
@@ -430,7 +431,7 @@ fn no_request_fails_for_a_new_map() {
             });
             let renewals = async {
                 while is_busy() {
-                    // It may lose against the purge.
+                    // The renewal may lose the race against the purge.
                     drop(store_of(1).membership().renew_map(SET).await);
                     story.pass(SECOND / 4).await;
                 }

@@ -248,7 +248,8 @@ fn deleting_a_null_version_that_is_being_replaced_affects_no_other_record() {
     }
 }
 
-/// Makes the second of three versions current again. Returns it, and a PUT on its condition.
+/// Makes the second of three versions current again. Returns it, and a PUT that is conditional on
+/// it.
 async fn uncover_version(store: &Store, bytes: usize) -> (VersionName, Put) {
     set_versioning(store, Versioning::Enabled).await;
     put(store, 1).await;

@@ -24,7 +24,7 @@ const NEW_NODE: usize = 3;
 const OBJECTS: usize = 96;
 const SETTLE: Duration = Duration::from_secs(10);
 
-/// Shards are stored in extents and in the journal by turns.
+/// Some sizes put the shards in extents, and the others in the journal.
 fn size(object: usize) -> usize {
     if object.is_multiple_of(4) { 272 << 10 } else { 16 << 10 }
 }

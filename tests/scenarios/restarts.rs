@@ -155,7 +155,8 @@ fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity(
     });
 }
 
-/// With 6+2 the restart of one node leaves no shard to spare, and the next node is told to stop as soon as the first serves.
+/// With 6+2 the restart of one node leaves no shard to spare, and the next node is stopped as soon
+/// as the first serves.
 #[test]
 fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
     tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {

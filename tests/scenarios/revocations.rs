@@ -85,7 +85,7 @@ impl Core {
         assert_eq!(iam.publish().await, Err(Error::RevocationPending.into()));
     }
 
-    /// For each thing that [`Self::revoke`] takes away, whether this core still grants it.
+    /// For each permission that [`Self::revoke`] removes, whether this core still grants it.
     async fn access(&self, session: &TemporaryCredentials) -> [bool; 8] {
         let iam = &self.iam;
         let parent = iam.subject("parent").await.unwrap().expect("this user stays enabled");
@@ -108,7 +108,7 @@ impl Core {
         }
     }
 
-    /// Has this many drives of each set offline.
+    /// Takes the given number of drives of each set offline.
     fn take_offline(&self, counts: &[u8]) {
         let drives = (0..).zip(counts).flat_map(|(set, count)| set * DRIVES..set * DRIVES + count);
         self.store.test_mailbox().off.replace(drives.map(DriveIndex).collect());

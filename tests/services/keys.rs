@@ -170,7 +170,7 @@ impl Run<'_> {
     }
 }
 
-/// A request may fail when its node or a drive goes away, but not for lack of a key.
+/// A request may fail when its node or a drive goes offline, but not for lack of a key.
 fn assert_is_not_about_keys(error: &str) {
     let words = ["KMS", "KES", "Vault", "master key", "altered", "NoSuchKey"];
     assert!(!words.iter().any(|word| error.contains(word)), "{error}");

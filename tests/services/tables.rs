@@ -30,10 +30,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// Longer than any request to the database.
 const QUIET: Duration = Duration::from_secs(45);
 
-/// What the clients of Redis and PostgreSQL have their database do.
+/// Models the table that the Redis and PostgreSQL clients maintain.
 #[derive(Default)]
 pub(super) struct Table {
-    /// The latest ticket of each key, and its ETag unless it is deleted.
+    /// The latest ordering number (`ticket`) of each key, and its ETag unless it is deleted.
     rows: BTreeMap<String, (i64, Option<String>)>,
 }
 

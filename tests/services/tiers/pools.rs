@@ -110,7 +110,7 @@ async fn await_references(objects: &Objects<'_>) {
 struct Reference {
     set: SetIndex,
     is_spare: bool,
-    /// It ends with the object's key.
+    /// The reference's value, which ends with the object's key.
     value: Bytes,
 }
 
