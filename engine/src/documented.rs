@@ -1,5 +1,5 @@
-//! Checks the examples in docs/internals/format.md against the encoders and decoders, by reading
-//! the page itself.
+//! Checks the examples in docs/internals/format.md, and the record in object-format.md, against the
+//! encoders and decoders, by reading the pages themselves.
 
 mod fuzz;
 mod index;
@@ -25,13 +25,17 @@ use crate::units::{
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md");
+const PAGES: [&str; 2] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/object-format.md"),
+];
 const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17 };
 const OPERATION: OperationId = OperationId(0x0b);
 const PAYLOAD: PayloadId = PayloadId(0x0c);
 
+/// The text of both pages.
 fn page() -> String {
-    std::fs::read_to_string(PAGE).expect("the page")
+    PAGES.map(|path| std::fs::read_to_string(path).expect("the page")).concat()
 }
 
 /// The bytes of the example called `name`: each line has the place of its first byte, and up to sixteen bytes.
@@ -63,7 +67,7 @@ fn check(name: &str, written: &[u8]) -> Bytes {
     let documented = documented(name, written.len());
     assert!(
         documented == written,
-        "docs/internals/format.md should show:\n```{name}\n{}\n```",
+        "format.md or object-format.md should show:\n```{name}\n{}\n```",
         lines.join("\n")
     );
     documented.into()
@@ -75,7 +79,7 @@ fn check_numbers<T: Debug>(of: &str, last: u8, named: impl Fn(u8) -> Option<T>) 
         Some(format!("{number} {}", format!("{:?}", named(number)?).to_lowercase()))
     });
     let text = format!("{of}: {}", names.collect::<Vec<_>>().join(", "));
-    assert!(page().contains(&text), "docs/internals/format.md should say: {text}");
+    assert!(page().contains(&text), "format.md or object-format.md should say: {text}");
 }
 
 fn key() -> Key {

@@ -1,5 +1,5 @@
 //! The IAM record types and their stored format. Records are JSON objects, so later releases can
-//! add fields. docs/internals/format.md, "Identities", has examples.
+//! add fields. docs/internals/object-format.md, "Identities", has examples.
 
 use std::num::NonZeroU64;
 
@@ -280,7 +280,8 @@ mod tests {
         let encoded = encode(&user, Some("00000000…".to_owned()));
         let text = std::str::from_utf8(&encoded).expect("text");
         let shown = format!("```user\n{text}\n```");
-        assert!(include_str!("../../../../docs/internals/format.md").contains(&shown), "{shown}");
+        let page = include_str!("../../../../docs/internals/object-format.md");
+        assert!(page.contains(&shown), "{shown}");
         let (read, sealed) = decode::<User>(&encoded).expect("understood");
         assert_eq!(sealed.as_deref(), Some("00000000…"));
         assert_eq!(read, User { secret: Secret::default(), ..user });
