@@ -1,5 +1,5 @@
 //! The rules for map generations: the slot in which a key's log continues, how long a read stays
-//! valid, and when a drive is too stale to trust. `docs/internals/protocol.md`, "Purge", gives the
+//! valid, and when a drive is too stale to trust. `docs/internals/membership.md`, "Purge", gives the
 //! reasons.
 //!
 //! An odd generation is *steady*. An even one is *turning*: the transition between two steady ones.

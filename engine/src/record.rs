@@ -1,6 +1,6 @@
 //! The value of a slot: one version of an object, a tombstone, or a system value. A record is
 //! encoded once and then is sent and stored as the same bytes, so that "re-proposed byte-identical"
-//! is a comparison of bytes. The layout is in `docs/internals/format.md`.
+//! is a comparison of bytes. The layout is in `docs/internals/object-format.md`.
 //!
 //! Invariants: a [`Record`] has passed [`Record::decode`] or came from [`Record::encode`]; its
 //! accessors therefore never fail. It uses version 2 only if version 1 cannot represent it.

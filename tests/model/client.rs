@@ -17,16 +17,16 @@ use basalt_net::reader::QuorumRead;
 use basalt_net::update::{self, Update};
 
 use super::message::hasher;
-use super::rules::{DRIVES_MAX, InvariantChecker, Rules};
+use super::rules::{DRIVES_MAX, Rules, WriteCondition};
 
 #[derive(Clone)]
 pub(crate) enum Stage {
     /// The client has not started.
     Waiting,
     Looking(Lookup),
-    Updating(Update<InvariantChecker>),
+    Updating(Update<WriteCondition>),
     /// The write has succeeded, and the client waits for the remaining drives.
-    Spreading(Update<InvariantChecker>),
+    Spreading(Update<WriteCondition>),
     /// Installing a map on W drives. `done` has those that confirmed it.
     Installing {
         epoch: Epoch,

@@ -344,7 +344,7 @@ impl Drive {
     }
 
     /// When a learner becomes a voting member, the ballot 0 acceptances that it still holds become
-    /// votes: its digests show them to any proposer that counts to F (docs/internals/protocol.md,
+    /// votes: its digests show them to any proposer that counts to F (docs/internals/membership.md,
     /// "Membership").
     fn vote_with_what_is_held(&mut self) {
         if !self.votes_in(self.epoch) {

@@ -29,7 +29,7 @@ use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, Update, WriteIntent};
 use futures_util::future::{join_all, select};
 
-use super::rules::{InvariantChecker, always, bare, if_absent, if_live, key, operation};
+use super::rules::{WriteCondition, always, bare, if_absent, if_live, key, operation};
 
 const CLIENTS: u8 = 4;
 const OPERATIONS: u8 = 24;
@@ -106,7 +106,7 @@ pub(crate) fn walk(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
 }
 
 /// The kind of record that `operation` writes, and its condition.
-fn plan(operation: u8) -> (Kind, InvariantChecker) {
+fn plan(operation: u8) -> (Kind, WriteCondition) {
     match operation % 6 {
         0 => (Kind::Data, always),
         3 => (Kind::Data, if_absent),

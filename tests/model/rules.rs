@@ -19,7 +19,7 @@ use super::drive::{ADMITTED, JOINED};
 pub(crate) const DRIVES_MAX: usize = 6;
 pub(crate) const CLIENTS_MAX: usize = 4;
 
-pub(crate) type InvariantChecker = fn(Option<&Head>) -> WriteIntent;
+pub(crate) type WriteCondition = fn(Option<&Head>) -> WriteIntent;
 
 /// One configuration.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub(crate) struct Rules {
 pub(crate) enum Plan {
     /// Writes `operation` after the head if the condition `judge` allows it. With `looks` it reads
     /// the key first. Otherwise it uses the initial head.
-    Write { operation: u8, judge: InvariantChecker, looks: bool },
+    Write { operation: u8, judge: WriteCondition, looks: bool },
     /// Reads the head.
     Read,
     /// Loses one of the drives, and brings its replacement into the set.
@@ -164,7 +164,7 @@ fn after<const OPERATION: u8>(head: Option<&Head>) -> WriteIntent {
     loss::loss_write_intent(OperationId(OPERATION.into()), slot, head)
 }
 
-pub(crate) fn after_lost(operation: u8) -> InvariantChecker {
+pub(crate) fn after_lost(operation: u8) -> WriteCondition {
     [after::<0>, after::<1>, after::<2>][usize::from(operation)]
 }
 

@@ -7,7 +7,7 @@ use basalt_net::quorum::Quorums;
 use basalt_net::update::WriteIntent;
 
 use super::rules::{
-    InvariantChecker, LOST, Mistakes, Plan, Rules, always, bare, co_staged, if_absent, if_live,
+    LOST, Mistakes, Plan, Rules, WriteCondition, always, bare, co_staged, if_absent, if_live,
 };
 use super::walk::Draw;
 
@@ -188,7 +188,7 @@ fn by_three_quarters(rules: Rules) -> Rules {
     Rules { name, quorums, deciding: quorums, ..rules }
 }
 
-fn write(operation: u8, judge: InvariantChecker) -> Plan {
+fn write(operation: u8, judge: WriteCondition) -> Plan {
     Plan::Write { operation, judge, looks: false }
 }
 

@@ -1,4 +1,4 @@
-//! The drive's side of the purge (`docs/internals/protocol.md`, "Purge"): reports and removes
+//! The drive's side of the purge (`docs/internals/membership.md`, "Purge"): reports and removes
 //! purgeable keys.
 //!
 //! Invariants:

@@ -1,6 +1,6 @@
 //! Purges deleted keys from one erasure set. Each round notes the keys that are purgeable on all
 //! drives, advances the generation, and has drives drop the keys noted two generation changes ago.
-//! See `docs/internals/protocol.md`, "Purge", for the safety argument.
+//! See `docs/internals/membership.md`, "Purge", for the safety argument.
 //!
 //! Invariant: a key is purged only if it was purgeable on every drive under an expired generation,
 //! and is still purgeable in the same slot under the current one. Notes are kept in memory, and

@@ -1,5 +1,5 @@
 //! How a version's stored bytes map to the client's bytes: parts, compression and encryption.
-//! Its stored form is specified in `docs/internals/format.md`, "MinIO encoding descriptor".
+//! Its stored form is specified in `docs/internals/object-format.md`, "MinIO encoding descriptor".
 
 pub(crate) mod checksum;
 mod decoder;

@@ -1,5 +1,5 @@
 //! Encodings of the values that the store keeps in records and payloads, as specified in
-//! `docs/internals/format.md`. This module does no I/O.
+//! `docs/internals/object-format.md`. This module does no I/O.
 
 pub(crate) mod bucket;
 pub(crate) mod copy_state;

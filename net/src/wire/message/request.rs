@@ -205,6 +205,7 @@ pub(super) enum Request {
         limit: u32,
     },
     RecordSetCount(u16),
+    // Since version 12.
     StageLast {
         payload: u128,
         run: u64,

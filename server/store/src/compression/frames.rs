@@ -1,4 +1,4 @@
-//! The format of a compressed payload (`docs/internals/format.md`, "Compression").
+//! The format of a compressed payload (`docs/internals/object-format.md`, "Compression").
 //!
 //! Each 64 KiB of the body become one frame: its length less one (u16), then a zstd frame, or the
 //! bytes themselves if that is no shorter. The offsets (u64) of all frames but the first follow, so

@@ -1,4 +1,4 @@
-//! Per-object keys and the envelopes that store them. The encoding (`docs/internals/format.md`,
+//! Per-object keys and the envelopes that store them. The encoding (`docs/internals/object-format.md`,
 //! "Encryption") is: kind (u8), key name and context (each with a u16 length), a 32-byte
 //! salt, and the key encrypted with AES-256-GCM.
 //!

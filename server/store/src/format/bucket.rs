@@ -1,4 +1,4 @@
-//! The encoding of a bucket's record, as specified in `docs/internals/format.md`. Format 1 builds
+//! The encoding of a bucket's record, as specified in `docs/internals/object-format.md`. Format 1 builds
 //! treat a bucket with fields after its versioning state as deleted, so those fields are written
 //! only once all nodes are upgraded.
 

@@ -1,5 +1,5 @@
 //! The encoding of a cluster record's ballots and history, and of the record membership, as
-//! specified in `docs/internals/format.md`.
+//! specified in `docs/internals/object-format.md`.
 
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_net::cross_set::{Ballot, CopyState, HISTORY_MAX, History, Members};

@@ -1,6 +1,6 @@
 //! The manifest: the payload list of an object with more parts than fit in a record, itself stored
 //! as a payload and protected by that payload's checksums. The encoding
-//! (`docs/internals/format.md`, "Manifest") is: magic, count (u32), part table length (u32), the
+//! (`docs/internals/object-format.md`, "Manifest") is: magic, count (u32), part table length (u32), the
 //! layouts as in a record, the part table, and zero padding to a length that is too large to be
 //! sent with a record.
 

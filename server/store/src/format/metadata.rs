@@ -1,5 +1,5 @@
 //! The encoding of headers, tags and checksums in `Record::metadata` and `Record::checksums`. See
-//! `docs/internals/format.md`, "Object metadata".
+//! `docs/internals/object-format.md`, "Object metadata".
 //!
 //! Metadata is a list of pairs: name length (u16), value length (u16), name, value; little-endian.
 //! A pair is a header, a tag (its name starts with `tag:`, which no header name can), or the

@@ -1,6 +1,6 @@
 //! The stub of a version that is read in MinIO's encoding: from MinIO's files or, after conversion,
 //! from payloads that hold a [`Descriptor`] and the compressed or encrypted bytes. The stub takes
-//! the place of an envelope in the record extension. See `docs/internals/format.md`, "MinIO stub".
+//! the place of an envelope in the record extension. See `docs/internals/object-format.md`, "MinIO stub".
 
 use basalt_engine::record::{PayloadForm, Record, RecordExtension, Transform};
 use basalt_minio::{Encoding, SealedKey};

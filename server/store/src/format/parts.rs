@@ -1,6 +1,6 @@
 //! The part table of a completed upload: numbers, sizes and checksums. It follows the checksums in
 //! the object's record, or is in the manifest if there is one. The encoding
-//! (`docs/internals/format.md`, "Part table") is: algorithm (u8, 0: none), zero (u8), count (u16),
+//! (`docs/internals/object-format.md`, "Part table") is: algorithm (u8, 0: none), zero (u8), count (u16),
 //! then for each part its number (u16), size (u64) and checksum, whose length depends on the
 //! algorithm.
 

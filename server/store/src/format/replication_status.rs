@@ -1,5 +1,5 @@
 //! A version's replication status: whether it is a replica, which targets have it, and which are
-//! pending. It is stored in the record's metadata (`docs/internals/format.md`).
+//! pending. It is stored in the record's metadata (`docs/internals/object-format.md`).
 //!
 //! Invariant: a record is marked as pending replication exactly while its status names a pending
 //! target.

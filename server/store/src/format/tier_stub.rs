@@ -1,5 +1,5 @@
 //! The stub that replaces a record's payloads after a transition. It is stored in the record
-//! extension, which every update of a version preserves. See `docs/internals/format.md`, "Tiers".
+//! extension, which every update of a version preserves. See `docs/internals/object-format.md`, "Tiers".
 //!
 //! The stored payloads, followed by their manifest if there are several, form one encrypted stream
 //! with its own key. That stream is split into tier chunks.

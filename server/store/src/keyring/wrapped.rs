@@ -1,5 +1,5 @@
 //! Key-encryption keys that a key service protects: their names and their stored form
-//! (`docs/internals/format.md`, "Encryption").
+//! (`docs/internals/object-format.md`, "Encryption").
 //!
 //! The service generates a data key, which encrypts the key-encryption key here. Basalt thus needs
 //! no permission to encrypt, which in Vault would also create a key with a misspelt name.
