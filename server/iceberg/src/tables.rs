@@ -384,7 +384,9 @@ impl Warehouse<'_> {
             tracing::debug!(warehouse = self.name(), %error, "an unused metadata file remains");
         }
         outcome?;
-        for Loaded { entry, text, .. } in &plan.results {
+        // An empty commit may have read from the cache, and must not extend the file's time there.
+        let is_new = |it: &&Loaded| plan.files.iter().any(|(_, text)| *text == it.text);
+        for Loaded { entry, text } in plan.results.iter().filter(is_new) {
             self.catalog.files.insert(entry, text, Encryption::Possible, self.runtime().now());
         }
         Ok(plan.results)

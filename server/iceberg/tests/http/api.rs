@@ -151,6 +151,31 @@ fn a_transaction_commits_all_of_its_tables_or_none() {
 }
 
 #[test]
+fn a_deleted_metadata_file_leaves_the_cache_despite_empty_commits() {
+    let world = lake();
+    let client = root(&world);
+    let [read, written] = ["sales.read", "sales.written"];
+    let delete =
+        |table: &Value| world.ask("DELETE", &path_of(&table["metadata-location"]), &[], b"");
+    client.create(read, None);
+    world.let_readers_go();
+    delete(&client.load(read).1);
+    delete(&client.create(written, None));
+    let statuses_after = |seconds| {
+        let empty = json!({"requirements": [], "updates": []});
+        for _ in 0..seconds / 5 {
+            world.simulation.run_for(std::time::Duration::from_secs(5));
+            client.call("POST", &table_path(read), &empty);
+            client.call("POST", &table_path(written), &empty);
+        }
+        [read, written].map(|name| client.load(name).0)
+    };
+    assert_eq!(statuses_after(15), [200, 500]);
+    assert_eq!(statuses_after(240), [200, 500]);
+    assert_eq!(statuses_after(50), [500, 500]);
+}
+
+#[test]
 fn an_overwritten_metadata_file_is_reported_and_can_be_replaced() {
     let world = lake();
     let client = root(&world);
