@@ -68,7 +68,9 @@ pub(crate) fn run_catalog(seed: u64, canary: Option<CatalogCanary>) -> Ran {
 }
 
 pub(crate) fn run_catalog_moves(seed: u64) -> Ran {
-    simulate_with(seed, with_added_set, iceberg::run_with_pools)
+    // A node that fails restarts with the new pool. Only a handshake reveals that its peers lack it.
+    let with_frames = |setting| Setting { frames: true, ..with_added_set(setting) };
+    simulate_with(seed, with_frames, iceberg::run_with_pools)
 }
 
 /// A deployment of one set stores its tier references as cluster records, which never move.

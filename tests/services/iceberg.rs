@@ -54,9 +54,7 @@ pub(super) async fn run(cluster: &Rc<Cluster>, canary: Option<Canary>) {
 /// A pool is added, and then one is decommissioned and unplugged.
 pub(super) async fn run_with_pools(cluster: &Rc<Cluster>) {
     let clients = Clients::prepare(cluster, None).await;
-    // No node fails yet: it would restart with the new pool, and wait for the first node to format it.
-    clients.work().await;
-    cluster.world.sleep(DETECTION).await;
+    clients.work_during_a_fault().await;
     cluster.restart_with_added_sets().await;
     clients.work_while(async || has_moves(cluster).await).await;
     let set = cluster.below(2) as u16;
