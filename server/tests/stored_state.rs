@@ -3,7 +3,8 @@
 //! Never regenerate them.
 //!
 //! With `BASALT_NEW_IMAGE=FOLDER`, each test writes and checks a new image, for a new format. That needs
-//! Redis, and root to mount a tmpfs.
+//! Redis, and root to mount a tmpfs. Queued work needs a minimum age, so the images were written with a
+//! clock that was set back, and do not depend on the reader's.
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -147,7 +148,6 @@ fn queued_events_reach_their_stored_targets() {
     let redis = redis.and_then(Result::ok);
     if let Some(redis) = &redis {
         redis.add_ca_to(&cluster.path("certs"));
-        cluster.set("MINIO_NOTIFY_REDIS_ENABLE", "on");
         cluster.set("MINIO_NOTIFY_REDIS_ADDRESS", &format!("rediss://{}", redis.address));
     } else {
         cluster.set("MINIO_NOTIFY_REDIS_ENABLE", "off");
@@ -379,8 +379,8 @@ fn overflowed_data_is_read() {
     read_overflow();
 }
 
+/// The worker that reads overflow records makes its first pass after 20 s.
 #[test]
-#[ignore = "the worker that reads overflow records makes its first pass after 20 s"]
 fn overflowed_data_returns_to_its_set() {
     let cluster = read_overflow();
     cluster.await_line(0, &["released data that this erasure set took", "left=0"]);

@@ -284,6 +284,11 @@ impl Environment {
         self.below.get(name).is_some_and(|(_, value)| value.trim().is_empty())
     }
 
+    /// Whether this variable has a stored setting, even one that the environment overrides.
+    pub fn is_stored(&self, name: &str) -> bool {
+        self.below(name).is_some()
+    }
+
     fn below(&self, name: &str) -> Option<Variable<'_>> {
         let (called, value) = self.below.get(name)?;
         let is_set = !value.trim().is_empty();

@@ -110,15 +110,14 @@ impl Target {
         if get("enable").is_some_and(|variable| is_on(variable.value.trim()) == Ok(false)) {
             return Ok(None);
         }
-        let address = get(section.subsystem.address().expect("it has targets").key);
+        let address_name = section.variable(section.subsystem.address().expect("it has targets"));
+        let address = environment.get(&address_name);
         let destination = match (&address, section.subsystem.is_broker()) {
             (None, false) => return Ok(None),
             (Some(endpoint), false) => Destination::Webhook(url(endpoint)?),
-            (address, true) => {
+            (_, true) => {
                 // As in MinIO, the variables of a broker need ENABLE=on, and a stored one does not.
-                let is_stored =
-                    |address: &Variable<'_>| address.name.starts_with(section.subsystem.name);
-                if get("enable").is_none() && !address.as_ref().is_some_and(is_stored) {
+                if get("enable").is_none() && !environment.is_stored(&address_name) {
                     return Ok(None);
                 }
                 Destination::Broker(Arc::new(BrokerConfig::decide(section, environment)?))

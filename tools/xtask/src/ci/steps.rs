@@ -70,7 +70,7 @@ const NEED_IO_URING: &str = "--skip lost_wakeups_happen --skip nodes_of_both_bac
 const SHORT_FORMS: &[(&str, &str)] = &[
     ("programs", "--skip with_any_one_missing --skip of_four_sets --skip unfinished_anonymous"),
     ("programs", "--skip 90_percent_full --skip images::four_drives --skip images::plain_files"),
-    ("programs", "--skip full:: --skip with_kafka"),
+    ("programs", "--skip full:: --skip with_kafka --skip overflowed_data_returns"),
     ("programs-epoll", "--skip unfinished_anonymous --skip 90_percent_full"),
     ("chaos", "--cycles 3"),
     ("chaos-epoll", "--cycles 3 --phase kill --phase hang"),
