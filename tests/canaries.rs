@@ -515,9 +515,10 @@ impl Tamper for Impatient {
 
     fn reply(&self, _: &SimHost, drive: DriveIndex, reply: Reply) -> Reply {
         if let Reply::Scanned { entries, .. } = &reply {
-            let mut told = self.0.borrow_mut();
+            let mut reported = self.0.borrow_mut();
             let spent = entries.iter().filter(|entry| entry.settled);
-            told.entry(drive)
+            reported
+                .entry(drive)
                 .or_default()
                 .extend(spent.map(|entry| (entry.key.clone(), entry.slot)));
         }

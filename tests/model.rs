@@ -52,7 +52,7 @@ mod walk;
 mod world;
 
 use basalt_engine::sim::scaled;
-use explore::{explore, told_both_ways};
+use explore::{explore, observe_both_ways};
 use rules::Rules;
 use walk::walk_all;
 
@@ -127,13 +127,16 @@ fn walking_canaries() {
 #[test]
 fn reductions() {
     for rules in setups::small() {
-        let [(by_steps, told), (one_by_one, told_one_by_one)] = told_both_ways(&rules);
+        let [(by_steps, observed), (one_by_one, observed_one_by_one)] = observe_both_ways(&rules);
         let (drives, name) = (rules.drives, &rules.name);
-        let (came, decided) = (told.came.len(), told.decided.len());
+        let (came, decided) = (observed.came.len(), observed.decided.len());
         println!("D = {drives}, {name}: {came} ends of clients, {decided} histories");
         println!("  by steps: {by_steps}");
         println!("  by events: {one_by_one}");
-        assert!(told == told_one_by_one, "by steps {told:#?}, by events {told_one_by_one:#?}");
+        assert!(
+            observed == observed_one_by_one,
+            "by steps {observed:#?}, by events {observed_one_by_one:#?}"
+        );
     }
 }
 

@@ -111,9 +111,9 @@ fn run(state: State) -> Latencies {
     let simulation = Simulation::new(7);
     let world = simulation.group();
     let shared = Shared::new(Workload::none(), NODES);
-    let seats = Spread { nodes: NODES, drives: DRIVES, split: None };
+    let spread = Spread { nodes: NODES, drives: DRIVES, split: None };
     let wires = Rc::new(Wires {
-        fleet: Fleet::new(world.clone(), seats),
+        fleet: Fleet::new(world.clone(), spread),
         drives: vec![DRIVES],
         wire: Rc::new(RefCell::new(Wire::sound())),
         tamper: None,

@@ -172,7 +172,7 @@ fn run_script(
     quorums: fn(usize) -> Quorums,
     script: impl AsyncFnOnce(SimRuntime, Machine, Rc<Shared>, Options, Prng) + 'static,
 ) -> Ran {
-    let told = Told(format!("{options:?}"));
+    let reporter = OptionsReporter(format!("{options:?}"));
     let quiet = options.faults.is_empty();
     let has_several_sets = options.sets + options.growth.sets > 1;
     let simulation = Simulation::new(seed);
@@ -207,17 +207,17 @@ fn run_script(
         match register.check() {
             Checked::Explained => ran.checked += 1,
             Checked::GaveUp => ran.given_up += 1,
-            Checked::Violation(told) => panic!("no order explains {name:?}:\n{told}"),
+            Checked::Violation(reporter) => panic!("no order explains {name:?}:\n{reporter}"),
         }
     }
-    drop(told);
+    drop(reporter);
     ran
 }
 
 /// Prints the run's options if it panics.
-struct Told(String);
+struct OptionsReporter(String);
 
-impl Drop for Told {
+impl Drop for OptionsReporter {
     #[expect(clippy::print_stderr, reason = "a failed run tells its reader what it was")]
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var("BASALT_QUIET").is_err() {

@@ -29,16 +29,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_told_of_a_panic_and_of_nothing_else() {
-        let told = Cell::new(0);
-        let tell = || told.set(told.get() + 1);
+    fn others_are_notified_only_of_a_panic() {
+        let notified = Cell::new(0);
+        let tell = || notified.set(notified.get() + 1);
         AbortGuard::new(tell).done();
-        assert_eq!(told.get(), 0);
+        assert_eq!(notified.get(), 0);
         let work = AssertUnwindSafe(|| {
             let _unfinished = AbortGuard::new(tell);
             std::panic::resume_unwind(Box::new("in the middle"));
         });
         assert!(catch_unwind(work).is_err());
-        assert_eq!(told.get(), 1);
+        assert_eq!(notified.get(), 1);
     }
 }

@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_with_an_older_map_does_not_count_and_is_told() {
+    fn a_drive_with_an_older_map_does_not_count_and_gets_the_new_map() {
         let mut lookup = Lookup::of_all(context(), key());
         lookup.start();
         let old = Digest { epoch: Epoch(0), ..Digest::default() };

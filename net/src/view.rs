@@ -121,7 +121,9 @@ fn renumber(
 ) -> CallAnswer {
     let keep_set = |listed: &mut SetIndex| set(*listed).map(|number| *listed = number).is_some();
     match &mut answer {
-        CallAnswer::Seats(reports) => reports.retain_mut(|report| keep_set(&mut report.set)),
+        CallAnswer::PositionReports(reports) => {
+            reports.retain_mut(|report| keep_set(&mut report.set))
+        }
         CallAnswer::Positions(all) => all.retain_mut(|one| keep_set(&mut one.listed.0)),
         CallAnswer::Description(description) => {
             description.connected = description.connected.drain(..).filter_map(node).collect();

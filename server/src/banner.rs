@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use crate::config::Output;
-    use crate::start::seats;
+    use crate::start::drive_slots;
 
     const MEMORY: Budget = Budget {
         bytes: 3 << 30,
@@ -260,7 +260,7 @@ mod tests {
         };
         let this = NodeIndex(0);
         let local = topology.drives().filter(|place| place.node == this).map(drive).collect();
-        let sets = seats(&topology, this, local);
+        let sets = drive_slots(&topology, this, local);
         let cluster = (topology.nodes.len() > 1).then(|| Cluster {
             nodes: topology.nodes.clone(),
             this,

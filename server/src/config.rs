@@ -126,20 +126,20 @@ impl ServerConfig {
         self.sets
             .iter()
             .zip(&self.adjustable.parity)
-            .map(|(seats, parity)| {
-                let mut bytes: Vec<u64> = seats.iter().filter_map(usable_bytes).collect();
+            .map(|(slots, parity)| {
+                let mut bytes: Vec<u64> = slots.iter().filter_map(usable_bytes).collect();
                 let assumed = bytes.iter().copied().min().unwrap_or(smallest);
-                let there = seats.iter().filter(|seat| matches!(seat, DriveSlot::There(_)));
+                let there = slots.iter().filter(|slot| matches!(slot, DriveSlot::There(_)));
                 bytes.extend(there.map(|_| assumed));
-                capacity::of_set(&bytes, seats.len(), parity.standard)
+                capacity::of_set(&bytes, slots.len(), parity.standard)
             })
             .sum()
     }
 }
 
 /// What a drive that is here and usable can hold.
-fn usable_bytes(seat: &DriveSlot) -> Option<u64> {
-    match seat {
+fn usable_bytes(slot: &DriveSlot) -> Option<u64> {
+    match slot {
         DriveSlot::Here(drive) => drive.is_usable().then_some(drive.space_bytes),
         DriveSlot::There(_) => None,
     }

@@ -108,7 +108,7 @@ impl DriveSlot {
 pub struct NodeConfig {
     /// By set, then by position.
     pub sets: Vec<Vec<DriveSlot>>,
-    /// What operators call the seats, in the same order.
+    /// The drives' names for operators, in the same order.
     pub names: Vec<Vec<String>>,
     /// How many of the sets are each pool's.
     pub pool_sets: Vec<usize>,
@@ -218,8 +218,9 @@ pub fn run(
     let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
     let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
     let (rebuilds, rebuild_inlets) = RebuildQueues::new(cores, &spared);
-    let guests = client_inlets.into_iter().zip(peer_inlets).zip(rebuild_inlets);
-    let inlets = inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(guests);
+    let other_inlets = client_inlets.into_iter().zip(peer_inlets).zip(rebuild_inlets);
+    let inlets =
+        inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(other_inlets);
     let inlets =
         inlets.map(|((((envelopes, stop), words), looks), ((clients, peers), rebuilds))| {
             Some(CoreReceivers { envelopes, stop, words, looks, clients, peers, rebuilds })
@@ -351,8 +352,8 @@ fn form(
                 None => standalone::form(&runtime, &config).await.map(Some),
                 Some(cluster) => {
                     let agreeing = std::pin::pin!(distributed::agree(&runtime, &config, cluster));
-                    let told_to_stop = std::pin::pin!(signals.arrived(&runtime));
-                    match select(agreeing, told_to_stop).await {
+                    let stop_signal = std::pin::pin!(signals.arrived(&runtime));
+                    match select(agreeing, stop_signal).await {
                         Either::Left((agreed, _)) => agreed.map(Some),
                         Either::Right(_) => Ok(None),
                     }

@@ -117,7 +117,7 @@ pub(crate) fn server_config(
     let wrapping = settings.sealing.wrapping_keys(&credentials);
     ServerConfig {
         minio: MinioSetup::new(&settings, &credentials),
-        sets: seats(&settings.topology, this, drives),
+        sets: drive_slots(&settings.topology, this, drives),
         cluster,
         topology: settings.topology,
         credentials,
@@ -149,13 +149,17 @@ fn this_node(settings: &Settings) -> Result<NodeIndex, CommandError> {
 }
 
 /// `drives` are those of `this` node, in the topology's order.
-pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Vec<DriveSlot>> {
+pub fn drive_slots(
+    topology: &Topology,
+    this: NodeIndex,
+    drives: Vec<Drive>,
+) -> Vec<Vec<DriveSlot>> {
     let mut drives = drives.into_iter();
-    let mut seat = |place: &DriveEndpoint| match place.node == this {
+    let mut slot = |place: &DriveEndpoint| match place.node == this {
         true => DriveSlot::Here(drives.next().expect("every drive of this node was examined")),
         false => DriveSlot::There(place.node),
     };
-    topology.sets().map(|set| set.iter().map(&mut seat).collect()).collect()
+    topology.sets().map(|set| set.iter().map(&mut slot).collect()).collect()
 }
 
 /// Serves until a stop is requested.
@@ -171,7 +175,7 @@ pub(crate) fn memory_budget(config: &ServerConfig) -> Result<memory::Budget, Com
     let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);
     let cores =
         parse_or_warn(&config.environment, "CORES", number).unwrap_or_else(machine::default_cores);
-    let here = config.sets.iter().flatten().filter(|seat| matches!(seat, DriveSlot::Here(_)));
+    let here = config.sets.iter().flatten().filter(|slot| matches!(slot, DriveSlot::Here(_)));
     let given = memory::given(&config.environment)?;
     let memory = memory::Budget::of(given, machine::usable_memory(), cores, here.count())?;
     if memory.cores < cores {
@@ -305,7 +309,7 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         FormationRefusal::NotAllBlank { occasion: FormatReason::NewPool, .. } => {
             "name unused drives for the new pool, or start without the pool"
         }
-        FormationRefusal::OtherSeat { .. } => {
+        FormationRefusal::WrongPosition { .. } => {
             "leave the existing arguments unchanged, and append one argument with the drives of \
              the new pool"
         }

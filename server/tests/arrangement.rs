@@ -7,7 +7,7 @@ use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 
-/// The drive that was formatted for seat `number`, of two sets of two.
+/// The drive that was formatted for position `number`, of two sets of two.
 fn identity(number: u8) -> Identity {
     let first = number / 2 * 2;
     let members = (first..first + 2).map(|id| Member { drive: DriveId(id.into()), voting: true });
@@ -26,7 +26,7 @@ fn drive(number: u8) -> LocationContents {
     LocationContents::Ours(identity(number))
 }
 
-/// For each seat, the number of the path that serves it.
+/// For each position, the number of the path that serves it.
 fn paths(found: &[LocationContents]) -> Vec<usize> {
     let number =
         |(set, position): (SetIndex, DriveIndex)| usize::from(set.0) * 2 + usize::from(position.0);
@@ -40,7 +40,7 @@ fn paths(found: &[LocationContents]) -> Vec<usize> {
 }
 
 #[test]
-fn every_drive_of_the_node_gets_its_seat_and_every_seat_one_path() {
+fn every_drive_of_the_node_gets_its_position_and_every_position_one_path() {
     let others = [
         LocationContents::Blank,
         LocationContents::Unusable("gone".to_owned()),
@@ -52,10 +52,10 @@ fn every_drive_of_the_node_gets_its_seat_and_every_seat_one_path() {
             (0..4).map(|at| kinds[case / 7usize.pow(at) % 7].clone()).collect();
         let paths = paths(&found);
         assert!((0..4).all(|path| paths.contains(&path)), "{paths:?} of {found:?}");
-        for (seat, path) in paths.into_iter().enumerate() {
-            let own = drive(seat as u8);
-            if found[seat] == LocationContents::Unreached || found[seat] == own {
-                assert_eq!(path, seat, "{found:?}");
+        for (slot, path) in paths.into_iter().enumerate() {
+            let own = drive(slot as u8);
+            if found[slot] == LocationContents::Unreached || found[slot] == own {
+                assert_eq!(path, slot, "{found:?}");
             } else if found.contains(&own) {
                 assert_eq!(found[path], own, "{found:?}");
             }
@@ -71,7 +71,7 @@ fn a_replacement_wins_over_the_drive_that_it_replaced() {
 }
 
 #[test]
-fn a_drive_of_another_deployment_claims_no_seat() {
+fn a_drive_of_another_deployment_claims_no_position() {
     let foreign = |number| {
         LocationContents::Ours(Identity { deployment: DeploymentId(2), ..identity(number) })
     };

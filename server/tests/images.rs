@@ -29,7 +29,7 @@ const VARIABLES: [(&str, &str); 2] = [
 ];
 
 /// A request that reads, and what was answered. Times are told in whole seconds since.
-struct Told {
+struct RecordedResponse {
     path: String,
     query: String,
     with: Vec<(String, String)>,
@@ -41,29 +41,29 @@ struct Told {
     body: String,
 }
 
-impl Told {
+impl RecordedResponse {
     fn read(line: &str) -> Self {
-        let told: Value = serde_json::from_str(line).expect("JSON");
+        let recorded: Value = serde_json::from_str(line).expect("JSON");
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let pairs = |name: &str| {
-            let pairs = told[name].as_object().expect("names and values");
+            let pairs = recorded[name].as_object().expect("names and values");
             pairs.iter().map(|(name, value)| (name.clone(), text(value))).collect()
         };
         Self {
-            path: text(&told["path"]),
-            query: text(&told["query"]),
+            path: text(&recorded["path"]),
+            query: text(&recorded["query"]),
             with: pairs("with"),
-            status: told["status"].as_u64().expect("a status"),
+            status: recorded["status"].as_u64().expect("a status"),
             headers: pairs("headers"),
-            sha256: told["sha256"].as_str().map(str::to_owned),
-            body: told["body"].as_str().unwrap_or_default().to_owned(),
+            sha256: recorded["sha256"].as_str().map(str::to_owned),
+            body: recorded["body"].as_str().unwrap_or_default().to_owned(),
         }
     }
 }
 
 /// Unpacked drives and a server for them.
 struct Image {
-    told: Vec<Told>,
+    responses: Vec<RecordedResponse>,
     cluster: Cluster,
 }
 
@@ -82,8 +82,8 @@ impl Image {
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(image.join("drives.tar.gz")).arg("-C").arg(cluster.path(""));
         assert!(tar.status().expect("tar is there").success());
-        let told = fs::read_to_string(image.join("answers.ndjson")).expect("the answers");
-        Self { told: told.lines().map(Told::read).collect(), cluster }
+        let recorded = fs::read_to_string(image.join("answers.ndjson")).expect("the answers");
+        Self { responses: recorded.lines().map(RecordedResponse::read).collect(), cluster }
     }
 
     fn await_format(&self) {
@@ -101,9 +101,14 @@ impl Image {
         let is_of = |path: &str, of: &str| {
             path.strip_prefix(of).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let lasting = |told: &&Told| !changed.iter().any(|of| is_of(&told.path, of));
-        let differences: Vec<String> =
-            self.told.iter().filter(lasting).filter_map(|told| self.difference(told)).collect();
+        let lasting =
+            |recorded: &&RecordedResponse| !changed.iter().any(|of| is_of(&recorded.path, of));
+        let differences: Vec<String> = self
+            .responses
+            .iter()
+            .filter(lasting)
+            .filter_map(|recorded| self.difference(recorded))
+            .collect();
         assert!(
             differences.is_empty(),
             "{when}, {} answers differ from those of the release that wrote the drives:\n{}",
@@ -112,24 +117,26 @@ impl Image {
         );
     }
 
-    fn difference(&self, told: &Told) -> Option<String> {
-        let target = format!("{}?{}", told.path, told.query);
+    fn difference(&self, recorded: &RecordedResponse) -> Option<String> {
+        let target = format!("{}?{}", recorded.path, recorded.query);
         let with: Vec<(&str, &str)> =
-            told.with.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+            recorded.with.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let now = self.cluster.client(0).ask("GET", &target, &with, &[]);
-        let headers =
-            told.headers.iter().filter(|(name, value)| now.header(name) != Some(value.as_str()));
+        let headers = recorded
+            .headers
+            .iter()
+            .filter(|(name, value)| now.header(name) != Some(value.as_str()));
         let headers: Vec<String> = headers
             .map(|(name, value)| format!("{name}: {value:?}, now {:?}", now.header(name)))
             .collect();
-        let is_same = u64::from(now.status) == told.status
+        let is_same = u64::from(now.status) == recorded.status
             && headers.is_empty()
-            && told.sha256.as_ref().is_none_or(|hash| *hash == sha256_hex(&now.body));
-        let shown = || match told.body.is_empty() {
+            && recorded.sha256.as_ref().is_none_or(|hash| *hash == sha256_hex(&now.body));
+        let shown = || match recorded.body.is_empty() {
             true => format!("{} bytes", now.body.len()),
-            false => format!("{}\nwas {}", String::from_utf8_lossy(&now.body), told.body),
+            false => format!("{}\nwas {}", String::from_utf8_lossy(&now.body), recorded.body),
         };
-        let status = (told.status, now.status);
+        let status = (recorded.status, now.status);
         (!is_same).then(|| format!("GET {target}: {status:?} {headers:?}, {}", shown()))
     }
 }
@@ -144,9 +151,9 @@ fn drives_of_released_servers_are_read_and_written() {
 
         // An upload that began then ends now.
         let begun = image
-            .told
+            .responses
             .iter()
-            .find(|told| told.query.starts_with("uploadId=") && told.status == 200);
+            .find(|recorded| recorded.query.starts_with("uploadId=") && recorded.status == 200);
         let begun = begun.expect("an unfinished upload");
         let (_, part) = begun.body.split_once("<ETag>&quot;").expect("a part");
         let first = &part[..32];

@@ -40,16 +40,16 @@ fn held(cluster: &Cluster, drive: &str, numbers: Range<usize>) -> usize {
 
 /// What `mc admin rebalance status` tells of the first pool that is as wanted, once there is one.
 fn await_rebalance(client: &Client, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let mut told = Value::Null;
+    let mut status = Value::Null;
     for _ in 0..1500 {
-        told = serde_json::from_slice(&client.get(REBALANCE)).expect("JSON");
-        let mut pools = told["pools"].as_array().expect("a list").iter();
+        status = serde_json::from_slice(&client.get(REBALANCE)).expect("JSON");
+        let mut pools = status["pools"].as_array().expect("a list").iter();
         if let Some(pool) = pools.find(|pool| is_wanted(pool)) {
             return pool["progress"].clone();
         }
         std::thread::sleep(Duration::from_millis(200));
     }
-    panic!("it stays at {told}");
+    panic!("it stays at {status}");
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn drives_in_another_order_are_used_in_their_places() {
 }
 
 #[test]
-fn a_wrong_value_in_valid_json_is_told_with_its_line() {
+fn a_wrong_value_in_valid_json_is_reported_with_its_line() {
     let mut cluster = Cluster::new(BASALT, 1);
     let users = r#"[{"name": "alice", "secret": "[\"a\", {b}: \\"},
         {"name": "bob",

@@ -174,7 +174,7 @@ impl Setup {
             assert_eq!(self.get("plain").body, BODY);
             let answers = ["s3", "tenant"].map(|key| self.get(key));
             assert!(answers.iter().all(|answer| answer.status != 200 || answer.body == BODY));
-            response = text(&answers[1].body).into();
+            response = text(&answers[1].body);
             answers.map(|answer| answer.status) == expected
         });
         response

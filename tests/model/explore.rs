@@ -15,7 +15,7 @@ use super::drive::Drive;
 use super::interner::Interner;
 use super::rules::{CLIENTS_MAX, DRIVES_MAX, Rules, copy_of, key};
 use super::single_events::happenings;
-use super::steps::{Steps, Told};
+use super::steps::{Observations, Steps};
 use super::trace::Trace;
 use super::world::{At, Decided, World};
 
@@ -48,11 +48,11 @@ pub(crate) fn explore(rules: &Rules) -> (Explored, Option<Violation>) {
 }
 
 /// The observable results of all runs, once with the reduced steps and once with single events.
-pub(crate) fn told_both_ways(rules: &Rules) -> [(Explored, Told); 2] {
-    let told = |plain: bool| {
+pub(crate) fn observe_both_ways(rules: &Rules) -> [(Explored, Observations); 2] {
+    let observe = |plain: bool| {
         let interner = Interner::new(rules);
         let mut steps = Steps::new(&interner);
-        (steps.plain, steps.told) = (plain, Some(Told::default()));
+        (steps.plain, steps.observed) = (plain, Some(Observations::default()));
         let (explored, violation) = explore_by(&mut steps, |steps, world| match plain {
             true => {
                 let all = happenings(steps.interner, world).into_iter();
@@ -61,9 +61,9 @@ pub(crate) fn told_both_ways(rules: &Rules) -> [(Explored, Told); 2] {
             false => steps.after(world),
         });
         assert!(violation.is_none(), "explored elsewhere");
-        (explored, steps.told.take().expect("put there"))
+        (explored, steps.observed.take().expect("put there"))
     };
-    [told(false), told(true)]
+    [observe(false), observe(true)]
 }
 
 #[expect(clippy::disallowed_methods, reason = "it takes as long as it takes")]
@@ -116,7 +116,7 @@ fn violation(interner: &Interner<'_>, path: &[World]) -> Violation {
         let found = steps.after(before);
         let (trace, world) =
             found.iter().find(|(_, world)| world == after).expect("the step was taken before");
-        trace.told(interner, world)
+        trace.describe(interner, world)
     };
     let steps = path.windows(2).map(again).collect();
     let last = path.last().expect("a step led here");

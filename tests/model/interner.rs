@@ -60,7 +60,7 @@ pub(crate) struct Interner<'a> {
     stale: Table<Vec<Number>>,
     clients: Table<Kept>,
     whats: RefCell<Vec<Rc<What>>>,
-    told: RefCell<Known<Question, Move>>,
+    moves_by_input: RefCell<Known<Question, Move>>,
     begun: RefCell<Known<u64, Move>>,
     outcomes: RefCell<Known<u64, Rc<Vec<Outcome>>>>,
     spent: RefCell<Known<(Number, Number), bool>>,
@@ -123,7 +123,7 @@ impl<'a> Interner<'a> {
             stale: Table::default(),
             clients: Table::default(),
             whats: RefCell::new(vec![Rc::new(What::Rest)]),
-            told: RefCell::default(),
+            moves_by_input: RefCell::default(),
             begun: RefCell::default(),
             outcomes: RefCell::default(),
             spent: RefCell::default(),
@@ -227,7 +227,7 @@ impl<'a> Interner<'a> {
     }
 
     pub(crate) fn hear(&self, client: Number, drive: usize, answer: Number) -> Move {
-        once(&self.told, (client, 0, drive as u8, answer), || {
+        once(&self.moves_by_input, (client, 0, drive as u8, answer), || {
             let reply = given(&self.answered(answer));
             self.step(client, Input::Reply(DriveIndex(drive as u8), reply))
         })
@@ -241,7 +241,7 @@ impl<'a> Interner<'a> {
             Input::Retry => 4,
             Input::Start | Input::Reply(..) => unreachable!("told elsewhere"),
         };
-        once(&self.told, (client, kind, 0, 0), || self.step(client, input))
+        once(&self.moves_by_input, (client, kind, 0, 0), || self.step(client, input))
     }
 
     fn step(&self, client: Number, input: Input) -> Move {

@@ -366,14 +366,14 @@ impl World {
 
     /// Installs the current map on each drive in turn, and collects the results of `tell`.
     async fn each<T>(&self, tell: impl Fn(&mut Drive) -> T) -> Vec<T> {
-        let mut told = Vec::new();
+        let mut replies = Vec::new();
         for at in 0..self.quorums.drives {
             self.runtime.sleep(self.delay(2_000)).await;
             let drive = &mut self.drives.borrow_mut()[at];
             drive.generation = self.generation.get();
-            told.push(tell(drive));
+            replies.push(tell(drive));
         }
-        told
+        replies
     }
 
     /// The newest slot, and whether it is decided, if the key is purgeable or absent on every
@@ -386,9 +386,9 @@ impl World {
             let newest = drive.state.listed().last().map(|(slot, certified, _)| (slot, certified));
             (drive.state.is_empty() || drive.state.is_purgeable()).then_some(newest)
         };
-        let told =
+        let replies =
             self.each(tell).await.into_iter().skip(self.makes(Mistake::OneDriveNotAsked).into());
-        told.collect::<Option<Vec<_>>>()?.into_iter().max()?
+        replies.collect::<Option<Vec<_>>>()?.into_iter().max()?
     }
 
     async fn purge(self: &Rc<Self>) {

@@ -45,7 +45,7 @@ use super::world::{Decided, Sent, World};
 
 /// The externally visible results of runs.
 #[derive(Default, PartialEq, Eq, Debug)]
-pub(crate) struct Told {
+pub(crate) struct Observations {
     /// The outcomes of each client.
     pub(crate) came: BTreeSet<(usize, String)>,
     pub(crate) decided: BTreeSet<Decided>,
@@ -64,7 +64,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) plain: bool,
     /// Every state counts as new.
     pub(crate) forgetful: bool,
-    pub(crate) told: Option<Told>,
+    pub(crate) observed: Option<Observations>,
 }
 
 /// The state of the search over the orders in which a client receives replies.
@@ -111,7 +111,7 @@ impl<'a> Steps<'a> {
             tracing: false,
             plain: false,
             forgetful: false,
-            told: None,
+            observed: None,
         }
     }
 
@@ -279,10 +279,10 @@ impl<'a> Steps<'a> {
                 self.act(world, at, went, trace);
             }
             What::Came(came) => {
-                if let Some(told) = &mut self.told
+                if let Some(observed) = &mut self.observed
                     && let Some(summary) = came.summary()
                 {
-                    told.came.insert((at, summary));
+                    observed.came.insert((at, summary));
                 }
                 self.came(world, at, went, came, trace);
             }
@@ -357,8 +357,8 @@ impl<'a> Steps<'a> {
             true => world.exact(self.interner),
             false => world.canonical(self.interner),
         };
-        if let Some(told) = &mut self.told {
-            told.decided.insert(world.decided);
+        if let Some(observed) = &mut self.observed {
+            observed.decided.insert(world.decided);
         }
         if self.forgetful || self.seen.insert(hash) || world.violation.is_some() {
             self.follow.push((trace, world));
@@ -438,8 +438,8 @@ impl<'a> Steps<'a> {
                 if world.violation.is_some() {
                     self.found(trace, world);
                 } else if world.decided.in_slot(ballot.0) == Some(ballot.2) {
-                    if let Some(told) = &mut self.told {
-                        told.decided.insert(world.decided);
+                    if let Some(observed) = &mut self.observed {
+                        observed.decided.insert(world.decided);
                     }
                     if world.may_begin_to_read(self.interner) {
                         self.found(trace, world);

@@ -13,10 +13,10 @@ use super::message::shown;
 use super::world::World;
 
 #[derive(Clone, Default)]
-pub(crate) struct Trace(Option<Box<Told>>);
+pub(crate) struct Trace(Option<Box<TraceDetails>>);
 
 #[derive(Clone, Default)]
-struct Told {
+struct TraceDetails {
     client: Option<usize>,
     at: Vec<Handled>,
     deadline: bool,
@@ -37,37 +37,37 @@ pub(crate) enum Did {
 
 impl Trace {
     pub(crate) fn of(wanted: bool, client: Option<usize>) -> Self {
-        Self(wanted.then(|| Box::new(Told { client, ..Told::default() })))
+        Self(wanted.then(|| Box::new(TraceDetails { client, ..TraceDetails::default() })))
     }
 
     pub(crate) fn at(&mut self, drive: usize, first: &Rc<Vec<Event>>, answer: Option<Rc<Reply>>) {
-        if let Some(told) = &mut self.0 {
-            told.at.push((drive, first.clone(), answer));
+        if let Some(details) = &mut self.0 {
+            details.at.push((drive, first.clone(), answer));
         }
     }
 
     pub(crate) fn did(&mut self, what: impl FnOnce() -> Did) {
-        if let Some(told) = &mut self.0 {
-            told.did.push(what());
+        if let Some(details) = &mut self.0 {
+            details.did.push(what());
         }
     }
 
     pub(crate) fn with_deadline(mut self) -> Self {
-        if let Some(told) = &mut self.0 {
-            told.deadline = true;
+        if let Some(details) = &mut self.0 {
+            details.deadline = true;
         }
         self
     }
 
     /// The step in words, and what the drives know after it.
-    pub(crate) fn told(&self, interner: &Interner<'_>, world: &World) -> String {
-        let Some(told) = &self.0 else { return String::new() };
-        let mut out = match told.client {
+    pub(crate) fn describe(&self, interner: &Interner<'_>, world: &World) -> String {
+        let Some(details) = &self.0 else { return String::new() };
+        let mut out = match details.client {
             Some(client) => format!("client {client}"),
             None => "unheard".to_owned(),
         };
         let shown_of = |request: u32| shown(&interner.requested(request));
-        for (drive, first, answer) in &told.at {
+        for (drive, first, answer) in &details.at {
             let _ = write!(out, "; drive {drive}");
             for event in &**first {
                 let _ = match event {
@@ -82,10 +82,10 @@ impl Trace {
                 let _ = write!(out, " answers {answer:?}");
             }
         }
-        if told.deadline {
+        if details.deadline {
             out.push_str("; waits no longer");
         }
-        for did in &told.did {
+        for did in &details.did {
             let _ = match did {
                 Did::Sends(request) => write!(out, "; sends {}", shown(request)),
                 Did::Finds(head) => write!(out, "; finds {head:?}"),
@@ -93,7 +93,7 @@ impl Trace {
                 Did::Says(what) => write!(out, "; {what}"),
             };
         }
-        if let Some(client) = told.client {
+        if let Some(client) = details.client {
             let kept = interner.kept(world.clients[client]);
             let _ = write!(out, "; {}", kept.client.doing());
         }

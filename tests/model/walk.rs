@@ -118,12 +118,12 @@ pub(crate) fn walk_all(
         while seed < first + walks && seed / WALKS_ALIKE == group {
             walked.walks += 1;
             if walk(&interner, seed, false, &mut walked).is_some() {
-                let mut told = Vec::new();
-                let what = walk_told(&interner, seed, &mut told);
+                let mut traced = Vec::new();
+                let what = walk_traced(&interner, seed, &mut traced);
                 let name = format!("D = {}, {}", rules.drives, rules.name);
                 return (
                     walked,
-                    Some((seed, Violation { what: format!("{name}: {what}"), steps: told })),
+                    Some((seed, Violation { what: format!("{name}: {what}"), steps: traced })),
                 );
             }
             seed += 1;
@@ -141,10 +141,10 @@ fn walk(interner: &Interner<'_>, seed: u64, tracing: bool, walked: &mut Walked) 
     found
 }
 
-fn walk_told(interner: &Interner<'_>, seed: u64, steps: &mut Vec<String>) -> &'static str {
+fn walk_traced(interner: &Interner<'_>, seed: u64, steps: &mut Vec<String>) -> &'static str {
     let mut what = None;
     go(interner, seed, true, |interner, trace, world| {
-        steps.push(trace.told(interner, world));
+        steps.push(trace.describe(interner, world));
         what = world.violation;
     });
     what.expect("the same walk again")

@@ -291,8 +291,8 @@ impl World {
         let decided = self.decided;
         for drive in self.drives() {
             let place = self.drives[drive].place;
-            let told = |vote: &Vote| decided.in_slot(vote.slot) == Some(vote.operation);
-            if interner.at(place, |place| place.drive.votes.iter().any(told)) {
+            let is_decided = |vote: &Vote| decided.in_slot(vote.slot) == Some(vote.operation);
+            if interner.at(place, |place| place.drive.votes.iter().any(is_decided)) {
                 self.drives[drive].place = interner.without_votes(place, decided);
             }
         }

@@ -145,17 +145,17 @@ fn what_was_lost_is_taken_back() {
         let store = story.store();
         let bucket = store.buckets().get(BUCKET).await.expect("it is there").incarnation;
         let key = Key::new(Keyspace::Objects, bucket, b"object");
-        let mut told = String::new();
+        let mut message = String::new();
         for _ in 0..200 {
             // Drives that have really lost a payload would trigger this healing.
             drop(store.repair().settle_key(SetIndex(0), &key).await);
-            told = story.read("object", 1, MIB).await.expect_err("most of it is gone");
-            if told.contains("lost") {
+            message = story.read("object", 1, MIB).await.expect_err("most of it is gone");
+            if message.contains("lost") {
                 break;
             }
             story.pass(SECOND).await;
         }
-        assert!(told.contains("lost"), "{told}");
+        assert!(message.contains("lost"), "{message}");
         emptied.0.set(false);
         assert_eq!(story.read("object", 1, MIB).await, Ok(()));
         story.pass(10 * SECOND).await;

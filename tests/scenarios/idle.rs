@@ -78,18 +78,18 @@ impl Monitors {
 fn inventory(machine: &Machine, this: usize) -> Rc<DeploymentInventory> {
     let drive = |node| InventoryDrive { node, name: String::new(), path: String::new() };
     let of_set = |set| {
-        machine.wires.fleet.seats.of_set(SetIndex(set as u16)).into_iter().map(drive).collect()
+        machine.wires.fleet.spread.of_set(SetIndex(set as u16)).into_iter().map(drive).collect()
     };
-    let seats: Vec<Vec<_>> = (0..machine.places.len()).map(of_set).collect();
+    let drives: Vec<Vec<_>> = (0..machine.places.len()).map(of_set).collect();
     let parity = ClassParity { standard: machine.parity, reduced_redundancy: 1 };
     Rc::new(DeploymentInventory {
         nodes: vec![InventoryNode { endpoint: String::new(), scheme: "http" }; machine.nodes()],
         this: NodeIndex(this as u16),
-        pools: pools(&[seats.len()], &seats),
+        pools: pools(&[drives.len()], &drives),
         arguments: Vec::new(),
-        parity: RefCell::new(vec![parity; seats.len()]),
+        parity: RefCell::new(vec![parity; drives.len()]),
         removed: RefCell::default(),
-        seats,
+        drives,
     })
 }
 
@@ -189,7 +189,7 @@ fn the_work_of_an_idle_cluster_moves_when_its_owner_hangs() {
     tell(1, setting(4), async |cluster| {
         let _monitors = Monitors::start(cluster).await;
         let (machine, second) = (&cluster.machine, cluster.shared.serving()[1].clone());
-        let (core, nodes) = (&second.cores[0], machine.wires.fleet.seats.of_set(SetIndex(0)));
+        let (core, nodes) = (&second.cores[0], machine.wires.fleet.spread.of_set(SetIndex(0)));
         let (positions, runner) =
             (SetPositions::new(nodes, NodeIndex(1)), second.runner(machine, core));
         let ownership = positions.ownership(&runner, &second.stores[0], SetIndex(0));

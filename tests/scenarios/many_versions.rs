@@ -257,7 +257,7 @@ fn pending_replication_is_found_and_noted_between_writes() {
                 let sent = replication.record_replication(
                     (&bucket, &key),
                     debt,
-                    (&debt.owed, &none),
+                    (&debt.pending, &none),
                     false,
                 );
                 sent.await.expect("it is noted");

@@ -64,9 +64,9 @@ fn outlasts_pauses(
         let outcomes = tell(1, setting(frames), async move |story: &ScriptedCluster| {
             while_still(story, (nodes, pause), async || what(story).await).await
         });
-        let told = format!("{pause:?}, frames: {frames}: {outcomes:?}");
-        assert!(outcomes.iter().all(|(outcome, _)| outcome.is_ok()), "{told}");
-        assert!(outcomes.iter().any(|(_, took)| *took >= pause), "none was hit: {told}");
+        let context = format!("{pause:?}, frames: {frames}: {outcomes:?}");
+        assert!(outcomes.iter().all(|(outcome, _)| outcome.is_ok()), "{context}");
+        assert!(outcomes.iter().any(|(_, took)| *took >= pause), "none was hit: {context}");
     }
 }
 

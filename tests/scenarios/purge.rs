@@ -34,12 +34,12 @@ async fn counts(story: &ScriptedCluster) -> Vec<(u64, usize, usize)> {
     let mut counts = Vec::new();
     for (_, host) in story.shared.hosts().values() {
         let drive = host.drive().expect("it is there");
-        let told = join(
+        let replies = join(
             drive.handle(Request::Status),
             drive.handle(Request::Closed { after: None, limit: 100 }),
         )
         .await;
-        let (Reply::Status(status), Reply::Closed(closed)) = told else { panic!("{told:?}") };
+        let (Reply::Status(status), Reply::Closed(closed)) = replies else { panic!("{replies:?}") };
         let mut fixed = 0;
         let watermarks =
             (0..drive.map().drive_count() as u8).map(|at| Watermark::key(DriveIndex(at)));

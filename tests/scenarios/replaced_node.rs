@@ -117,7 +117,7 @@ fn replace_node(seed: u64, trouble: Trouble) -> Healed {
         }
         let new_members = || {
             let (now, before) = (store.sets().map(SET).drives, &before);
-            let positions = machine.seats_of(NEW_NODE).map(|(_, drive)| usize::from(drive.0));
+            let positions = machine.positions_of(NEW_NODE).map(|(_, drive)| usize::from(drive.0));
             positions.map(move |at| (now[at].drive != before[at].drive).then_some(now[at]))
         };
         if trouble == Trouble::WrittenDegraded {

@@ -72,9 +72,9 @@ fn in_both_ways(growth: Growth, story: impl AsyncFn(&ScriptedCluster, &Corrupt) 
     for fails_pages in [false, true] {
         let corrupt = Rc::new(Corrupt { fails_pages, ..Corrupt::default() });
         let setting = Setting { growth, tamper: Some(corrupt.clone()), ..Setting::default() };
-        tell(1, setting, async move |told: &ScriptedCluster| {
-            told.pass(10 * SECOND).await;
-            Box::pin(story(told, &corrupt)).await;
+        tell(1, setting, async move |cluster: &ScriptedCluster| {
+            cluster.pass(10 * SECOND).await;
+            Box::pin(story(cluster, &corrupt)).await;
         });
     }
 }

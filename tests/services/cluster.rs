@@ -132,7 +132,7 @@ impl Cluster {
             let pace = Setting::fixed(ExpiryPace::default());
             lifecycle::start(&runner, (scope, ownership), store, server.notifier(), pace);
         };
-        let nodes_of = |set| self.machine.wires.fleet.seats.of_set(set);
+        let nodes_of = |set| self.machine.wires.fleet.spread.of_set(set);
         let nodes = store.sets().indexes().map(nodes_of).collect();
         let ownership = deployment_ownership(&runner, store, nodes, here);
         let ldap = ownership.clone();

@@ -48,9 +48,9 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
     let simulation = Simulation::new(seed);
     let root = simulation.group();
     let shared = Shared::new(options.workload.clone(), options.nodes);
-    let seats = Spread { nodes: options.nodes, drives: options.drives, split: None };
+    let spread = Spread { nodes: options.nodes, drives: options.drives, split: None };
     let wires = Rc::new(Wires {
-        fleet: Fleet::new(root.clone(), seats),
+        fleet: Fleet::new(root.clone(), spread),
         drives: vec![options.drives],
         wire: Rc::new(options.wire.clone().into()),
         tamper: None,
@@ -98,10 +98,11 @@ async fn story(
     come_to_rest(&runtime, &shared, &machine).await;
     runtime.sleep(IDLE).await;
 
-    let (node, seat) = (machine.node_of(0, forgetful), (SetIndex(0), DriveIndex(forgetful as u8)));
+    let (node, set_position) =
+        (machine.node_of(0, forgetful), (SetIndex(0), DriveIndex(forgetful as u8)));
     let hosts = shared.hosts();
-    shared.observer.excuse(hosts[&seat].1.drive().expect("it is at rest").id());
-    let (sets, watermark) = watermark_of(&hosts[&seat].1).await;
+    shared.observer.excuse(hosts[&set_position].1.drive().expect("it is at rest").id());
+    let (sets, watermark) = watermark_of(&hosts[&set_position].1).await;
     processes::kill(&machine, &shared, node, false);
     disk.swap(&disk.take_recording().image_at(0, 1));
     // The drive keeps its watermark, as if it had lost only its last writes. Otherwise the rollback
@@ -189,8 +190,8 @@ pub(super) async fn what_is_wrong(
                 continue;
             }
         };
-        let told = |(payload, error)| format!("drive {position}, payload {payload}: {error}");
-        wrong.extend(verified.faults.into_iter().map(told));
+        let describe = |(payload, error)| format!("drive {position}, payload {payload}: {error}");
+        wrong.extend(verified.faults.into_iter().map(describe));
     }
     wrong
 }

@@ -184,8 +184,8 @@ async fn heal(story: &Rc<ScriptedCluster>, load: &Rc<Load>, prng: &mut Prng) {
     story.pass(HEALED_WITHIN).await;
 
     let bucket = story.store().buckets().get(BUCKET).await.expect("it exists").incarnation;
-    for seat in story.machine.seats_of(node) {
-        let drive = story.shared.hosts()[&seat].1.drive().expect("the drive is online");
+    for set_position in story.machine.positions_of(node) {
+        let drive = story.shared.hosts()[&set_position].1.drive().expect("the drive is online");
         for name in names("missed") {
             let key = Key::new(Keyspace::Objects, bucket, name.as_bytes());
             let reply = drive.handle(Request::Digest { key, payload: false }).await;
@@ -202,12 +202,13 @@ async fn restore(story: &ScriptedCluster, load: &Load, prng: &mut Prng) {
     let (machine, shared) = (&story.machine, &story.shared);
     let node = prng.index(machine.nodes());
     let half = machine.places[0].len() / 2;
-    let seats: Vec<(SetIndex, DriveIndex)> = machine.seats_of(node).take(half).collect();
+    let positions: Vec<(SetIndex, DriveIndex)> = machine.positions_of(node).take(half).collect();
     let disk = |(set, position)| machine.place(set, position).disk().expect("it was formatted");
     put_all(story, "changed", OBJECT_BYTES).await;
     put_all(story, "deleted", OBJECT_BYTES).await;
     story.pass(prng.duration(SECOND..4 * SECOND)).await;
-    let snapshots: Vec<SimDisk> = seats.iter().map(|seat| snapshot(&disk(*seat), prng)).collect();
+    let snapshots: Vec<SimDisk> =
+        positions.iter().map(|set_position| snapshot(&disk(*set_position), prng)).collect();
 
     put_all(story, "changed", OBJECT_BYTES + 1).await;
     put_all(story, "new", OBJECT_BYTES).await;
@@ -222,9 +223,9 @@ async fn restore(story: &ScriptedCluster, load: &Load, prng: &mut Prng) {
     load.pause_until_settled(story).await;
     let hosts = shared.hosts();
     processes::kill(machine, shared, node, false);
-    for (seat, snapshot) in seats.iter().zip(&snapshots) {
-        shared.observer.excuse(hosts[seat].1.drive().expect("it was online").id());
-        disk(*seat).swap(snapshot);
+    for (set_position, snapshot) in positions.iter().zip(&snapshots) {
+        shared.observer.excuse(hosts[set_position].1.drive().expect("it was online").id());
+        disk(*set_position).swap(snapshot);
     }
     restart(story, &[node]).await;
     load.is_paused.set(false);

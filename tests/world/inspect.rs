@@ -54,7 +54,7 @@ pub async fn verify_indexes(hosts: &Hosts) {
 }
 
 /// The digests of one key, by drive.
-type Told = BTreeMap<DriveIndex, Digest>;
+type DriveDigests = BTreeMap<DriveIndex, Digest>;
 
 /// Direct access to a drive, bypassing the node's request path.
 struct Seen<'a> {
@@ -115,7 +115,7 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
                 (*position, Seen { owner, host, observer, set: *set, position: *position })
             })
             .collect();
-        let mut told: BTreeMap<Key, Told> = BTreeMap::new();
+        let mut digests: BTreeMap<Key, DriveDigests> = BTreeMap::new();
         let mut maps = Vec::new();
         for (position, seen) in &drives {
             let Some(drive) = seen.host.drive() else {
@@ -137,7 +137,7 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
                 if let Some(Reply::Digest(digest)) = seen.ask(request).await {
                     let usage = usages.entry(key.bucket()).or_default();
                     *usage = usage.plus(usage_of(&key, &digest));
-                    told.entry(key).or_default().insert(*position, digest);
+                    digests.entry(key).or_default().insert(*position, digest);
                 }
             }
             usages.retain(|_, usage| *usage != Usage::default());
@@ -167,12 +167,12 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
                 unrest.push(format!("a drive of set {} does not vote", set.0));
             }
         }
-        for (key, told) in &told {
-            unrest.extend(restless(key, told, drives.len()));
+        for (key, digests) in &digests {
+            unrest.extend(restless(key, digests, drives.len()));
             if !may_stay(key) {
-                unrest.extend(told.values().find_map(|digest| left_payload(set, key, digest)));
+                unrest.extend(digests.values().find_map(|digest| left_payload(set, key, digest)));
             }
-            if is_of_upload(key) && uploads_end && told.values().any(is_live) {
+            if is_of_upload(key) && uploads_end && digests.values().any(is_live) {
                 unrest.push(format!("{key:?} of set {} is left of an upload", set.0));
             }
         }
@@ -265,12 +265,13 @@ fn left_payload(set: SetIndex, key: &Key, digest: &Digest) -> Option<String> {
     };
     let (slot, record) = records.filter(|(_, record)| is_left(record)).last()?;
     let (at, kind, certified) = (slot.slot, record.kind(), slot.certified);
-    let told = format!("set {} has payload of {key:?}, which has moved: {kind:?} in {at:?}", set.0);
-    Some(format!("{told}, certified {certified}"))
+    let message =
+        format!("set {} has payload of {key:?}, which has moved: {kind:?} in {at:?}", set.0);
+    Some(format!("{message}, certified {certified}"))
 }
 
 /// Why the key has not converged, if it has not.
-fn restless(key: &Key, told: &Told, drives: usize) -> Option<String> {
+fn restless(key: &Key, digests: &DriveDigests, drives: usize) -> Option<String> {
     let slots = |digest: &Digest| {
         digest
             .slots
@@ -282,7 +283,7 @@ fn restless(key: &Key, told: &Told, drives: usize) -> Option<String> {
             })
             .collect::<Vec<_>>()
     };
-    let all: Vec<_> = told.iter().map(|(drive, digest)| (*drive, slots(digest))).collect();
+    let all: Vec<_> = digests.iter().map(|(drive, digest)| (*drive, slots(digest))).collect();
     let settled = |slots: &Vec<(Slot, Option<OperationId>, bool, bool, bool)>| {
         matches!(slots[..], [(_, _, true, true, true)] | [])
     };

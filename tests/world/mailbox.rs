@@ -133,7 +133,7 @@ impl Mailbox for SimMailbox {
     }
 
     fn remote_node(&self, set: SetIndex, drive: DriveIndex) -> Option<NodeIndex> {
-        let node = self.wires.fleet.seats.node(set, drive);
+        let node = self.wires.fleet.spread.node(set, drive);
         (node != self.here).then_some(NodeIndex(node as u16))
     }
 
@@ -154,7 +154,7 @@ impl SimMailbox {
     fn hand_out(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: &ReplySender) {
         let mut there: BTreeMap<usize, Vec<(DriveIndex, Request)>> = BTreeMap::new();
         for (drive, request) in requests {
-            let node = self.wires.fleet.seats.node(set, drive);
+            let node = self.wires.fleet.spread.node(set, drive);
             match node != self.here && self.peers.is_some() {
                 true => there.entry(node).or_default().push((drive, request)),
                 false => self.clone().hold(set, drive, request, answers.clone()),
@@ -169,7 +169,7 @@ impl SimMailbox {
     /// request is held until then.
     fn hold(self, set: SetIndex, drive: DriveIndex, request: Request, answers: ReplySender) {
         let fleet = &self.wires.fleet;
-        let node = fleet.seats.node(set, drive);
+        let node = fleet.spread.node(set, drive);
         let is_held = node != self.here && fleet.network.may_return((self.here, node));
         if !is_held || !answers.are_required() {
             return self.send_one(set, drive, request, move |reply| answers.send(drive, reply));
@@ -198,7 +198,7 @@ impl SimMailbox {
             return;
         }
         let reply_is_lost = core.chance(wire.reply_lost_ppm);
-        let node = self.wires.fleet.seats.node(set, drive);
+        let node = self.wires.fleet.spread.node(set, drive);
         let (wires, observer) = (self.wires.clone(), self.wires.observer.clone());
         let asked = observer.asks(set, drive, &request);
         let deliver = move |reply: Reply| {
@@ -206,7 +206,7 @@ impl SimMailbox {
                 return;
             }
             if let Some(asked) = &asked {
-                observer.told(asked, &reply);
+                observer.reply_delivered(asked, &reply);
             }
             deliver.answered(reply);
         };
@@ -249,13 +249,13 @@ impl SimMailbox {
         &self,
         node: usize,
         delays: Delays,
-        seat: (SetIndex, DriveIndex),
+        set_position: (SetIndex, DriveIndex),
         request: Request,
     ) {
         let wires = self.wires.clone();
         let ask = move |answer| {
             let hosts = wires.fleet.hosts(node);
-            serve(&wires, hosts.as_ref(), seat, request, answer);
+            serve(&wires, hosts.as_ref(), set_position, request, answer);
         };
         // If the link is down, no duplicate is sent.
         let _ = self.wires.fleet.network.call((self.here, node), delays, ask, drop);
@@ -283,7 +283,7 @@ impl SimMailbox {
             while let Some((drive, reply)) = replies.next().await {
                 let asked = open.remove(&drive).expect("a drive answers once");
                 if let Some(asked) = asked {
-                    wires.observer.told(&asked, &reply);
+                    wires.observer.reply_delivered(&asked, &reply);
                 }
                 answers.send(drive, reply);
             }

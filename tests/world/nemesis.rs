@@ -537,12 +537,12 @@ fn calm(wires: &Wires) {
 pub fn spared(prng: &mut Prng, machine: &Machine, most: usize, payload: bool) -> Vec<usize> {
     let is_gone = |(set, position): (SetIndex, DriveIndex), gone: &[usize]| {
         let harmed = payload && machine.place(set, position).may_fail.get();
-        harmed || gone.contains(&machine.wires.fleet.seats.node(set, position))
+        harmed || gone.contains(&machine.wires.fleet.spread.node(set, position))
     };
     let is_spared = |gone: &[usize]| {
         machine.places.iter().zip(0u16..).all(|(places, set)| {
-            let seats = (0u8..).take(places.len()).map(|at| (SetIndex(set), DriveIndex(at)));
-            seats.filter(|seat| is_gone(*seat, gone)).count() <= most
+            let positions = (0u8..).take(places.len()).map(|at| (SetIndex(set), DriveIndex(at)));
+            positions.filter(|set_position| is_gone(*set_position, gone)).count() <= most
         })
     };
     let mut left: Vec<usize> = (0..machine.nodes()).collect();

@@ -125,13 +125,13 @@ impl Network {
         let (network, cuts) = (self.clone(), link.cuts.get());
         let answer = {
             let network = self.clone();
-            move |told: T| {
+            move |reply: T| {
                 let came = network.clone();
                 let arrive = move || {
                     if came.is_same((from, to), lives.0, cuts) {
                         came.links[&(from, to)].waiting.borrow_mut().remove(&number);
                         if let Some(deliver) = deliver.take() {
-                            deliver(told);
+                            deliver(reply);
                         }
                     }
                 };

@@ -137,7 +137,7 @@ impl Machine {
     }
 
     pub fn nodes(&self) -> usize {
-        self.wires.fleet.seats.nodes
+        self.wires.fleet.spread.nodes
     }
 
     /// The number of peer connections in an idle cluster.
@@ -149,7 +149,7 @@ impl Machine {
     /// The node of a drive.
     pub fn node_of(&self, set: usize, position: usize) -> usize {
         let (set, position) = (SetIndex(set as u16), DriveIndex(position as u8));
-        self.wires.fleet.seats.node(set, position)
+        self.wires.fleet.spread.node(set, position)
     }
 
     pub fn place(&self, set: SetIndex, position: DriveIndex) -> &Rc<Place> {
@@ -157,17 +157,20 @@ impl Machine {
     }
 
     /// The drive positions of a node, ordered by set and position.
-    pub fn seats_of(&self, node: usize) -> impl Iterator<Item = (SetIndex, DriveIndex)> + use<> {
-        let (seats, places) = (self.wires.fleet.seats, self.places.clone());
+    pub fn positions_of(
+        &self,
+        node: usize,
+    ) -> impl Iterator<Item = (SetIndex, DriveIndex)> + use<> {
+        let (spread, places) = (self.wires.fleet.spread, self.places.clone());
         let sets = (0..places.len())
             .filter(move |set| !places[*set].is_empty())
             .map(|set| SetIndex(set as u16));
-        sets.flat_map(move |set| (0..seats.drives).map(move |at| (set, DriveIndex(at as u8))))
-            .filter(move |(set, position)| seats.node(*set, *position) == node)
+        sets.flat_map(move |set| (0..spread.drives).map(move |at| (set, DriveIndex(at as u8))))
+            .filter(move |(set, position)| spread.node(*set, *position) == node)
     }
 
     pub fn places_of(&self, node: usize) -> impl Iterator<Item = &Rc<Place>> {
-        self.seats_of(node).map(|(set, position)| self.place(set, position))
+        self.positions_of(node).map(|(set, position)| self.place(set, position))
     }
 }
 
@@ -191,11 +194,11 @@ impl Node {
         let plan = start::agree(machine, number, &process).await?;
         let cores: Vec<SimRuntime> = (0..machine.cores).map(|_| group.subgroup()).collect();
         cores.iter().for_each(|core| core.set_wall(machine.skews[number]));
-        let nodes = |set| machine.wires.fleet.seats.of_set(SetIndex(set as u16));
+        let nodes = |set| machine.wires.fleet.spread.of_set(SetIndex(set as u16));
         let nodes: Vec<_> = (0..machine.places.len()).map(nodes).collect();
         let owners = core_assignment::assign_owners(&nodes, NodeIndex(number as u16), cores.len());
         let mut hosts = BTreeMap::new();
-        for (set, position) in machine.seats_of(number) {
+        for (set, position) in machine.positions_of(number) {
             let owner = cores[core_of(&owners, set, position)].clone();
             let host = host(machine, &plan, &owner, set, position);
             hosts.insert((set, position), (owner, host));
@@ -366,10 +369,10 @@ impl Node {
             if !wanted(set, core) {
                 continue;
             }
-            let nodes = machine.wires.fleet.seats.of_set(set);
-            let seats = SetPositions::new(nodes, NodeIndex(self.number as u16));
+            let nodes = machine.wires.fleet.spread.of_set(set);
+            let positions = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
-            let workers = SetWorkers::new(&self.runner(machine, core), &store, set, seats);
+            let workers = SetWorkers::new(&self.runner(machine, core), &store, set, positions);
             core.spawn(workers.healing());
             core.spawn(workers.orphan_sweep());
             core.spawn(workers.relocation_sweep());

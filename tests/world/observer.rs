@@ -31,7 +31,7 @@ pub struct Observer {
 #[derive(Clone, Copy, Default)]
 struct Holders {
     true_of: DriveSet,
-    told: DriveSet,
+    confirmed: DriveSet,
 }
 
 /// A drive, and the payloads whose shards a request asks it to confirm.
@@ -152,11 +152,11 @@ impl Observer {
     }
 
     /// Records that the reply has reached the requester.
-    pub fn told(&self, asked: &Asked, reply: &Reply) {
+    pub fn reply_delivered(&self, asked: &Asked, reply: &Reply) {
         for payload in asked.said(reply) {
             let mut holders = self.holders.borrow_mut();
             let holders = holders.entry(payload).or_default();
-            holders.told |= holders.true_of & DriveSet::one(asked.0);
+            holders.confirmed |= holders.true_of & DriveSet::one(asked.0);
         }
     }
 
@@ -186,7 +186,7 @@ impl Observer {
     fn is_durable(&self, layout: &Layout) -> bool {
         let holders = self.holders.borrow().get(&layout.payload).copied().unwrap_or_default();
         let needed = shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards);
-        holders.told.len() >= needed
+        holders.confirmed.len() >= needed
     }
 }
 

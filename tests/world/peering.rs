@@ -105,11 +105,11 @@ impl Service for Here {
             let wires = self.machine.wires.clone();
             let delay = wires.wire.borrow().delay(&self.core);
             let (process, answers) = (self.process.clone(), answers.clone());
-            let seat: (SetIndex, DriveIndex) = (asked.set, drive);
+            let set_position: (SetIndex, DriveIndex) = (asked.set, drive);
             self.core.schedule(delay, move || {
                 let answer = move |reply| answers.send(drive, reply);
                 process.reach.changes().note_request(&request);
-                serve(&wires, process.hosts.get(), seat, request, answer);
+                serve(&wires, process.hosts.get(), set_position, request, answer);
             });
         }
         replies

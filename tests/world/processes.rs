@@ -51,7 +51,7 @@ impl Spread {
 }
 
 pub struct Fleet {
-    pub seats: Spread,
+    pub spread: Spread,
     pub network: Rc<Network>,
     processes: Vec<RefCell<Option<Rc<Process>>>>,
     /// The command lines of the nodes that have one of their own. They apply at the next start.
@@ -82,10 +82,10 @@ pub struct Process {
 }
 
 impl Fleet {
-    pub fn new(world: SimRuntime, seats: Spread) -> Rc<Self> {
-        let network = Network::new(world, seats.nodes);
-        let processes = (0..seats.nodes).map(|_| RefCell::new(None)).collect();
-        Rc::new(Self { seats, network, processes, command_lines: RefCell::default() })
+    pub fn new(world: SimRuntime, spread: Spread) -> Rc<Self> {
+        let network = Network::new(world, spread.nodes);
+        let processes = (0..spread.nodes).map(|_| RefCell::new(None)).collect();
+        Rc::new(Self { spread, network, processes, command_lines: RefCell::default() })
     }
 
     pub fn process(&self, node: usize) -> Option<Rc<Process>> {
@@ -193,7 +193,7 @@ fn resume(fleet: &Rc<Fleet>, node: usize, process: &Rc<Process>) {
 
 /// Resumes all paused processes.
 pub fn resume_all(fleet: &Rc<Fleet>) {
-    for node in 0..fleet.seats.nodes {
+    for node in 0..fleet.spread.nodes {
         if let Some(process) = fleet.process(node) {
             resume(fleet, node, &process);
         }

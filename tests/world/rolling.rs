@@ -183,7 +183,7 @@ impl Operator {
 
     async fn drop_pool(&mut self, shrunk: &Machine) {
         let (staying, leaving): (Vec<_>, _) =
-            (0..shrunk.nodes()).partition(|node| shrunk.seats_of(*node).next().is_some());
+            (0..shrunk.nodes()).partition(|node| shrunk.positions_of(*node).next().is_some());
         for node in leaving {
             self.drain(node).await;
             processes::kill(&self.grown, &self.shared, node, false);
@@ -262,7 +262,8 @@ impl Operator {
         if self.has_faults() {
             self.world.sleep(FAULTS_END).await;
         }
-        for node in (0..machine.nodes()).filter(|node| machine.seats_of(*node).next().is_none()) {
+        for node in (0..machine.nodes()).filter(|node| machine.positions_of(*node).next().is_none())
+        {
             processes::kill(&self.grown, &self.shared, node, false);
         }
         self.await_serving(machine, REST_MAX).await;
@@ -270,7 +271,8 @@ impl Operator {
 
     async fn await_serving(&self, machine: &Machine, limit: Duration) {
         let serves = |node: usize| {
-            self.shared.nodes.borrow()[node].is_some() || machine.seats_of(node).next().is_none()
+            self.shared.nodes.borrow()[node].is_some()
+                || machine.positions_of(node).next().is_none()
         };
         let all_serve = async || (0..machine.nodes()).all(serves);
         await_work(&self.world, "the start of all nodes", limit, all_serve).await;

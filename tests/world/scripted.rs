@@ -136,11 +136,11 @@ pub fn tell<T: 'static>(
         growth,
         has_several_pools: false,
     };
-    let told = ScriptedCluster { world: world.clone(), machine, shared };
+    let cluster = ScriptedCluster { world: world.clone(), machine, shared };
     let ended = simulation.block_on(&world, async move {
-        told.start(&told.machine.founded()).await;
-        told.store().buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
-        story(&told).await
+        cluster.start(&cluster.machine.founded()).await;
+        cluster.store().buckets().create(BUCKET).await.expect("a sound cluster makes buckets");
+        story(&cluster).await
     });
     fleet.dismiss();
     ended

@@ -96,7 +96,8 @@ async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch
 /// The rounds of the node `here`, at its start or while it has a pending pool.
 pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views: Views) -> Rounds {
     let machine = process.machine.clone();
-    let nodes: Vec<_> = machine.listed().map(|set| machine.wires.fleet.seats.of_set(set)).collect();
+    let nodes: Vec<_> =
+        machine.listed().map(|set| machine.wires.fleet.spread.of_set(set)).collect();
     Rounds {
         runtime: process.group.clone().into(),
         calls: Box::new(SimCalls { machine, here, process: process.clone(), peers }),
@@ -124,7 +125,8 @@ impl Calls for SimCalls {
                 (_, Some(peers)) => peers.call(node, call).await?,
                 (_, None) => call_over_model(machine, (self.here, number), call.clone()).await?,
             };
-            if let (CallAnswer::Seats(reports), Some(tamper)) = (&mut answer, &machine.wires.tamper)
+            if let (CallAnswer::PositionReports(reports), Some(tamper)) =
+                (&mut answer, &machine.wires.tamper)
             {
                 for report in reports {
                     report.state = tamper.found(report.state.clone().into()).into();
@@ -165,9 +167,9 @@ pub async fn call_over_model(
                 answer(carry_out(&machine, node, &process, NodeIndex(here as u16), order).await);
             });
         },
-        move |told| {
+        move |reply| {
             // The caller may have timed out.
-            let _ = sender.send(told);
+            let _ = sender.send(reply);
         },
     );
     called.ok()?;
@@ -216,12 +218,12 @@ async fn tell(
     (asker, ticket): (NodeIndex, BootstrapRound),
 ) -> Result<CallAnswer, BootstrapRejection> {
     process.ground.borrow_mut().question(asker, ticket)?;
-    let seats = machine.seats_of(node).zip(look(machine, node, process).await);
-    let told = seats.map(|((set, position), found)| {
+    let positions = machine.positions_of(node).zip(look(machine, node, process).await);
+    let reports = positions.map(|((set, position), found)| {
         let state = found.into();
         PositionReport { set: machine.listed_number(set), position, state }
     });
-    Ok(CallAnswer::Seats(told.collect()))
+    Ok(CallAnswer::PositionReports(reports.collect()))
 }
 
 async fn format(
@@ -232,11 +234,12 @@ async fn format(
     of: (DeploymentId, SetCount),
     (first, maps): (SetIndex, Vec<SetMap>),
 ) -> Result<CallAnswer, BootstrapRejection> {
-    let seats = machine.seats_of(node).zip(look(machine, node, process).await);
-    let (seats, found): (Vec<_>, Vec<_>) = seats.filter(|((set, _), _)| *set >= first).unzip();
+    let positions = machine.positions_of(node).zip(look(machine, node, process).await);
+    let (positions, found): (Vec<_>, Vec<_>) =
+        positions.filter(|((set, _), _)| *set >= first).unzip();
     process.ground.borrow_mut().format(ticket, &found)?;
     let mut all = true;
-    for (set, position) in seats {
+    for (set, position) in positions {
         let host = host(machine, of, process, set, position);
         let map = &maps[usize::from(set.0 - first.0)];
         let member = map.drives[usize::from(position.0)];
@@ -255,7 +258,7 @@ async fn mark(
 ) -> Result<CallAnswer, BootstrapRejection> {
     process.ground.borrow_mut().mark(ticket)?;
     for (set, position) in
-        machine.seats_of(node).filter(|(set, _)| machine.listed_number(*set) >= first)
+        machine.positions_of(node).filter(|(set, _)| machine.listed_number(*set) >= first)
     {
         let of = (deployment, SetCount::default());
         let host = host(machine, of, process, set, position);
@@ -270,8 +273,8 @@ async fn mark(
 
 /// The contents of this node's drive locations.
 async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<LocationContents> {
-    let mut told = Vec::new();
-    for (set, position) in machine.seats_of(node) {
+    let mut contents = Vec::new();
+    for (set, position) in machine.positions_of(node) {
         let host = process.hosts.get().and_then(|hosts| hosts.get(&(set, position)));
         let found = match host {
             Some((_, host)) => host.location_contents().await,
@@ -280,9 +283,9 @@ async fn look(machine: &Machine, node: usize, process: &Rc<Process>) -> Vec<Loca
                 SimDriveLocation::new(place, process.group.clone()).look().await
             }
         };
-        told.push(found);
+        contents.push(found);
     }
-    told
+    contents
 }
 
 fn host(

@@ -199,8 +199,8 @@ impl Connection {
             }
             (State::Closed, Some(_)) => {
                 let (connection, other) = (self.clone(), 1 - to);
-                let told = Box::new(move || connection.reset(other));
-                self.network.travel(self.way(other), Duration::ZERO, told);
+                let notify = Box::new(move || connection.reset(other));
+                self.network.travel(self.way(other), Duration::ZERO, notify);
             }
             _ => {}
         }

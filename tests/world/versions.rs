@@ -163,8 +163,8 @@ fn write_of(
     value: u16,
 ) -> (Moment, Option<Moment>) {
     let of_value = || writes.iter().filter(|write| write.key == *key && write.value == value);
-    let told = |write: &&Write| write.done.is_some_and(|(_, name)| name == version);
-    match of_value().find(told) {
+    let returned_version = |write: &&Write| write.done.is_some_and(|(_, name)| name == version);
+    match of_value().find(returned_version) {
         Some(write) => (write.start, write.done.map(|(end, _)| end)),
         None => {
             let open = of_value().filter(|write| write.done.is_none());

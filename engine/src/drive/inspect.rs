@@ -157,12 +157,12 @@ impl<'a, S: Storage> Inspection<'a, S> {
     }
 
     pub fn segments(&self) -> Vec<SegmentUse> {
-        let told = |(start, filled, live_bytes)| SegmentUse {
+        let segment_use = |(start, filled, live_bytes)| SegmentUse {
             start,
             filled: BlockCount(filled),
             live_bytes,
         };
-        self.loaded.state.borrow().segments.each().map(told).collect()
+        self.loaded.state.borrow().segments.each().map(segment_use).collect()
     }
 
     /// Up to `limit` keys that follow `after`.

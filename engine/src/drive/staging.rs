@@ -216,7 +216,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         let drive = Rc::clone(self);
         let done = Rc::new(Progress::default());
-        let told = Rc::clone(&done);
+        let task_progress = Rc::clone(&done);
         self.runtime.spawn(async move {
             let write = async {
                 let result = drive.storage.write(at, buffer, WriteSync::Cached).await;
@@ -231,8 +231,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             };
             let result = drive.contain(write, panicked).await;
             match result {
-                Ok(()) => told.advance(1),
-                Err(error) => told.fail(error),
+                Ok(()) => task_progress.advance(1),
+                Err(error) => task_progress.fail(error),
             }
         });
         done.wait(1).await?;

@@ -207,7 +207,7 @@ impl Runs {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, MalformedEntry> {
-        let (mut fields, mut runs, mut owed) = (Fields::of(bytes), Vec::new(), 0);
+        let (mut fields, mut runs, mut sources_left) = (Fields::of(bytes), Vec::new(), 0);
         while !fields.is_empty() {
             let (sources, from): (usize, _) = (fields.number()?, fields.counted()?.into());
             let mut run = Run { sources, from, ..Run::default() };
@@ -215,13 +215,13 @@ impl Runs {
                 run.push(Rc::new(Piece::decode(&mut fields)?));
             }
             let is_in_order = run.pieces.iter().is_sorted_by(|one, next| one.last < next.last);
-            if !is_in_order || (owed > 0 && sources > 0) {
+            if !is_in_order || (sources_left > 0 && sources > 0) {
                 return Err(MalformedEntry("run"));
             }
-            owed = if owed > 0 { owed - 1 } else { sources };
+            sources_left = if sources_left > 0 { sources_left - 1 } else { sources };
             runs.push(run);
         }
-        (owed == 0)
+        (sources_left == 0)
             .then_some(Self { all: runs, ..Self::default() })
             .ok_or(MalformedEntry("sources of a merge"))
     }

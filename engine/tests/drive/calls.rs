@@ -79,21 +79,21 @@ const SHARD_BLOCKS: u64 = 6;
 
 /// What was acknowledged: the last slot and operation of each key, and the shards that were kept.
 #[derive(Default)]
-struct Told {
+struct Acknowledged {
     heads: BTreeMap<String, Certificate>,
     shards: Vec<PayloadId>,
 }
 
-async fn work(drive: &Rc<Drive<SimRuntime, Failing>>, told: &mut Told) {
+async fn work(drive: &Rc<Drive<SimRuntime, Failing>>, acknowledged: &mut Acknowledged) {
     for id in 1..=32 {
         let (name, operation) = (format!("key {}", id % 23), OperationId(id));
-        let (key, base) = (key(&name), told.heads.get(&name).copied());
+        let (key, base) = (key(&name), acknowledged.heads.get(&name).copied());
         let slot = base.map_or(Slot::first(0), |base| base.slot.next());
         if let Reply::Accepted { .. } =
             drive.handle(request(&key, slot, base, Kind::Data, id)).await
         {
             let (key, certificate) = (key.clone(), Certificate { slot, operation });
-            told.heads.insert(name, certificate);
+            acknowledged.heads.insert(name, certificate);
             drive
                 .handle(Request::Certify { key, certificate, settled: true, listed: vec![] })
                 .await;
@@ -104,7 +104,7 @@ async fn work(drive: &Rc<Drive<SimRuntime, Failing>>, told: &mut Told) {
             let buffer = run_buffer(payload, SHARD_BLOCKS, 0).into();
             drive.handle(Request::StageWrite { payload, run: 0, buffer }).await;
             match drive.handle(Request::StageSeal { payload }).await {
-                Reply::Done if id % 12 == 3 => told.shards.push(payload),
+                Reply::Done if id % 12 == 3 => acknowledged.shards.push(payload),
                 _ => drop(drive.handle(Request::Discard { payload }).await),
             }
         }
@@ -118,7 +118,7 @@ async fn work(drive: &Rc<Drive<SimRuntime, Failing>>, told: &mut Told) {
         };
     }
     if let Reply::Listed(page) = drive.handle(Request::List(list_all(100))).await {
-        assert!(page.entries.len() > told.heads.len(), "a listing leaves out keys");
+        assert!(page.entries.len() > acknowledged.heads.len(), "a listing leaves out keys");
     }
     let _ = drive.close().await;
 }
@@ -132,23 +132,24 @@ fn run(failing: Range<u64>) -> u64 {
         drive.close().await.expect("the disk is well");
     });
     let counted = Rc::clone(&calls);
-    let told = in_world(&disk, 2, |storage, runtime| async move {
-        let (storage, mut told) = (Failing { storage, calls: counted, failing }, Told::default());
+    let acknowledged = in_world(&disk, 2, |storage, runtime| async move {
+        let (storage, mut acknowledged) =
+            (Failing { storage, calls: counted, failing }, Acknowledged::default());
         if let Ok(drive) = Drive::open_within(runtime, storage, SetCount::default(), 0).await {
-            work(&drive, &mut told).await;
+            work(&drive, &mut acknowledged).await;
         }
-        told
+        acknowledged
     });
     disk.power_cut();
     audit(&disk);
     with_drive(&disk, 2, |drive, _| async move {
         check_small(&drive, PayloadId(1000), 100).await;
-        for (name, head) in told.heads {
+        for (name, head) in acknowledged.heads {
             let slots = digest(&drive, &key(&name)).await.slots;
             assert!(slots.iter().any(|known| known.slot == head.slot), "{name}: {slots:?}");
             check_small(&drive, PayloadId(head.operation.0), 100).await;
         }
-        for payload in told.shards {
+        for payload in acknowledged.shards {
             check_run(&drive, payload, SHARD_BLOCKS).await;
         }
     });

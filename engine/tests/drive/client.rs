@@ -366,8 +366,8 @@ impl Client {
         let asked: Vec<_> = self.model.held.keys().copied().chain([missing]).collect();
         match drive.handle(Request::Holds { payloads: asked }).await {
             Reply::Holds(holds) => {
-                let told = self.model.held.keys().map(|payload| self.model.has(*payload));
-                assert!(told.chain([false]).eq(holds));
+                let expected = self.model.held.keys().map(|payload| self.model.has(*payload));
+                assert!(expected.chain([false]).eq(holds));
             }
             other => panic!("{other:?}"),
         }

@@ -174,8 +174,8 @@ fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
                     (held(&drive).await, digest(&drive, &veiled()).await.slots.first().cloned())
                 });
             let newest = held.last().copied().unwrap_or(0);
-            let owed = acknowledged.iter().filter(|at| **at <= point).count();
-            assert!(usize::from(newest) >= owed, "point {point}: {held:?} of {owed}");
+            let required = acknowledged.iter().filter(|at| **at <= point).count();
+            assert!(usize::from(newest) >= required, "point {point}: {held:?} of {required}");
             // One that never became durable here goes with the next change.
             let mut found = readable(&disk);
             found.retain(|number| *number <= newest);

@@ -43,7 +43,7 @@ fn an_unacknowledged_certificate_is_durable_soon() {
 }
 
 #[test]
-fn a_copy_in_memory_is_told_within_the_call_once_it_is_durable() {
+fn a_copy_in_memory_is_returned_within_the_call_once_it_is_durable() {
     with_drive(&formatted_disk(13), 1, |drive, _| async move {
         let ask = || Request::Digest { key: key("k"), payload: true };
         let copy = |reply| match reply {

@@ -27,7 +27,7 @@ async fn knows(drive: &Rc<SimDrive>, name: &str) -> bool {
 }
 
 #[test]
-fn what_is_told_to_be_spent_is_durably_so() {
+fn a_key_reported_as_spent_is_durably_spent() {
     let disk = formatted_disk(1);
     with_drive(&disk, 1, |drive, _| async move {
         put_ok(&drive, "live", 1).await;

@@ -320,7 +320,7 @@ impl NodeMetricsWriter<'_> {
         let counts = nodes.iter().map(|&node| {
             let of_node = |set: &SetState| {
                 let drives = set.drives.iter().filter(|(at, _)| set.drive_state(*at).is_online());
-                drives.filter(|(at, _)| self.places.seat(set.set, *at).node == node).count()
+                drives.filter(|(at, _)| self.places.drive(set.set, *at).node == node).count()
             };
             let online: usize = sets.iter().map(of_node).sum();
             let total = self.places.count(Some(node));
@@ -354,14 +354,14 @@ impl NodeMetricsWriter<'_> {
         text.family(name, help, "gauge");
         for set in sets {
             for (position, _) in &set.drives {
-                let seat = self.places.seat(set.set, *position);
-                let Some(value) = value(set, *position).filter(|_| nodes.contains(&seat.node))
+                let location = self.places.drive(set.set, *position);
+                let Some(value) = value(set, *position).filter(|_| nodes.contains(&location.node))
                 else {
                     continue;
                 };
                 let labels: [(&str, &dyn Display); 4] = [
-                    ("server", &self.places.endpoint(seat.node)),
-                    ("drive", &seat.path),
+                    ("server", &self.places.endpoint(location.node)),
+                    ("drive", &location.path),
                     ("set", &set.set.0),
                     ("position", &position.0),
                 ];

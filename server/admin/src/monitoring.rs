@@ -83,14 +83,14 @@ impl Monitoring {
     }
 
     async fn health(&self, health: Health) -> S3Response {
-        let told = (self.health)(health).await;
-        let mut answer = response::empty(match (told.is_good, health) {
+        let report = (self.health)(health).await;
+        let mut answer = response::empty(match (report.is_good, health) {
             (true, _) => StatusCode::OK,
             (false, Health::ClusterWithoutNode) => StatusCode::PRECONDITION_FAILED,
             (false, _) => StatusCode::SERVICE_UNAVAILABLE,
         });
         response::set(&mut answer, CONTENT_TYPE, "text/plain");
-        for (name, value) in told.headers {
+        for (name, value) in report.headers {
             response::set(&mut answer, HeaderName::from_static(name), &value);
         }
         answer

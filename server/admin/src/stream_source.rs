@@ -73,7 +73,7 @@ impl ActivityFeed {
                     if node == feed.places.this {
                         return feed.poll(topic, after).await;
                     }
-                    let batch = nodes.told_by(node, topic, after).await;
+                    let batch = nodes.poll_stream(node, topic, after).await;
                     batch.unwrap_or_else(|| StreamBatch { until: after, lines: String::new() })
                 }
             });

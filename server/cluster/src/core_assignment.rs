@@ -19,11 +19,11 @@ const CORES_OF_SPARED: usize = 4;
 
 /// Assigns the drives of node `this` to its `cores`. `sets` has the node of each drive position.
 pub fn assign_owners(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
-    let here = |seats: &Vec<NodeIndex>| seats.iter().filter(|node| **node == this).count();
+    let here = |set_nodes: &Vec<NodeIndex>| set_nodes.iter().filter(|node| **node == this).count();
     let all_here = sets.iter().map(here).sum::<usize>().max(1);
     let (mut owners, mut first) = (Owners::new(), 0);
-    for seats in sets {
-        let drives = here(seats);
+    for set_nodes in sets {
+        let drives = here(set_nodes);
         let count = match drives {
             0 => 0,
             _ if cores < DIVIDING_CORES_MIN => 1,
@@ -35,7 +35,7 @@ pub fn assign_owners(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> 
             true => Owner::Core(CoreId(own.next().expect("they were counted") as u16)),
             false => Owner::Node(*node),
         };
-        owners.push(seats.iter().map(owner).collect());
+        owners.push(set_nodes.iter().map(owner).collect());
         first += count;
     }
     owners
@@ -54,7 +54,7 @@ mod tests {
 
     /// Each word is a set, with the core of each drive; a dot is a drive of another node.
     fn check(cores: usize, expected: &str) {
-        let node = |seat| NodeIndex((seat == '.').into());
+        let node = |symbol| NodeIndex((symbol == '.').into());
         let sets: Vec<Vec<_>> =
             expected.split(' ').map(|set| set.chars().map(node).collect()).collect();
         let shown = |owner: &Owner| match owner {

@@ -262,9 +262,9 @@ pub fn decide(
     }
     // Where the arguments that were there have changed, what they add is no new pool.
     for (set, position, identity) in identities(found) {
-        let (seat, found) = ((set, position), (identity.set, identity.position));
-        if identity.deployment == deployment && identity.is_of_formed_set() && seat != found {
-            return Err(LayoutMismatch::OtherSeat { seat, found });
+        let (expected, found) = ((set, position), (identity.set, identity.position));
+        if identity.deployment == deployment && identity.is_of_formed_set() && expected != found {
+            return Err(LayoutMismatch::WrongPosition { expected, found });
         }
     }
     for (set, steps) in
@@ -298,8 +298,8 @@ fn form(
 ) -> Result<Decision, LayoutMismatch> {
     let first = formed.as_ref().map_or(0, |plan| plan.maps.len());
     let occasion = if formed.is_some() { FormatReason::NewPool } else { FormatReason::FirstStart };
-    let seats = found[first..].iter().flatten().zip(nodes[first..].iter().flatten());
-    let silent = unreached(seats);
+    let locations = found[first..].iter().flatten().zip(nodes[first..].iter().flatten());
+    let silent = unreached(locations);
     for (set, position, place) in places(found).filter(|(set, _, _)| usize::from(set.0) >= first) {
         let reason = match place {
             LocationContents::Unusable(reason) => reason.clone(),
@@ -341,14 +341,14 @@ fn too_few(found: &[Vec<LocationContents>], nodes: &[Vec<NodeIndex>]) -> Option<
         if removed.contains(set) {
             continue;
         }
-        let at_its_seat = |(drive, position): &(&LocationContents, u8)| match drive {
+        let is_in_position = |(drive, position): &(&LocationContents, u8)| match drive {
             LocationContents::Ours(identity) => {
                 (identity.set, identity.position) == (set, DriveIndex(*position))
                     && is_member(identity, newest_map(found, set, identity.deployment))
             }
             _ => false,
         };
-        let shown = drives.iter().zip(0u8..).filter(at_its_seat).count();
+        let shown = drives.iter().zip(0u8..).filter(is_in_position).count();
         let needed = Quorums::of(drives.len()).read;
         let silent = unreached(drives.iter().zip(nodes));
         if shown < needed && !silent.is_empty() {
@@ -377,10 +377,11 @@ fn is_member(identity: &Identity, map: Option<&SetMap>) -> bool {
 }
 
 fn unreached<'a>(
-    seats: impl Iterator<Item = (&'a LocationContents, &'a NodeIndex)>,
+    locations: impl Iterator<Item = (&'a LocationContents, &'a NodeIndex)>,
 ) -> Vec<NodeIndex> {
-    let silent =
-        seats.filter(|(found, _)| **found == LocationContents::Unreached).map(|(_, node)| *node);
+    let silent = locations
+        .filter(|(found, _)| **found == LocationContents::Unreached)
+        .map(|(_, node)| *node);
     BTreeSet::from_iter(silent).into_iter().collect()
 }
 
@@ -443,16 +444,16 @@ fn count(sets: usize) -> u16 {
 
 /// The most that formed drives of these deployments know. A drive proves its own set and those before it.
 fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
-    let mut told = SetCount::default();
+    let mut reported = SetCount::default();
     for (_, _, identity) in identities(found) {
         if identity.is_of_formed_set() && of(identity.deployment) {
-            told.removed = told.removed.max(identity.sets.removed);
-            told.founded = told.founded.max(identity.sets.founded);
-            told.formed =
-                told.formed.max(identity.sets.formed).max(identity.set.0.saturating_add(1));
+            reported.removed = reported.removed.max(identity.sets.removed);
+            reported.founded = reported.founded.max(identity.sets.founded);
+            reported.formed =
+                reported.formed.max(identity.sets.formed).max(identity.set.0.saturating_add(1));
         }
     }
-    told
+    reported
 }
 
 /// How many sets the deployment has, if the command line can be that of its drives.
@@ -460,24 +461,25 @@ fn count_sets(
     found: &[Vec<LocationContents>],
     deployment: DeploymentId,
 ) -> Result<SetCount, LayoutMismatch> {
-    let told = reported_sets(found, |of| of == deployment);
-    if usize::from(told.formed) > found.len() {
+    let reported = reported_sets(found, |of| of == deployment);
+    if usize::from(reported.formed) > found.len() {
         return Err(LayoutMismatch::FewerSets {
-            formed: told.formed.saturating_sub(count(told.removed.set_count())),
+            formed: reported.formed.saturating_sub(count(reported.removed.set_count())),
             given: found.iter().filter(|set| !set.is_empty()).count(),
         });
     }
     let own = || identities(found).filter(|(_, _, identity)| identity.deployment == deployment);
     for (drives, set) in found.iter().zip((0..).map(SetIndex)) {
         let formed = || own().filter(|(_, _, identity)| identity.is_of_formed_set());
-        let here = || formed().filter(|(seat, _, _)| *seat == set).map(|(_, _, of)| of.set);
+        let here =
+            || formed().filter(|(listed_set, _, _)| *listed_set == set).map(|(_, _, of)| of.set);
         let most = |other: &SetIndex| 2 * here().filter(|set| set == other).count() > drives.len();
         if let Some(found) = here().find(|other| *other != set && most(other)) {
             return Err(LayoutMismatch::OtherOrder { set, found });
         }
     }
-    if told.founded > 0 {
-        return Ok(told);
+    if reported.founded > 0 {
+        return Ok(reported);
     }
     // Formatted when nothing could be added yet.
     let sets = count(found.len());
@@ -572,12 +574,12 @@ pub fn misplaced(
     let name = |set: SetIndex, position: DriveIndex| {
         names.get(usize::from(set.0))?.get(usize::from(position.0))
     };
-    let told = identities(found).filter_map(|(set, position, identity)| {
+    let messages = identities(found).filter_map(|(set, position, identity)| {
         let (here, home) = (name(set, position)?, name(identity.set, identity.position)?);
         let is_own = identity.deployment == plan.deployment && identity.is_of_formed_set();
         (is_own && here != home).then(|| format!("{here} belongs where {home} is"))
     });
-    told.collect()
+    messages.collect()
 }
 
 fn step(

@@ -81,7 +81,7 @@ impl Overview {
         let sets = overview.sets.clone();
         let places = overview.places.clone();
         looks.attach(runtime, move |fresh| {
-            let all = (0..places.seats.len() as u16).map(SetIndex);
+            let all = (0..places.drives.len() as u16).map(SetIndex);
             places.removed.replace(all.filter(|set| state_of(&fresh, *set).is_none()).collect());
             sets.replace(fresh);
         });

@@ -16,7 +16,7 @@ pub struct DeploymentInventory {
     pub nodes: Vec<InventoryNode>,
     pub this: NodeIndex,
     /// By set, then by position.
-    pub seats: Vec<Vec<InventoryDrive>>,
+    pub drives: Vec<Vec<InventoryDrive>>,
     pub pools: Vec<InventoryPool>,
     /// Of each pool, as the operator wrote it.
     pub arguments: Vec<String>,
@@ -58,7 +58,7 @@ impl InventoryPool {
 
 impl DeploymentInventory {
     pub fn parity(&self, set: usize) -> ClassParity {
-        let unlisted = self.seats[..set].iter().filter(|seats| seats.is_empty()).count();
+        let unlisted = self.drives[..set].iter().filter(|drives| drives.is_empty()).count();
         self.parity.borrow()[set - unlisted]
     }
 
@@ -70,12 +70,12 @@ impl DeploymentInventory {
     pub(crate) fn has_default_classes(&self) -> bool {
         let by_default = |drives: usize| StorageClasses::default().on_set(drives).ok();
         let parity = self.parity.borrow();
-        let mut sets = self.seats.iter().filter(|seats| !seats.is_empty()).zip(&*parity);
-        sets.all(|(seats, parity)| by_default(seats.len()) == Some(*parity))
+        let mut sets = self.drives.iter().filter(|set_drives| !set_drives.is_empty()).zip(&*parity);
+        sets.all(|(set_drives, parity)| by_default(set_drives.len()) == Some(*parity))
     }
 
-    pub fn seat(&self, set: SetIndex, position: DriveIndex) -> &InventoryDrive {
-        &self.seats[usize::from(set.0)][usize::from(position.0)]
+    pub fn drive(&self, set: SetIndex, position: DriveIndex) -> &InventoryDrive {
+        &self.drives[usize::from(set.0)][usize::from(position.0)]
     }
 
     /// The pool of a set, and the set's number there.
@@ -87,12 +87,15 @@ impl DeploymentInventory {
 
     /// The number of drives of a node, or of the deployment.
     pub fn count(&self, of: Option<NodeIndex>) -> usize {
-        let is_meant = |seat: &&InventoryDrive| of.is_none_or(|node| seat.node == node);
-        self.sets_in_use().flat_map(|(_, seats)| seats).filter(is_meant).count()
+        let is_meant = |drive: &&InventoryDrive| of.is_none_or(|node| drive.node == node);
+        self.sets_in_use().flat_map(|(_, drives)| drives).filter(is_meant).count()
     }
 
     pub fn sets_in_use(&self) -> impl Iterator<Item = (SetIndex, &Vec<InventoryDrive>)> {
-        (0..).map(SetIndex).zip(&self.seats).filter(|(set, _)| !self.removed.borrow().contains(set))
+        (0..)
+            .map(SetIndex)
+            .zip(&self.drives)
+            .filter(|(set, _)| !self.removed.borrow().contains(set))
     }
 
     pub fn endpoint(&self, node: NodeIndex) -> &str {
@@ -105,16 +108,16 @@ impl DeploymentInventory {
     }
 }
 
-pub fn pools(pool_sets: &[usize], seats: &[Vec<InventoryDrive>]) -> Vec<InventoryPool> {
+pub fn pools(pool_sets: &[usize], drives: &[Vec<InventoryDrive>]) -> Vec<InventoryPool> {
     let mut first_set = 0;
     let pool = |&sets: &usize| {
-        first_set += seats[first_set..].iter().take_while(|seats| seats.is_empty()).count();
-        let pool = InventoryPool { first_set, sets, drives: seats[first_set].len() };
+        first_set += drives[first_set..].iter().take_while(|drives| drives.is_empty()).count();
+        let pool = InventoryPool { first_set, sets, drives: drives[first_set].len() };
         first_set += sets;
         pool
     };
     let pools = pool_sets.iter().map(pool).collect();
-    assert!(seats[first_set..].iter().all(Vec::is_empty), "every set is in a pool");
+    assert!(drives[first_set..].iter().all(Vec::is_empty), "every set is in a pool");
     pools
 }
 
@@ -143,7 +146,7 @@ pub mod testing {
 
     /// Two pools of one and two sets of four drives, spread over nodes in turn; here is node 0.
     pub fn places(nodes: u16) -> DeploymentInventory {
-        let seat = |set: usize, position: u16| {
+        let drive = |set: usize, position: u16| {
             let node = NodeIndex(position % nodes);
             let path = format!("/s{set}/d{position}");
             let name = match nodes {
@@ -152,15 +155,15 @@ pub mod testing {
             };
             InventoryDrive { node, name, path }
         };
-        let seats: Vec<Vec<InventoryDrive>> =
-            (0..3).map(|set| (0..4).map(|position| seat(set, position)).collect()).collect();
+        let drives: Vec<Vec<InventoryDrive>> =
+            (0..3).map(|set| (0..4).map(|position| drive(set, position)).collect()).collect();
         let node = |node| InventoryNode { endpoint: format!("n{node}:9000"), scheme: "http" };
         DeploymentInventory {
             nodes: (0..nodes).map(node).collect(),
             this: NodeIndex(0),
-            pools: pools(&[1, 2], &seats),
+            pools: pools(&[1, 2], &drives),
             arguments: vec!["/s0/d{0...3}".to_owned(), "/s{1...2}/d{0...3}".to_owned()],
-            seats,
+            drives,
             removed: RefCell::default(),
             parity: RefCell::new(vec![ClassParity { standard: 2, reduced_redundancy: 1 }; 3]),
         }
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_everywhere_is_told_as_one_to_connect_to() {
+    fn a_wildcard_address_is_reported_as_a_connectable_one() {
         assert_eq!(reachable((Ipv4Addr::UNSPECIFIED, 9000).into()), "localhost:9000");
         assert_eq!(reachable((Ipv6Addr::UNSPECIFIED, 9000).into()), "localhost:9000");
         assert_eq!(reachable(([10, 0, 0, 1], 80).into()), "10.0.0.1:80");

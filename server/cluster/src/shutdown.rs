@@ -76,14 +76,14 @@ pub async fn stop_all_nodes(
     if is_dry || ending.0.is_at_it.swap(true, Ordering::SeqCst) {
         return foreseen;
     }
-    let (tell, told) = oneshot::channel();
+    let (tell, notified) = oneshot::channel();
     let round = RollingStop { nodes: nodes.clone(), places: places.clone(), restarts };
     let ending = ending.clone();
     nodes.runtime().spawn(async move {
         // The caller may have stopped waiting.
         let _ = tell.send(round.run(&ending).await);
     });
-    match select(told, pin!(nodes.runtime().sleep(ANSWERED_WITHIN))).await {
+    match select(notified, pin!(nodes.runtime().sleep(ANSWERED_WITHIN))).await {
         Either::Left((Ok(outcomes), _)) => outcomes,
         _ => foreseen,
     }
@@ -135,7 +135,9 @@ async fn is_back(nodes: &Nodes, node: NodeIndex) -> bool {
         let waited = nodes.now().since(began);
         match &nodes.ask(std::iter::once(node)).await[..] {
             // It may not have gone yet.
-            [NodeState::Serving(told)] if told.up_seconds <= waited.as_secs() => return true,
+            [NodeState::Serving(description)] if description.up_seconds <= waited.as_secs() => {
+                return true;
+            }
             _ if waited > BACK_WITHIN => return false,
             _ => {}
         }

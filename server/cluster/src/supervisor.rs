@@ -429,14 +429,14 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             match self.drive() {
                 Some(drive) => self.watch_open(&drive, &store, grace_period, &stalls).await,
                 None => {
-                    stalls.leave(self.seat());
+                    stalls.leave(self.set_position());
                     self.watch_down(&store, grace_period).await;
                 }
             }
         }
     }
 
-    fn seat(&self) -> (SetIndex, DriveIndex) {
+    fn set_position(&self) -> (SetIndex, DriveIndex) {
         (self.set, self.position)
     }
 
@@ -465,7 +465,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             }
             Ok(()) => self.promote_learner(drive, store),
             Err(reason) => {
-                stalls.leave(self.seat());
+                stalls.leave(self.set_position());
                 self.fence(drive, &reason);
             }
         }
@@ -482,7 +482,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             let slept = self.runtime.now();
             let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
             if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
-                let silent = stalls.ended(self.seat(), self.runtime.now());
+                let silent = stalls.ended(self.set_position(), self.runtime.now());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
                     tracing::warn!(
                         drive = self.location.name(),
@@ -494,11 +494,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 }
                 return probed.map_err(|error| error.to_string());
             }
-            if stalls.goes_on(self.seat(), slept, self.runtime.now()) {
+            if stalls.goes_on(self.set_position(), slept, self.runtime.now()) {
                 break;
             }
         }
-        stalls.leave(self.seat());
+        stalls.leave(self.set_position());
         self.wait_out(drive, probe).await
     }
 

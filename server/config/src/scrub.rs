@@ -76,25 +76,25 @@ fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> CommandError {
 mod tests {
     use super::*;
 
-    fn told(pairs: &[(&str, &str)]) -> Option<Option<(u64, u64)>> {
+    fn rate_of(pairs: &[(&str, &str)]) -> Option<Option<(u64, u64)>> {
         let days = |pace: ScrubRate| (pace.bytes_per_second >> 20, pace.pass.as_secs() / 86_400);
         pace(&Environment::of(pairs)).ok().map(|pace| pace.map(days))
     }
 
     #[test]
-    fn a_pass_takes_a_week_unless_told_otherwise() {
-        assert_eq!(told(&[]), Some(Some((16, 7))));
-        assert_eq!(told(&[("BASALT_SCRUB_BANDWIDTH", "100")]), Some(Some((100, 7))));
-        assert_eq!(told(&[("BASALT_SCRUB_BANDWIDTH", "0")]), Some(None));
-        assert_eq!(told(&[("BASALT_SCRUB_PASS", "30d")]), Some(Some((16, 30))));
+    fn a_pass_takes_a_week_by_default() {
+        assert_eq!(rate_of(&[]), Some(Some((16, 7))));
+        assert_eq!(rate_of(&[("BASALT_SCRUB_BANDWIDTH", "100")]), Some(Some((100, 7))));
+        assert_eq!(rate_of(&[("BASALT_SCRUB_BANDWIDTH", "0")]), Some(None));
+        assert_eq!(rate_of(&[("BASALT_SCRUB_PASS", "30d")]), Some(Some((16, 30))));
         for (name, value) in [("BASALT_SCRUB_BANDWIDTH", "fast"), ("BASALT_SCRUB_PASS", "0s")] {
-            assert_eq!(told(&[(name, value)]), None, "{name}={value}");
+            assert_eq!(rate_of(&[(name, value)]), None, "{name}={value}");
         }
     }
 
     #[test]
     fn minio_counts_in_months() {
-        let scan = |value| told(&[("MINIO_HEAL_BITROTSCAN", value)]);
+        let scan = |value| rate_of(&[("MINIO_HEAL_BITROTSCAN", value)]);
         assert_eq!(scan("on"), Some(Some((16, 7))));
         assert_eq!(scan("off"), Some(None));
         assert_eq!(scan("12m"), Some(Some((16, 360))));
@@ -104,10 +104,10 @@ mod tests {
     #[test]
     fn the_speed_of_the_scanner_says_what_nothing_else_does() {
         let speed = |word| ("MINIO_SCANNER_SPEED", word);
-        assert_eq!(told(&[speed("slowest")]), Some(Some((4, 28))));
-        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]), Some(Some((64, 1))));
-        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "off")]), Some(None));
-        assert_eq!(told(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((64, 3))));
-        assert_eq!(told(&[speed("warp")]), told(&[]), "the first release started with it");
+        assert_eq!(rate_of(&[speed("slowest")]), Some(Some((4, 28))));
+        assert_eq!(rate_of(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]), Some(Some((64, 1))));
+        assert_eq!(rate_of(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "off")]), Some(None));
+        assert_eq!(rate_of(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((64, 3))));
+        assert_eq!(rate_of(&[speed("warp")]), rate_of(&[]), "the first release started with it");
     }
 }

@@ -114,8 +114,8 @@ impl TokenService {
         let lasting = Duration::from_secs(wanted.seconds.unwrap_or(SECONDS));
         let (identities, holder) = (&self.identities, Holder::User(&owner.name));
         let made = identities.make_temporary(holder, lasting, wanted.policy.as_deref()).await?;
-        let told = document("AssumeRoleResponse", "AssumeRoleResult", &made, assumed_user);
-        Ok(response::xml(told))
+        let response = document("AssumeRoleResponse", "AssumeRoleResult", &made, assumed_user);
+        Ok(response::xml(response))
     }
 }
 

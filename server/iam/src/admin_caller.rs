@@ -13,7 +13,7 @@ pub struct AdminCaller<'a> {
     /// The key's owner: a stored user, a federated user or root.
     pub user: &'a str,
     /// Where a provider knows the user, not the store.
-    pub guest: Option<&'a FederatedUser>,
+    pub federated_user: Option<&'a FederatedUser>,
     pub is_root: bool,
     /// The access key has a policy of its own that has to allow things as well.
     pub is_bound: bool,
@@ -100,7 +100,7 @@ mod tests {
             let asking = AdminCaller {
                 access_key,
                 user: name,
-                guest: None,
+                federated_user: None,
                 is_root: false,
                 is_bound,
                 verdict,

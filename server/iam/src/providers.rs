@@ -115,17 +115,17 @@ impl Providers {
     /// As [`Self::standing`], but fails if the user's provider may be one that was left out.
     pub fn checked_standing(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
     ) -> identity::Result<Option<PolicySource>> {
-        match (self.standing(guest), &self.unusable) {
+        match (self.standing(federated_user), &self.unusable) {
             (None, Some(reason)) => Err(invalid_settings(reason)),
             (standing, _) => Ok(standing),
         }
     }
 
     /// The source of the user's policies; `None` if its provider no longer exists.
-    pub fn standing(&self, guest: &FederatedUser) -> Option<PolicySource> {
-        match &guest.source {
+    pub fn standing(&self, federated_user: &FederatedUser) -> Option<PolicySource> {
+        match &federated_user.source {
             Source::OpenId { provider, policies, .. } => {
                 let provider = self.openid.iter().find(|one| one.fingerprint() == *provider)?;
                 Some(PolicySource::Policies(match &provider.grants {
@@ -134,8 +134,10 @@ impl Providers {
                 }))
             }
             Source::Ldap { directory, groups, .. } => {
-                self.ldap.as_ref().filter(|there| there.has_user(directory, &guest.name))?;
-                let entries = std::iter::once(&guest.name).chain(groups);
+                self.ldap
+                    .as_ref()
+                    .filter(|there| there.has_user(directory, &federated_user.name))?;
+                let entries = std::iter::once(&federated_user.name).chain(groups);
                 Some(PolicySource::Entries(entries.cloned().collect()))
             }
         }

@@ -138,15 +138,16 @@ impl Event<'_> {
             object["versionId"] = name.to_string().into();
         }
         let Some((size, etag, metadata)) = &self.version.content else { return object };
-        let mut told = BTreeMap::from([("content-type".to_owned(), "binary/octet-stream")]);
+        let mut user_metadata =
+            BTreeMap::from([("content-type".to_owned(), "binary/octet-stream")]);
         for (name, value) in metadata {
             let name = if name.starts_with("x-amz-") { capitalised(name) } else { name.clone() };
-            told.insert(name, value);
+            user_metadata.insert(name, value);
         }
         object["size"] = (*size).into();
         object["eTag"] = etag.to_string().into();
-        object["contentType"] = told["content-type"].into();
-        object["userMetadata"] = json!(told);
+        object["contentType"] = user_metadata["content-type"].into();
+        object["userMetadata"] = json!(user_metadata);
         object
     }
 }

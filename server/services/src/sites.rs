@@ -66,7 +66,7 @@ impl SiteReplicator {
         (call, query, body): (Call, &Query, &[u8]),
         asking: &AdminCaller<'_>,
     ) -> Result<S3Response, S3Error> {
-        let told = match call {
+        let output = match call {
             Call::Add => self.add_sites(query, body).await?.to_string(),
             Call::Info => status::info(self.site_group().await?.as_ref()).to_string(),
             Call::Status => {
@@ -79,7 +79,7 @@ impl SiteReplicator {
             Call::Invite => self.follow_invitation(body).await.map(|()| "{}".to_owned())?,
             Call::Exchange => self.answer_site(calls::caller_site_id(asking)?, body).await?,
         };
-        Ok(response::json(told))
+        Ok(response::json(output))
     }
 
     fn record_error(&self, peer: &Site, message: String) {

@@ -79,11 +79,11 @@ fn secrets_go_on_with_new_root_credentials() {
         );
         (Settings::new(store.clone(), identities.clone(), Arc::clone(&all)), identities)
     };
-    let (old, told) = (by([7; 32], Vec::new()), by([8; 32], vec![[7; 32]]));
+    let (old, with_both_keys) = (by([7; 32], Vec::new()), by([8; 32], vec![[7; 32]]));
     let (new, old_again) = (by([8; 32], Vec::new()), by([7; 32], Vec::new()));
     world.simulation.block_on(&world.runtime, async move {
         old.0.set("identity_ldap lookup_bind_password=word").await.expect("possible");
-        told.1.clone().renew_keys_at_start().await;
+        with_both_keys.1.clone().renew_keys_at_start().await;
         let password = |stored: &Stored| {
             stored.get("identity_ldap", "lookup_bind_password").map(str::to_owned)
         };

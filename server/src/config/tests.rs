@@ -6,7 +6,7 @@ use basalt_wire::allowed_origins::Origins;
 use super::*;
 use crate::cli::{Cli, Command};
 use crate::credentials;
-use crate::start::seats;
+use crate::start::drive_slots;
 
 pub(super) fn decide(
     arguments: &[&str],
@@ -288,7 +288,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
     ServerConfig {
         public_url: PublicUrl::default(),
         console: None,
-        sets: seats(&settings.topology, this, drives),
+        sets: drive_slots(&settings.topology, this, drives),
         cluster: None,
         topology: settings.topology,
         adjustable: settings.adjustable,

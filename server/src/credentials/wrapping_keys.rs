@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_half_given_is_told_and_has_no_effect() {
+    fn incomplete_key_settings_are_reported_and_ignored() {
         let mut warnings = Vec::new();
         let environment = Environment::of(&[
             ("MINIO_KMS_SECRET_KEY_OLD", "k"),

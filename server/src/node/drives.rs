@@ -122,14 +122,14 @@ pub(super) fn start_set_workers(
         if owners[0] != runtime.core() {
             continue;
         }
-        let seats = SetPositions::new(nodes[usize::from(set.0)].clone(), here);
+        let positions = SetPositions::new(nodes[usize::from(set.0)].clone(), here);
 
-        let workers = SetWorkers::new(runner, store, set, seats);
+        let workers = SetWorkers::new(runner, store, set, positions);
         let finish = workers.finish_upgrade(shared.reach.clone(), supported_level(peers));
         // A set that this start formatted at the initial level gets a generation too, but that is no upgrade.
         let was_formatted = config.sets[usize::from(set.0)]
             .iter()
-            .any(|seat| seat.here().is_some_and(|drive| drive.was_formatted()));
+            .any(|slot| slot.here().is_some_and(|drive| drive.was_formatted()));
         runtime.spawn(async move {
             if finish.await && was_formatted {
                 tracing::info!(

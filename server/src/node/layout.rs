@@ -26,20 +26,20 @@ pub(super) fn of(config: &NodeConfig) -> DeploymentInventory {
             (nodes, cluster.nodes.iter().map(NodeAddress::to_string).collect())
         }
     };
-    let seat = |(node, name): (NodeIndex, &String)| {
+    let drive = |(node, name): (NodeIndex, &String)| {
         let url: Option<&String> = urls.get(usize::from(node.0));
         let path = url.and_then(|url| name.strip_prefix(url.as_str())).unwrap_or(name);
         InventoryDrive { node, name: name.clone(), path: path.to_owned() }
     };
     let owners = distributed::nodes(config, this).into_iter().zip(&config.names);
-    let seats: Vec<Vec<InventoryDrive>> =
-        owners.map(|(nodes, names)| nodes.into_iter().zip(names).map(seat).collect()).collect();
+    let drives: Vec<Vec<InventoryDrive>> =
+        owners.map(|(nodes, names)| nodes.into_iter().zip(names).map(drive).collect()).collect();
     DeploymentInventory {
         nodes,
         this,
-        pools: pools(&config.pool_sets, &seats),
+        pools: pools(&config.pool_sets, &drives),
         arguments: config.pool_arguments.clone(),
-        seats,
+        drives,
         removed: RefCell::default(),
         parity: RefCell::new(config.adjustable.parity.clone()),
     }

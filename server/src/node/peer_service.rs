@@ -51,7 +51,7 @@ pub(super) struct RunningPeerService {
     pub(super) new_drives: Option<NewDrives>,
     pub(super) store: Store,
     pub(super) paths: Paths,
-    pub(super) seats: Rc<LocalDriveSlots>,
+    pub(super) slots: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
     pub(super) changes: Changes,
     pub(super) traffic: traffic::TrafficLog,
@@ -77,7 +77,7 @@ impl Service for RunningPeerService {
             Call::Identify { ticket } => {
                 let reports = self.clone().identify(from, ticket);
                 reports
-                    .map(|all| all.map_or_else(CallAnswer::Refused, CallAnswer::Seats))
+                    .map(|all| all.map_or_else(CallAnswer::Refused, CallAnswer::PositionReports))
                     .boxed_local()
             }
             Call::Format { .. } | Call::Mark { .. } => match self.new_drives.clone() {
@@ -93,7 +93,7 @@ impl Service for RunningPeerService {
                     listed: self.paths.path_of((set, position)),
                     served: (set, position),
                 };
-                std::future::ready(CallAnswer::Positions(self.seats.iter().map(served).collect()))
+                std::future::ready(CallAnswer::Positions(self.slots.iter().map(served).collect()))
                     .boxed_local()
             }
             Call::Minio(message) => match &self.minio {
@@ -123,7 +123,7 @@ impl Service for RunningPeerService {
             }
             Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {
-                self.witness.clone().poll(topic, after).map(CallAnswer::Told).boxed_local()
+                self.witness.clone().poll(topic, after).map(CallAnswer::StreamBatch).boxed_local()
             }
         }
     }
@@ -167,14 +167,14 @@ impl RunningPeerService {
             }
         }
         // The pending drives come last.
-        let looks = (0..self.seats.len() - reports.len()).map(|seat| self.look(seat));
+        let looks = (0..self.slots.len() - reports.len()).map(|index| self.look(index));
         reports.extend(join_all(looks).await);
         Ok(reports)
     }
 
-    /// What stands at one of this node's seats: the drive that is open there says it itself.
-    fn look(&self, seat: usize) -> impl Future<Output = PositionReport> + use<> {
-        let (set, position, drive) = self.seats[seat].clone();
+    /// Reports on one of this node's drive positions. An open drive supplies the report itself.
+    fn look(&self, index: usize) -> impl Future<Output = PositionReport> + use<> {
+        let (set, position, drive) = self.slots[index].clone();
         let (runtime, deployment) = (self.runtime.clone(), self.deployment);
         let sets = SetCount { removed: self.store.sets().removed(), ..self.pools.set_count() };
         let listed = self.paths.path_of((set, position));

@@ -37,11 +37,11 @@ impl NodePools {
 
     /// This node's drives of the pending sets; `None` if the node started without such sets.
     pub(super) fn new_drives(&self, runtime: &CoreRuntime, shared: &Shared) -> Option<NewDrives> {
-        let mut seats = distributed::local_drive_slots(&shared.config);
-        seats.retain(|(set, _, _)| shared.plan.is_pending(*set));
-        seats.iter_mut().for_each(|(set, _, _)| *set = shared.plan.paths.listed_number(*set));
+        let mut slots = distributed::local_drive_slots(&shared.config);
+        slots.retain(|(set, _, _)| shared.plan.is_pending(*set));
+        slots.iter_mut().for_each(|(set, _, _)| *set = shared.plan.paths.listed_number(*set));
         (shared.plan.pending_sets > 0)
-            .then(|| NewDrives::new(runtime, &self.listed, Arc::clone(&self.bootstrap), seats))
+            .then(|| NewDrives::new(runtime, &self.listed, Arc::clone(&self.bootstrap), slots))
     }
 }
 

@@ -82,7 +82,7 @@ pub(super) fn for_peers(
             new_drives: shared.pools().new_drives(runtime, shared),
             store: store.clone(),
             paths: shared.plan.paths.clone(),
-            seats: Rc::new(distributed::local_drive_slots(&shared.config)),
+            slots: Rc::new(distributed::local_drive_slots(&shared.config)),
             nodes: nodes.clone(),
             traffic: shared.traffic.clone(),
             changes: shared.reach.changes().clone(),
@@ -147,7 +147,7 @@ pub(super) fn serve_s3(
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
     let page = Box::new(move |page| {
         let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
-        let told = async move {
+        let reply = async move {
             let used = match page {
                 // While too few drives reply, these metrics are omitted rather than reported as
                 // zero.
@@ -158,7 +158,7 @@ pub(super) fn serve_s3(
             };
             pages.page(page, seen, used.as_deref()).await
         };
-        told.boxed_local()
+        reply.boxed_local()
     });
     let metrics = monitoring::Metrics { are_public, page };
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());

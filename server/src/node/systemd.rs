@@ -77,13 +77,13 @@ pub(super) async fn notify_forever(gathering: CoreCollector, overview: Overview)
     while overview.look(<[SetState]>::is_empty) {
         runtime.sleep(FIRST_LOOK_INTERVAL).await;
     }
-    let mut told = None;
+    let mut last_status = None;
     loop {
         if gathering.ask_all(CoreQuery::Pulse).await.is_some() {
             let status = overview.look(status);
-            let message = news(told.as_deref(), &status, watchdog);
+            let message = news(last_status.as_deref(), &status, watchdog);
             if !message.is_empty() && send(&message) {
-                told = Some(status);
+                last_status = Some(status);
             }
         }
         runtime.sleep(interval).await;
@@ -91,18 +91,18 @@ pub(super) async fn notify_forever(gathering: CoreCollector, overview: Overview)
 }
 
 fn news<'a>(
-    told: Option<&str>,
+    last_status: Option<&str>,
     status: &'a str,
     watchdog: Option<Duration>,
 ) -> Vec<NotifyState<'a>> {
     let mut states = Vec::new();
-    if told.is_none() {
+    if last_status.is_none() {
         states.push(Ready);
         // The library's field holds 71 minutes; a longer watchdog interval is cut to that.
         let micros = |limit: Duration| u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
         states.extend(watchdog.map(micros).map(WatchdogUsec));
     }
-    if told != Some(status) {
+    if last_status != Some(status) {
         states.push(Status(status));
     }
     states.extend(watchdog.map(|_| Watchdog));

@@ -453,7 +453,7 @@ mod tests {
     use crate::testing::TestStore;
 
     #[test]
-    fn a_bucket_is_there_while_drives_are_told_that_it_is_open() {
+    fn a_bucket_exists_while_drives_are_notified_that_it_is_open() {
         let world = TestStore::new(1, 1_700_000_000_000);
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {

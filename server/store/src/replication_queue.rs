@@ -62,10 +62,10 @@ pub(crate) fn mark_new_pending(fields: &mut Fields, rules: &Rules, key: &[u8], t
     } else {
         ReplicatedChange::Version
     };
-    let owed = rules.owed(news, key, Some(tags));
-    if !owed.is_empty() {
+    let pending = rules.targets_for(news, key, Some(tags));
+    if !pending.is_empty() {
         fields.extension.external_id.get_or_insert(own_id(fields.version));
-        VersionReplication { owed, ..VersionReplication::default() }.write(fields);
+        VersionReplication { pending, ..VersionReplication::default() }.write(fields);
     }
 }
 
@@ -85,11 +85,11 @@ pub(crate) fn mark_change_pending(
         } else {
             ReplicatedChange::Version
         };
-        replication_state.owed.extend(rules.owed(news, key, Some(&tags)));
+        replication_state.pending.extend(rules.targets_for(news, key, Some(&tags)));
         // Targets that have the version get the new tags even if these no longer match the rules.
         replication_state
-            .owed
-            .extend(replication_state.arrived.intersection(&rules.owed(news, key, None)));
+            .pending
+            .extend(replication_state.arrived.intersection(&rules.targets_for(news, key, None)));
     }
     if replication_state != VersionReplication::default() {
         if let Some((attribute, now_ms)) = change {

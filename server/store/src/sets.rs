@@ -211,11 +211,11 @@ impl ErasureSets {
         let mut maps = self.state.maps.borrow_mut();
         let known = &mut maps[usize::from(set.0)];
         if map.drive_count() != known.drive_count() {
-            let (drives, told) = (known.drive_count(), map.drive_count());
+            let (drives, reported) = (known.drive_count(), map.drive_count());
             tracing::error!(
                 set = set.0,
                 drives,
-                told,
+                told = reported,
                 "ignored a map that belongs to another erasure set"
             );
             return;

@@ -81,9 +81,9 @@ pub fn run(name: &str, mut target: impl FnMut(&mut FuzzRng)) {
     let start = Instant::now();
     let mut input = only.unwrap_or(0);
     loop {
-        let told = FailureReporter { name, seed, input };
+        let reporter = FailureReporter { name, seed, input };
         target(&mut FuzzRng(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ input.rotate_left(32)));
-        std::mem::forget(told);
+        std::mem::forget(reporter);
         input += 1;
         let is_over = match limit {
             None => input >= inputs.unwrap_or(INPUTS),

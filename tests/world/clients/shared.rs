@@ -147,7 +147,7 @@ impl Shared {
     pub fn hosts(&self) -> Hosts {
         let nodes = self.serving();
         let hosts = nodes.iter().flat_map(|node| node.hosts.iter());
-        Rc::new(hosts.map(|(seat, host)| (*seat, host.clone())).collect())
+        Rc::new(hosts.map(|(set_position, host)| (*set_position, host.clone())).collect())
     }
 
     /// Writes whose outcome is not known.

@@ -176,9 +176,9 @@ mod tests {
         let mut found = BTreeSet::new();
         for manifest in said(&mut find).unwrap().lines() {
             let ask = ["metadata", "--no-deps", "--format-version=1", "--manifest-path", manifest];
-            let told: serde_json::Value =
+            let metadata: serde_json::Value =
                 said(command::cargo().args(ask)).unwrap().parse().unwrap();
-            let packages = told["packages"].as_array().unwrap().iter();
+            let packages = metadata["packages"].as_array().unwrap().iter();
             let targets = packages.flat_map(|package| package["targets"].as_array().unwrap());
             let programs = targets.filter(|target| target["kind"][0] == "bin");
             found.extend(programs.map(|target| target["name"].as_str().unwrap().to_owned()));

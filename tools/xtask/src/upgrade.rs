@@ -102,12 +102,12 @@ fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64) -> Result<Strin
         let writing: Vec<_> = writing
             .map(|(writer, steps)| scope.spawn(move || story.write(writer, steps)))
             .collect();
-        let told = story.tell(fleet, programs);
+        let outcome = story.tell(fleet, programs);
         story.is_over.store(true, SeqCst);
         writing
             .into_iter()
             .try_for_each(|writer| writer.join().expect("it did not panic"))
-            .and(told)
+            .and(outcome)
     })?;
     let requests: u64 = writers.iter().map(|writer| writer.requests).sum();
 

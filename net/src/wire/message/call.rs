@@ -142,12 +142,12 @@ pub struct StreamBatch {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallAnswer {
-    Seats(Vec<PositionReport>),
+    PositionReports(Vec<PositionReport>),
     Done,
     /// The reason, for the operator.
     Refused(String),
     Description(Description),
-    Told(StreamBatch),
+    StreamBatch(StreamBatch),
     Minio(MinioMessage),
     Positions(Vec<ServedPosition>),
     /// JSON.
@@ -229,7 +229,7 @@ struct Numbered {
 
 #[derive(Archive, Serialize)]
 enum WireAnswer {
-    Seats(Vec<WireSeat>),
+    PositionReports(Vec<WirePositionReport>),
     Done,
     Refused(String),
     Description {
@@ -238,14 +238,14 @@ enum WireAnswer {
         connected: Vec<u16>,
     },
     // Since version 4.
-    Told {
+    StreamBatch {
         until: u64,
         lines: String,
     },
     // Since version 10.
     Positions(Vec<[(u16, u8); 2]>),
     /// With the removed pools that each drive records.
-    SeatsAfterRemoval(Vec<(WireSeat, Vec<u8>)>),
+    PositionReportsAfterRemoval(Vec<(WirePositionReport, Vec<u8>)>),
     Minio {
         head: Bytes,
         data: Bytes,
@@ -263,7 +263,7 @@ struct NumberedAnswer {
 }
 
 #[derive(Archive, Serialize)]
-struct WireSeat {
+struct WirePositionReport {
     set: u16,
     position: u8,
     state: WireStanding,
@@ -392,11 +392,15 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
             };
             WireAnswer::Positions(all.iter().map(pair).collect())
         }
-        CallAnswer::Seats(seats) if seats.iter().any(|seat| !removed_pools(seat).is_empty()) => {
-            let pair = |seat| (WireSeat::from(seat), removed_pools(seat).encode());
-            WireAnswer::SeatsAfterRemoval(seats.iter().map(pair).collect())
+        CallAnswer::PositionReports(reports)
+            if reports.iter().any(|report| !removed_pools(report).is_empty()) =>
+        {
+            let pair = |report| (WirePositionReport::from(report), removed_pools(report).encode());
+            WireAnswer::PositionReportsAfterRemoval(reports.iter().map(pair).collect())
         }
-        CallAnswer::Seats(seats) => WireAnswer::Seats(seats.iter().map(WireSeat::from).collect()),
+        CallAnswer::PositionReports(reports) => {
+            WireAnswer::PositionReports(reports.iter().map(WirePositionReport::from).collect())
+        }
         CallAnswer::Done => WireAnswer::Done,
         CallAnswer::Pools(state) => WireAnswer::Pools(*state),
         CallAnswer::Minio(MinioMessage { head, data }) => {
@@ -410,8 +414,8 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
                 connected: connected.iter().map(|node| node.0).collect(),
             }
         }
-        CallAnswer::Told(StreamBatch { until, lines }) => {
-            WireAnswer::Told { until: *until, lines: lines.clone() }
+        CallAnswer::StreamBatch(StreamBatch { until, lines }) => {
+            WireAnswer::StreamBatch { until: *until, lines: lines.clone() }
         }
     };
     archive(&NumberedAnswer { number, answer })
@@ -420,17 +424,19 @@ pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
 pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> {
     let numbered = access::<ArchivedNumberedAnswer>(body)?;
     let answer = match &numbered.answer {
-        ArchivedWireAnswer::Seats(seats) => CallAnswer::Seats(seats.open(body)?),
-        ArchivedWireAnswer::SeatsAfterRemoval(pairs) => {
-            let seats = pairs.iter().map(|pair| {
-                let mut seat = pair.0.open(body)?;
-                if let PositionState::Drive { sets, .. } = &mut seat.state {
+        ArchivedWireAnswer::PositionReports(reports) => {
+            CallAnswer::PositionReports(reports.open(body)?)
+        }
+        ArchivedWireAnswer::PositionReportsAfterRemoval(pairs) => {
+            let reports = pairs.iter().map(|pair| {
+                let mut report = pair.0.open(body)?;
+                if let PositionState::Drive { sets, .. } = &mut report.state {
                     sets.removed =
                         RemovedPools::decode(&pair.1).ok_or(Malformed("removed pools"))?;
                 }
-                Ok(seat)
+                Ok(report)
             });
-            CallAnswer::Seats(seats.collect::<Result<_, Malformed>>()?)
+            CallAnswer::PositionReports(reports.collect::<Result<_, Malformed>>()?)
         }
         ArchivedWireAnswer::Report(json) => CallAnswer::Report(json.to_string()),
         ArchivedWireAnswer::Rebuilt(drives) => CallAnswer::Rebuilt(open_drives(drives.to_native())),
@@ -460,7 +466,7 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
                 connected: connected.iter().map(|node| NodeIndex(node.to_native())).collect(),
             })
         }
-        ArchivedWireAnswer::Told { until, lines } => CallAnswer::Told(StreamBatch {
+        ArchivedWireAnswer::StreamBatch { until, lines } => CallAnswer::StreamBatch(StreamBatch {
             until: until.to_native(),
             lines: lines.as_str().to_owned(),
         }),
@@ -468,9 +474,9 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
     Ok((numbered.number.to_native(), answer))
 }
 
-impl From<&PositionReport> for WireSeat {
-    fn from(seat: &PositionReport) -> Self {
-        let state = match &seat.state {
+impl From<&PositionReport> for WirePositionReport {
+    fn from(report: &PositionReport) -> Self {
+        let state = match &report.state {
             PositionState::Blank => WireStanding::Blank,
             PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
                 WireStanding::Drive {
@@ -486,11 +492,11 @@ impl From<&PositionReport> for WireSeat {
             }
             PositionState::Unusable(reason) => WireStanding::Unusable(reason.clone()),
         };
-        Self { set: seat.set.0, position: seat.position.0, state }
+        Self { set: report.set.0, position: report.position.0, state }
     }
 }
 
-impl Open for ArchivedWireSeat {
+impl Open for ArchivedWirePositionReport {
     type Meaning = PositionReport;
     fn open(&self, body: &Bytes) -> Result<PositionReport, Malformed> {
         let state = match &self.state {
@@ -522,8 +528,8 @@ impl Open for ArchivedWireSeat {
     }
 }
 
-fn removed_pools(seat: &PositionReport) -> RemovedPools {
-    match &seat.state {
+fn removed_pools(report: &PositionReport) -> RemovedPools {
+    match &report.state {
         PositionState::Drive { sets, .. } => sets.removed,
         PositionState::Blank | PositionState::Unusable(_) => RemovedPools::default(),
     }

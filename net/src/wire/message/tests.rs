@@ -409,13 +409,13 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
             map: map(),
         },
     ];
-    let seat = |(state, n): (PositionState, u8)| PositionReport {
+    let position_report = |(state, n): (PositionState, u8)| PositionReport {
         set: SetIndex(0),
         position: DriveIndex(n),
         state,
     };
-    let seats: Vec<_> = standings.into_iter().zip(0..).map(seat).collect();
-    let mut after_removal = seats.clone();
+    let reports: Vec<_> = standings.into_iter().zip(0..).map(position_report).collect();
+    let mut after_removal = reports.clone();
     if let PositionState::Drive { sets, .. } = &mut after_removal[2].state {
         sets.removed = removed_pools();
     }
@@ -425,19 +425,20 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
         connected: vec![NodeIndex(0), NodeIndex(700)],
     });
     let refused = CallAnswer::Refused("no".to_owned());
-    let told = CallAnswer::Told(StreamBatch { until: 1 << 51, lines: "{}\n{}\n".to_owned() });
+    let stream_batch =
+        CallAnswer::StreamBatch(StreamBatch { until: 1 << 51, lines: "{}\n{}\n".to_owned() });
     [
-        CallAnswer::Seats(seats),
+        CallAnswer::PositionReports(reports),
         CallAnswer::Done,
         refused,
         description,
-        told,
+        stream_batch,
         CallAnswer::Minio(minio_message()),
         CallAnswer::Positions(vec![super::ServedPosition {
             listed: (SetIndex(1), DriveIndex(2)),
             served: (SetIndex(3), DriveIndex(4)),
         }]),
-        CallAnswer::Seats(after_removal),
+        CallAnswer::PositionReports(after_removal),
         CallAnswer::Report("{}".to_owned()),
         CallAnswer::Rebuilt(rebuild_job().drives),
         CallAnswer::Pools(super::PoolState::Pending),

@@ -45,9 +45,10 @@ impl AdminApi {
         let policy = context.own_policy().await?;
         let backend = match asking.may(Action::ServerInfo) {
             true => {
-                let told = (self.admin)(StatusQuery::StorageInfo).await?;
-                let told: Value = serde_json::from_str(&told).expect("it was written here");
-                told["Backend"].clone()
+                let storage_info = (self.admin)(StatusQuery::StorageInfo).await?;
+                let storage_info: Value =
+                    serde_json::from_str(&storage_info).expect("it was written here");
+                storage_info["Backend"].clone()
             }
             // Consoles offer versions only where objects are erasure coded.
             false => json!({ "Type": ERASURE }),
@@ -61,14 +62,14 @@ impl AdminApi {
         requester: &mut Requester,
         used: Vec<(Bucket, Usage)>,
     ) -> Result<Value, S3Error> {
-        let mut told = Vec::new();
+        let mut described = Vec::new();
         let buckets = Vec::from_iter(used.iter().map(|(bucket, _)| bucket));
         let access = self.auth.access_to_each(requester, &buckets).await?;
         for ((bucket, usage), access) in used.into_iter().zip(access) {
             if !access.reads && !access.writes {
                 continue;
             }
-            told.push(json!({
+            described.push(json!({
                 "name": bucket.name,
                 "created": iso(bucket.created_ms),
                 "size": usage.bytes,
@@ -81,12 +82,12 @@ impl AdminApi {
                     "replication": bucket.replication.is_some(),
                     "tags": null,
                     "quota": bucket.quota_bytes.map(|_| {
-                        let told = quota::document(bucket.quota_bytes);
-                        serde_json::from_slice::<Value>(&told).expect("it was written here")
+                        let described = quota::document(bucket.quota_bytes);
+                        serde_json::from_slice::<Value>(&described).expect("it was written here")
                     }),
                 },
             }));
         }
-        Ok(told.into())
+        Ok(described.into())
     }
 }

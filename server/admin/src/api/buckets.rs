@@ -46,7 +46,7 @@ impl AdminApi {
         (call, named, body): (Call, Option<String>, &[u8]),
         secret: &Secret,
     ) -> Result<S3Response, S3Error> {
-        let told = match call {
+        let output = match call {
             Call::Export => self.export_settings(named).await?,
             Call::Import => {
                 let outcome = self.import_settings(body, named.as_deref()).await?;
@@ -62,7 +62,7 @@ impl AdminApi {
                 Vec::new()
             }
         };
-        self.document_response(call.answers(), told, secret).await
+        self.document_response(call.answers(), output, secret).await
     }
 
     async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, S3Error> {
@@ -73,10 +73,11 @@ impl AdminApi {
         let (mut documents, memory) = (Vec::new(), ListingMemory::new(&self.store.shared_memory()));
         for bucket in buckets {
             match self.documents(&bucket).await {
-                Ok(told) => {
-                    told.iter()
+                Ok(output) => {
+                    output
+                        .iter()
                         .try_for_each(|(path, text)| memory.add_entry(path.len() + text.len()))?;
-                    documents.extend(told);
+                    documents.extend(output);
                 }
                 // It was removed meanwhile.
                 Err(basalt_store::Error::NoSuchBucket) => {}

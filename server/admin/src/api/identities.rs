@@ -42,8 +42,8 @@ impl AdminApi {
             memory,
             turn: turn.map(|turn| turn as _),
         };
-        let told = context.run(call, body).await?;
-        let mut answer = self.document_response(call.answers(), told, secret).await?;
+        let output = context.run(call, body).await?;
+        let mut answer = self.document_response(call.answers(), output, secret).await?;
         *answer.status_mut() = StatusCode::from_u16(call.status()).expect("a valid status");
         Ok(answer)
     }

@@ -22,9 +22,9 @@ impl AdminApi {
         match call {
             tiers::Call::List => {
                 let all = self.identities.list::<Tier>().await?;
-                let told: Value =
+                let listed: Value =
                     all.iter().map(|(name, tier)| tiers::describe_tier(name, tier)).collect();
-                return Ok(response::json(told.to_string()));
+                return Ok(response::json(listed.to_string()));
             }
             tiers::Call::Usage => {
                 let (all, usage) = (
@@ -32,11 +32,11 @@ impl AdminApi {
                     self.store.tiering().tier_usage().await?,
                 );
                 let of = |name: &String| usage.get(name).copied().unwrap_or_default();
-                let told: Value = all
+                let listed: Value = all
                     .iter()
                     .map(|(name, tier)| tiers::describe_tier_usage(name, tier, of(name)))
                     .collect();
-                return Ok(response::json(told.to_string()));
+                return Ok(response::json(listed.to_string()));
             }
             tiers::Call::Add => self.tiers.add_tier(tiers::parse(body)?).await?,
             tiers::Call::Update(name) => {
@@ -75,9 +75,9 @@ impl AdminApi {
                     None => self.store.buckets().list().await?,
                 };
                 let is_meant = query.filled("type").is_none_or(|kind| kind == "replication");
-                let told =
+                let listed =
                     self.replicator.tell_targets(if is_meant { &buckets } else { &[] }).await?;
-                Ok(response::json(json!(told).to_string()))
+                Ok(response::json(json!(listed).to_string()))
             }
             targets::Call::Backlog => {
                 if query.get("verbose") == Some("true") {

@@ -79,18 +79,18 @@ impl AdminApi {
     }
 
     async fn ldap(&self) -> Value {
-        let mut told = json!({});
+        let mut report = json!({});
         let poll_nodes = async {
             if let Ok(providers) = self.identities.providers().await
                 && let Some(directory) = &providers.ldap
             {
                 // This is the result if the timeout expires first.
-                told = status(false);
-                told = status(self.directories.reaches(directory).await);
+                report = status(false);
+                report = status(self.directories.reaches(directory).await);
             }
         };
         select(pin!(poll_nodes), pin!(self.store.runtime().sleep(TIMEOUT))).await;
-        told
+        report
     }
 }
 

@@ -23,8 +23,8 @@ impl AdminApi {
         let parameters = &parameters(query);
         let targets = &self.events.targets;
         let probe = async |target: &_| targets.probe(target).await;
-        let told = call.run(&self.settings, parameters, body, probe).await?;
-        let mut answer = self.document_response(call.answers(), told.into(), secret).await?;
+        let output = call.run(&self.settings, parameters, body, probe).await?;
+        let mut answer = self.document_response(call.answers(), output.into(), secret).await?;
         if call.applies_at_once() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
         }
@@ -37,8 +37,8 @@ impl AdminApi {
         (call, body): (providers::Call<'_>, &[u8]),
         secret: &Secret,
     ) -> Result<S3Response, S3Error> {
-        let told = call.run(&self.settings, body).await?;
-        let mut answer = self.document_response(call.answers(), told.into(), secret).await?;
+        let output = call.run(&self.settings, body).await?;
+        let mut answer = self.document_response(call.answers(), output.into(), secret).await?;
         if call.is_change() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
         }

@@ -48,14 +48,14 @@ impl AdminApi {
         signed: SignedAdminRequest,
         action: Action,
     ) -> S3Response {
-        let told = (self.poll_nodes)(view.topic, Vec::new()).await;
+        let batches = (self.poll_nodes)(view.topic, Vec::new()).await;
         let begin = unsent_lines(
-            BLANK.to_owned() + &view.begin(&told),
+            BLANK.to_owned() + &view.begin(&batches),
             &self.store.shared_memory(),
             Purpose::Streams,
         );
         let subscriber =
-            AdminSubscriber { api: self.clone(), signed, action, view, seen: moments(&told) };
+            AdminSubscriber { api: self.clone(), signed, action, view, seen: moments(&batches) };
         let news = stream::unfold(subscriber, |mut subscriber| async move {
             Some((subscriber.next().await?, subscriber))
         });
@@ -84,8 +84,8 @@ impl AdminApi {
                 }
                 let question = StatusQuery::Scanning { hosts, is_last: times == Some(turn) };
                 api.reauthorize(&signed, question.actions()).await.ok()?;
-                let told = (api.admin)(question).await.ok()?;
-                Some((Bytes::from(told + "\n"), turn + 1))
+                let report = (api.admin)(question).await.ok()?;
+                Some((Bytes::from(report + "\n"), turn + 1))
             }
         });
         let mut answer = Response::new(S3ResponseBody::endless(news.boxed_local()));
@@ -139,15 +139,15 @@ impl AdminSubscriber {
     async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {
             self.api.store.runtime().sleep(INTERVAL).await;
-            let told = (self.api.poll_nodes)(self.view.topic, self.seen.clone()).await;
+            let batches = (self.api.poll_nodes)(self.view.topic, self.seen.clone()).await;
             match self.api.reauthorize(&self.signed, &[self.action]).await {
                 Ok(()) => {}
                 // Nothing is decided: the same lines are asked for again.
                 Err(failure) if failure.code.status().is_server_error() => continue,
                 Err(_) => return None,
             }
-            self.seen = moments(&told);
-            let lines = self.view.go_on(&told);
+            self.seen = moments(&batches);
+            let lines = self.view.go_on(&batches);
             if !lines.is_empty() {
                 return Some(unsent_lines(
                     lines,
@@ -160,6 +160,6 @@ impl AdminSubscriber {
     }
 }
 
-fn moments(told: &[StreamBatch]) -> Vec<u64> {
-    told.iter().map(|told| told.until).collect()
+fn moments(batches: &[StreamBatch]) -> Vec<u64> {
+    batches.iter().map(|batch| batch.until).collect()
 }

@@ -133,26 +133,26 @@ struct Item {
 impl BucketImportReport {
     /// Records a failure of the bucket itself.
     pub(crate) fn fails(&mut self, bucket: &str, why: &str) {
-        let told = self.buckets.entry(bucket.to_owned()).or_default();
-        if !told.error.is_empty() {
-            told.error.push_str("; ");
+        let report = self.buckets.entry(bucket.to_owned()).or_default();
+        if !report.error.is_empty() {
+            report.error.push_str("; ");
         }
-        told.error.push_str(why);
+        report.error.push_str(why);
     }
 
     /// Records the result for one document; `why` is the error, if any.
     pub(crate) fn note(&mut self, bucket: &str, document: Document, why: Option<&str>) {
-        let told = self.buckets.entry(bucket.to_owned()).or_default();
+        let report = self.buckets.entry(bucket.to_owned()).or_default();
         let item = match document {
-            Document::ObjectLock => &mut told.olock,
-            Document::Versioning => &mut told.versioning,
-            Document::Policy => &mut told.policy,
-            Document::Tagging => &mut told.tagging,
-            Document::Encryption => &mut told.sse,
-            Document::Lifecycle => &mut told.lifecycle,
-            Document::Notification => &mut told.notification,
-            Document::Quota => &mut told.quota,
-            Document::Cors => &mut told.cors,
+            Document::ObjectLock => &mut report.olock,
+            Document::Versioning => &mut report.versioning,
+            Document::Policy => &mut report.policy,
+            Document::Tagging => &mut report.tagging,
+            Document::Encryption => &mut report.sse,
+            Document::Lifecycle => &mut report.lifecycle,
+            Document::Notification => &mut report.notification,
+            Document::Quota => &mut report.quota,
+            Document::Cors => &mut report.cors,
             Document::Ownership
             | Document::PublicAccess
             | Document::Replication

@@ -285,7 +285,7 @@ impl Context<'_> {
     }
 
     async fn perform(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
-        let told = match call {
+        let output = match call {
             Call::AddUser => users::add(self, &body).await.map(done)?,
             Call::RemoveUser => users::remove(self).await.map(done)?,
             Call::SetUserStatus => users::set_status(self).await.map(done)?,
@@ -323,14 +323,14 @@ impl Context<'_> {
             Call::Import => import::read(self, body).await.map(drop).map(done)?,
             Call::ImportAndTell => import::read(self, body).await?,
         };
-        Ok(told.into_bytes())
+        Ok(output.into_bytes())
     }
 
     /// The caller's policies combined into one. Policies from the users file are not reported.
     pub(crate) async fn own_policy(&self) -> Result<Json> {
         let user = self.asking.user;
-        if let Some(guest) = self.asking.guest {
-            return list::of_federated_user(self, guest).await;
+        if let Some(federated_user) = self.asking.federated_user {
+            return list::of_federated_user(self, federated_user).await;
         }
         match !self.identities.is_root(user) && (self.is_reserved)(user) {
             true => Ok(combined([])),
@@ -436,8 +436,14 @@ mod tests {
     fn strangers_get_no_further_than_the_head() {
         let verdict = &|_, _| Verdict::Silent;
         let (access_key, user) = ("alice", "alice");
-        let asking =
-            AdminCaller { access_key, user, guest: None, is_root: false, is_bound: false, verdict };
+        let asking = AdminCaller {
+            access_key,
+            user,
+            federated_user: None,
+            is_root: false,
+            is_bound: false,
+            verdict,
+        };
         let parameters = Parameters::new([("accessKey".to_owned(), "bob".to_owned())]);
         let open = CALLS.iter().map(|line| line.2);
         let open: Vec<Call> =

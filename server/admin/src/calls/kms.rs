@@ -81,7 +81,7 @@ impl Call {
         let default =
             master_key.or(service.map(|it| it.default_key())).ok_or(Reason::MasterKeyMissing)?;
         let named = parameters.one("key-id");
-        let told = match self.what {
+        let response = match self.what {
             KmsOperation::Status => {
                 let endpoints = endpoints(service).await.into_iter();
                 json!({
@@ -134,7 +134,7 @@ impl Call {
                 json!({})
             }
         };
-        Ok(told.to_string())
+        Ok(response.to_string())
     }
 }
 

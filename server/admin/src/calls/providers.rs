@@ -126,11 +126,11 @@ impl<'a> Call<'a> {
         let listed = targets.iter().map(|name| {
             let shown = if name.is_empty() { NAMELESS } else { name };
             let is_enabled = self.is_enabled(&providers, name);
-            let mut told = json!({"type": self.kind, "name": shown, "enabled": is_enabled});
+            let mut entry = json!({"type": self.kind, "name": shown, "enabled": is_enabled});
             if let Some(arn) = self.role_arn(&providers, name) {
-                told["roleARN"] = arn.into();
+                entry["roleARN"] = arn.into();
             }
-            told
+            entry
         });
         listed.collect()
     }
@@ -151,7 +151,7 @@ impl<'a> Call<'a> {
     /// What was set, without secrets.
     fn info(&self, section: &Section<'_>, stored: &Stored, environment: &Environment) -> Value {
         let name = section.name();
-        let told = |key: &str, value: &str, is_of_environment: bool| json!({"key": key, "value": value, "isCfg": true, "isEnv": is_of_environment});
+        let entry = |key: &str, value: &str, is_of_environment: bool| json!({"key": key, "value": value, "isCfg": true, "isEnv": is_of_environment});
         let mut info = Vec::new();
         let providers = self.providers(stored, environment);
         let is_enabled = self.is_enabled(&providers, section.target);
@@ -163,10 +163,10 @@ impl<'a> Call<'a> {
                 false => None,
             };
             match (variable, stored.get(&name, setting.key)) {
-                (Some(variable), _) => info.push(told(setting.key, variable.value, true)),
-                (None, Some(value)) => info.push(told(setting.key, value, false)),
+                (Some(variable), _) => info.push(entry(setting.key, variable.value, true)),
+                (None, Some(value)) => info.push(entry(setting.key, value, false)),
                 (None, None) if setting.key == "enable" && is_enabled => {
-                    info.push(told(setting.key, "on", false));
+                    info.push(entry(setting.key, "on", false));
                 }
                 (None, None) => {}
             }

@@ -82,20 +82,20 @@ impl StreamView {
     }
 
     /// Formats the entries from before the subscription began.
-    pub(crate) fn begin(&self, told: &[StreamBatch]) -> String {
-        let last = |told: &StreamBatch| {
-            let lines: Vec<&str> = self.lines(told).collect();
+    pub(crate) fn begin(&self, batches: &[StreamBatch]) -> String {
+        let last = |batch: &StreamBatch| {
+            let lines: Vec<&str> = self.lines(batch).collect();
             lines[lines.len().saturating_sub(self.last)..].concat()
         };
-        told.iter().map(last).collect()
+        batches.iter().map(last).collect()
     }
 
-    pub(crate) fn go_on(&self, told: &[StreamBatch]) -> String {
-        told.iter().flat_map(|told| self.lines(told)).collect()
+    pub(crate) fn go_on(&self, batches: &[StreamBatch]) -> String {
+        batches.iter().flat_map(|batch| self.lines(batch)).collect()
     }
 
-    fn lines<'a>(&self, told: &'a StreamBatch) -> impl Iterator<Item = &'a str> {
-        told.lines.split_inclusive('\n').filter(|line| self.has(line))
+    fn lines<'a>(&self, batch: &'a StreamBatch) -> impl Iterator<Item = &'a str> {
+        batch.lines.split_inclusive('\n').filter(|line| self.has(line))
     }
 
     fn has(&self, line: &str) -> bool {
@@ -133,12 +133,12 @@ mod tests {
             |node: &str, level: &str| format!("{{\"level\":\"{level}\",\"node\":\"{node}\"}}\n");
         let (one, other) = (line("n1:9000", "ERROR"), line("n1:9000", "INFO"));
         let third = line("n2:9000", "ERROR");
-        let told = [
+        let batches = [
             StreamBatch { until: 2, lines: format!("{one}{other}") },
             StreamBatch { until: 1, lines: third.clone() },
         ];
         let shown =
-            |query: &[(&str, &str)]| view(StreamKind::Log, query).expect("a view").begin(&told);
+            |query: &[(&str, &str)]| view(StreamKind::Log, query).expect("a view").begin(&batches);
         assert_eq!(shown(&[("logType", "all")]), format!("{one}{other}{third}"));
         assert_eq!(shown(&[("limit", "1"), ("logType", "minio")]), format!("{other}{third}"));
         for kind in ["application", "fatal"] {

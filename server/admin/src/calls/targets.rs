@@ -76,35 +76,38 @@ struct Credentials {
 /// omitted.
 pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
     // What the parser says may quote the document.
-    let told: TargetDocument =
+    let parsed: TargetDocument =
         serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
-    let credentials = told.credentials.unwrap_or_default();
+    let credentials = parsed.credentials.unwrap_or_default();
     let not_done = [
-        (told.r#type != "replication", "a type other than replication"),
+        (parsed.r#type != "replication", "a type other than replication"),
         (
-            !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
+            !parsed.api.is_empty() && !parsed.api.eq_ignore_ascii_case("s3v4"),
             "a signature other than S3v4",
         ),
-        (!told.storageclass.is_empty(), "a storage class; set it in the replication rule instead"),
+        (
+            !parsed.storageclass.is_empty(),
+            "a storage class; set it in the replication rule instead",
+        ),
         (!credentials.session_token.is_empty(), "temporary credentials"),
-        (told.edge, "an edge target"),
+        (parsed.edge, "an edge target"),
     ];
     if let Some((_, what)) = not_done.into_iter().find(|(is_asked, _)| *is_asked) {
         return Err(AdminError::because(Reason::RemoteTargetNotDone, what));
     }
-    if told.endpoint.contains('@') || told.endpoint.parse::<http::uri::Authority>().is_err() {
+    if parsed.endpoint.contains('@') || parsed.endpoint.parse::<http::uri::Authority>().is_err() {
         return Err(AdminError::because(
             Reason::InvalidArgument,
             "the endpoint must be HOST or HOST:PORT",
         ));
     }
-    if !told.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+    if !parsed.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
         return Err(AdminError::because(
             Reason::InvalidArgument,
             "the region may contain only letters, digits and dashes",
         ));
     }
-    let path_style = match told.path.as_str() {
+    let path_style = match parsed.path.as_str() {
         "" | "auto" => None,
         "on" => Some(true),
         "off" => Some(false),
@@ -115,29 +118,29 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, AdminError> {
             ));
         }
     };
-    let host = told.endpoint.split(':').next().unwrap_or_default();
+    let host = parsed.endpoint.split(':').next().unwrap_or_default();
     if path_style == Some(false) && (host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {
         let why =
             "path off puts the bucket into the host name, so the endpoint cannot be an IP address";
         return Err(AdminError::because(Reason::InvalidArgument, why));
     }
-    let pause_max = match told.health_check_duration {
+    let pause_max = match parsed.health_check_duration {
         0 => USUAL_PAUSE_MAX,
         nanoseconds => Duration::from_nanos(nanoseconds),
     };
     Ok(RemoteTarget {
         secret: Secret::new(credentials.secret_key),
         access_key: credentials.access_key,
-        arn: told.arn,
+        arn: parsed.arn,
         recreations: None,
-        endpoint: told.endpoint,
-        is_secure: told.secure,
-        bucket: told.targetbucket,
-        region: told.region,
+        endpoint: parsed.endpoint,
+        is_secure: parsed.secure,
+        bucket: parsed.targetbucket,
+        region: parsed.region,
         path_style,
         pause_max_s: pause_max.as_secs().max(1),
-        bandwidth: Some(told.bandwidthlimit).filter(|limit| *limit > 0),
-        is_synchronous: told.replication_sync,
+        bandwidth: Some(parsed.bandwidthlimit).filter(|limit| *limit > 0),
+        is_synchronous: parsed.replication_sync,
         source: 0,
     })
 }

@@ -81,15 +81,15 @@ struct TierBackendDocument {
 /// Parses a client's tier definition into its name and configuration.
 pub(crate) fn parse(document: &[u8]) -> Result<(String, Tier), AdminError> {
     // What the parser says may quote the document.
-    let told: TierDocument =
+    let parsed: TierDocument =
         serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
-    let place = match told.r#type.as_str() {
-        "s3" => told.s3,
-        "minio" => told.minio,
+    let place = match parsed.r#type.as_str() {
+        "s3" => parsed.s3,
+        "minio" => parsed.minio,
         _ => return Err(Reason::TierTypeUnsupported.into()),
     };
     let place = place.ok_or(Reason::BodyUnreadable)?;
-    check_name(&told.name)?;
+    check_name(&parsed.name)?;
     let invalid = |why| Err(AdminError::because(Reason::TierInvalid, why));
     let is_word =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
@@ -112,9 +112,9 @@ pub(crate) fn parse(document: &[u8]) -> Result<(String, Tier), AdminError> {
     let (endpoint, is_secure) = (host.to_owned(), scheme == "https");
     let (access_key, secret) = credentials(place.access_key, place.secret_key)?;
     let TierBackendDocument { bucket, prefix, region, storage_class, .. } = place;
-    let kind = told.r#type;
+    let kind = parsed.r#type;
     Ok((
-        told.name,
+        parsed.name,
         Tier {
             secret,
             access_key,
@@ -144,8 +144,8 @@ fn check_name(name: &str) -> Result<(), AdminError> {
 
 /// Parses the new credentials of a tier.
 pub(crate) fn parse_credentials(document: &[u8]) -> Result<(String, Secret), AdminError> {
-    let told: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
-    let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
+    let parsed: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let text = |name: &str| parsed[name].as_str().unwrap_or_default().to_owned();
     credentials(text("access"), text("secret"))
 }
 

@@ -83,7 +83,7 @@ impl Gauges {
         hosts: CoreSupervisors,
         adjusted: LiveSettings,
     ) -> Self {
-        let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
+        let inodes = hosts.keys().map(|set_position| (*set_position, Rc::default())).collect();
         let is_first = store.runtime().core() == CoreId(0);
         let pause = move || adjusted.borrow().expiry.interval;
         let scanner =
@@ -92,9 +92,9 @@ impl Gauges {
     }
 
     pub fn read(&self, wants_scan: bool) -> Background {
-        let drives = self.hosts.iter().map(|(seat, host)| {
-            let free_inodes = host.drive().and_then(|_| self.free_inodes(*seat));
-            (*seat, Drive { measured: host.measured(), free_inodes })
+        let drives = self.hosts.iter().map(|(set_position, host)| {
+            let free_inodes = host.drive().and_then(|_| self.free_inodes(*set_position));
+            (*set_position, Drive { measured: host.measured(), free_inodes })
         });
         let offline =
             self.hosts.iter().filter_map(|(at, host)| Some((*at, host.offline_reason()?)));
@@ -116,16 +116,17 @@ impl Gauges {
     }
 
     /// A block device has none.
-    fn free_inodes(&self, seat: SetPosition) -> Option<u64> {
-        let inodes = Rc::clone(&self.inodes[&seat]);
+    fn free_inodes(&self, set_position: SetPosition) -> Option<u64> {
+        let inodes = Rc::clone(&self.inodes[&set_position]);
         let known = inodes.free.get();
         if !inodes.is_asked.replace(true) {
-            let directory = Path::new(&self.places.seat(seat.0, seat.1).path).join(".");
+            let directory =
+                Path::new(&self.places.drive(set_position.0, set_position.1).path).join(".");
             let runtime = self.store.runtime().clone();
             self.store.runtime().spawn(async move {
-                let told =
+                let stats =
                     runtime.spawn_blocking(move || rustix::fs::statvfs(directory).ok()).await;
-                inodes.free.set(told.ok().flatten().map(|told| told.f_ffree));
+                inodes.free.set(stats.ok().flatten().map(|stats| stats.f_ffree));
                 runtime.sleep(INODES_KEPT).await;
                 inodes.is_asked.set(false);
             });
@@ -182,7 +183,8 @@ impl NodeMetricsWriter<'_> {
 
     fn own_drives(&self, drives: &BTreeMap<SetPosition, Drive>, text: &mut Text) {
         let server: (&str, &dyn Display) = ("server", &self.server);
-        let path = |seat: &SetPosition| &self.places.seat(seat.0, seat.1).path;
+        let path =
+            |set_position: &SetPosition| &self.places.drive(set_position.0, set_position.1).path;
         let figures: [MetricSpec<Drive, Option<u64>>; 4] = [
             ("free_inodes", "Free inodes of the drive's file system.", |one| one.free_inodes),
             ("io_waiting", "Requests waiting for the drive.", |one| Some(one.measured.waiting)),
@@ -196,19 +198,19 @@ impl NodeMetricsWriter<'_> {
                 help,
                 if figure.starts_with("errors") { "counter" } else { "gauge" },
             );
-            for (seat, drive) in drives {
+            for (set_position, drive) in drives {
                 if let Some(value) = value(drive) {
-                    text.sample(&name, &[server, ("drive", path(seat))], value);
+                    text.sample(&name, &[server, ("drive", path(set_position))], value);
                 }
             }
         }
         let name = "minio_node_drive_latency_us";
         text.family(name, "Mean latency in microseconds of requests that waited for the drive in the last minute.", "gauge");
-        for (seat, drive) in drives {
+        for (set_position, drive) in drives {
             for (kind, mean) in &drive.measured.means {
                 text.sample(
                     name,
-                    &[server, ("drive", path(seat)), ("api", kind)],
+                    &[server, ("drive", path(set_position)), ("api", kind)],
                     mean.as_micros(),
                 );
             }

@@ -64,23 +64,23 @@ fn damaged_drives_count_as_offline_and_set_the_state() {
 }
 
 #[test]
-fn drives_are_those_of_the_nodes_that_are_told_of() {
+fn drive_metrics_cover_only_the_reported_nodes() {
     let mut places = places(2);
-    places.seats[0][3].path = "/d\"3".to_owned();
+    places.drives[0][3].path = "/d\"3".to_owned();
     let sets = [set(0, 4, &[0, 1, 3], &[]), set(1, 4, &[0, 1], &[]), set(2, 4, &[1], &[])];
-    let told = |nodes: &[NodeIndex]| {
+    let metrics_of = |nodes: &[NodeIndex]| {
         let mut text = Text::default();
         writer(&places).drives(nodes, &sets, &mut text);
         text
     };
-    let both = told(&[NODE_0, NODE_1]);
+    let both = metrics_of(&[NODE_0, NODE_1]);
     let labels = r#"{server="n1:9000",drive="/d\"3",set="0",position="3"}"#;
     assert_eq!(value(&both, &format!("minio_node_drive_used_bytes{labels}")), "600");
     assert_eq!(value(&both, &format!("basalt_unsettled_records{labels}")), "2");
     assert_eq!(value(&both, r#"minio_node_drive_online_total{server="n1:9000"}"#), "4");
     assert_eq!(value(&both, &format!("basalt_drive_scrubbed_bytes{labels}")), "120");
     assert!(!both.out.contains("basalt_drive_fill_missing_bytes{"), "every drive votes");
-    let own = told(&[NODE_0]);
+    let own = metrics_of(&[NODE_0]);
     for (figure, expected) in [("total", "6"), ("online_total", "2"), ("offline_total", "4")] {
         let sample = format!(r#"minio_node_drive_{figure}{{server="n0:9000"}}"#);
         assert_eq!(value(&own, &sample), expected, "{figure}");
@@ -99,7 +99,7 @@ fn a_new_drive_says_what_it_lacks() {
 }
 
 #[test]
-fn requests_are_told_by_operation_and_bucket() {
+fn requests_are_counted_by_operation_and_bucket() {
     let rejected = [1, 2, 3, 4];
     let mut counts = Counts {
         received_bytes: 5,
@@ -166,7 +166,7 @@ fn requests_are_told_by_operation_and_bucket() {
 }
 
 #[test]
-fn every_family_is_told_once() {
+fn every_metric_family_appears_once() {
     let mut text = Text::default();
     let (places, sets, counts) = (places(2), [set(0, 4, &[0], &[])], Counts::default());
     let writer = writer(&places);
@@ -183,7 +183,7 @@ fn every_family_is_told_once() {
 }
 
 #[test]
-fn buckets_are_told_of_by_what_they_have() {
+fn bucket_metrics_follow_what_each_bucket_has() {
     let bucket = Bucket {
         name: "lake".to_owned(),
         created_ms: 0,

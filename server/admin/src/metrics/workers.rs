@@ -53,7 +53,7 @@ fn labels(inventory: &DeploymentInventory, worker: &WorkerStatus) -> Vec<(&'stat
     let mut labels = vec![("server", server.to_owned()), ("worker", worker.name.to_owned())];
     labels.extend(worker.scope.set().map(|set| ("set", set.0.to_string())));
     if let Some((set, position)) = worker.scope.drive() {
-        labels.push(("drive", inventory.seat(set, position).path.clone()));
+        labels.push(("drive", inventory.drive(set, position).path.clone()));
     }
     labels
 }

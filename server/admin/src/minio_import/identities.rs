@@ -222,7 +222,9 @@ impl Planner<'_> {
                 self.findings.leave(item, "it has expired");
                 continue;
             }
-            match self.federated_parent(account).map(|guest| self.access_key(name, account, guest))
+            match self
+                .federated_parent(account)
+                .map(|federated_user| self.access_key(name, account, federated_user))
             {
                 Ok(Ok(key)) => drop(self.planned.access_keys.insert(name.clone(), key)),
                 Ok(Err(reason)) => self.findings.unsupported(item, reason),
@@ -241,8 +243,10 @@ impl Planner<'_> {
             if has_expired || !account.credentials.is_enabled {
                 continue;
             }
-            let guest = self.federated_parent(account).map_err(Invalid::from);
-            match guest.and_then(|guest| self.access_key(name, account, guest)) {
+            let federated_user = self.federated_parent(account).map_err(Invalid::from);
+            match federated_user
+                .and_then(|federated_user| self.access_key(name, account, federated_user))
+            {
                 Ok(key) => {
                     let (name, token) = (name.clone(), token.clone());
                     self.planned.sessions.push(PlannedSession { name, key, token });
@@ -298,7 +302,7 @@ impl Planner<'_> {
         &self,
         name: &String,
         account: &ServiceAccount,
-        guest: Option<FederatedUser>,
+        federated_user: Option<FederatedUser>,
     ) -> Result<AccessKey, Invalid> {
         let credentials = &account.credentials;
         self.check_credentials(name, credentials)?;
@@ -310,8 +314,11 @@ impl Planner<'_> {
             None => None,
         };
         Ok(AccessKey {
-            parent: guest.as_ref().map_or(&account.parent, |guest| &guest.name).clone(),
-            of_root: guest.is_none() && account.parent == self.setup.root_user,
+            parent: federated_user
+                .as_ref()
+                .map_or(&account.parent, |federated_user| &federated_user.name)
+                .clone(),
+            of_root: federated_user.is_none() && account.parent == self.setup.root_user,
             secret: credentials.secret.clone(),
             enabled: credentials.is_enabled,
             policy,
@@ -319,7 +326,7 @@ impl Planner<'_> {
             name: account.name.clone(),
             description: account.description.clone(),
             created_ms: credentials.updated_ms.unwrap_or(self.now_ms),
-            guest,
+            federated_user,
         })
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn import(
     let mut by_parent = BTreeMap::<_, Vec<_>>::new();
     for session in &planned.sessions {
         by_parent
-            .entry(session.key.guest.as_ref().map_or(&session.name, |it| &it.name))
+            .entry(session.key.federated_user.as_ref().map_or(&session.name, |it| &it.name))
             .or_default()
             .push(session);
     }

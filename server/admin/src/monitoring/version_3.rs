@@ -174,10 +174,11 @@ impl Monitoring {
     pub(super) async fn metrics_of(&self, groups: Groups<'_>) -> Result<String, S3Error> {
         let mut text = String::new();
         if groups.include(CONFIG) {
-            let told = (self.admin)(StatusQuery::StorageInfo).await?;
-            let told: serde_json::Value = serde_json::from_str(&told).expect("it was written here");
+            let storage_info = (self.admin)(StatusQuery::StorageInfo).await?;
+            let storage_info: serde_json::Value =
+                serde_json::from_str(&storage_info).expect("it was written here");
             for (class, member) in [("rrs", "RRSCParity"), ("standard", "StandardSCParity")] {
-                let Some(parity) = told["Backend"][member].as_u64() else { continue };
+                let Some(parity) = storage_info["Backend"][member].as_u64() else { continue };
                 let name = format!("minio_cluster_config_{class}_parity");
                 let _ = writeln!(
                     text,
@@ -219,8 +220,8 @@ mod tests {
         assert_eq!(line("", Cluster, "minio_node_drive_total_bytes 7"), "", "none comes twice");
         assert_eq!(line("", Node, r#"basalt_drive_keys{drive="/minio_node_drive_a b"} 7"#), "");
         let requests = r#"minio_bucket_requests_total{bucket="lake",api="getobject"} 2"#;
-        let told = "minio_bucket_api_total{bucket=\"lake\",type=\"s3\",name=\"getobject\"} 2\n";
-        assert_eq!(line("/bucket/api/lake", Bucket, requests), told);
+        let metrics = "minio_bucket_api_total{bucket=\"lake\",type=\"s3\",name=\"getobject\"} 2\n";
+        assert_eq!(line("/bucket/api/lake", Bucket, requests), metrics);
         assert_eq!(line("/bucket/api/lak", Bucket, requests), "");
         assert_eq!(["/clu", "x", "/cluster/health/x"].map(Groups::of), [None; 3]);
     }

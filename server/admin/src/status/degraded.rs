@@ -163,7 +163,7 @@ fn described(places: &DeploymentInventory, finding: &Finding) -> Value {
     });
     if let Some(shards) = &finding.shards {
         let names = |drives: DriveSet| -> Value {
-            drives.iter().map(|drive| places.seat(shards.set, drive).name.as_str()).collect()
+            drives.iter().map(|drive| places.drive(shards.set, drive).name.as_str()).collect()
         };
         object["set"] = shards.set.0.into();
         object["shardsNeeded"] = shards.needed.into();

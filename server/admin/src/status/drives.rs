@@ -24,12 +24,12 @@ pub(crate) fn drive(
     set: SetIndex,
     position: DriveIndex,
 ) -> Value {
-    let seat = places.seat(set, position);
+    let location = places.drive(set, position);
     let (pool, set_in_pool) = places.pool_of(set);
     let state = state(sets, set, position);
     let mut drive = json!({
-        "endpoint": seat.name,
-        "path": seat.path,
+        "endpoint": location.name,
+        "path": location.path,
         // The states that MinIO's clients know. They recognize a healing drive by `healing`.
         "state": match state {
             DriveState::Voting | DriveState::Healing => "ok",
@@ -37,7 +37,7 @@ pub(crate) fn drive(
             DriveState::Joining | DriveState::Offline => "offline",
         },
         "condition": state.name(),
-        "local": seat.node == places.this,
+        "local": location.node == places.this,
         "major": 0,
         "minor": 0,
         "used_inodes": 0,
@@ -46,7 +46,7 @@ pub(crate) fn drive(
         "disk_index": position.0,
     });
     if let Some(known) = state_of(sets, set) {
-        // Of the drive that the set's map names for the seat.
+        // The set's map names the drive at this position.
         let member = &known.members[usize::from(position.0)];
         drive["uuid"] = member.drive.to_string().into();
         if let Some(status) = known.status(position) {
@@ -83,7 +83,7 @@ fn heal_info(drive: &Value, fill: &Progress) -> Value {
 pub(crate) fn all_drive_positions(
     places: &DeploymentInventory,
 ) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
-    places.sets_in_use().flat_map(|(set, seats)| {
-        (0..seats.len() as u8).map(move |position| (set, DriveIndex(position)))
+    places.sets_in_use().flat_map(|(set, drives)| {
+        (0..drives.len() as u8).map(move |position| (set, DriveIndex(position)))
     })
 }

@@ -85,7 +85,8 @@ struct HealSequence {
     prefix: String,
     options: Options,
     began_ms: u64,
-    told: u64,
+    #[serde(rename = "told")]
+    items_reported: u64,
     /// The current bucket, and the last version reported in it.
     at: Option<(String, Option<(String, String)>)>,
 }
@@ -118,8 +119,14 @@ impl HealSequences<'_> {
                     self.store.buckets().get(&bucket).await?;
                 }
                 self.forget(|walk| walk.began_ms.saturating_add(KEPT_MS) < now_ms).await?;
-                let walk =
-                    HealSequence { bucket, prefix, options, began_ms: now_ms, told: 0, at: None };
+                let walk = HealSequence {
+                    bucket,
+                    prefix,
+                    options,
+                    began_ms: now_ms,
+                    items_reported: 0,
+                    at: None,
+                };
                 let token = format!("{:032x}", self.store.runtime().random_u128());
                 let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
                 self.store.values().update(before, Some(encode(&walk))).await?;
@@ -164,10 +171,10 @@ impl HealSequences<'_> {
         while items.len() < ITEMS_MAX as usize && self.store.runtime().now() < ends && !is_at_end {
             is_at_end = !self.step(&mut walk, &mut items).await?;
         }
-        let told = walk.message(if is_at_end { "finished" } else { "running" }, "", items);
+        let response = walk.message(if is_at_end { "finished" } else { "running" }, "", items);
         let kept = (!is_at_end).then(|| encode(&walk));
         match self.store.values().update(before, kept).await {
-            Ok(()) => Ok(told),
+            Ok(()) => Ok(response),
             // A concurrent request advanced the sequence and receives these results.
             Err(Error::Conflict) => Ok(walk.message("running", "", Vec::new())),
             Err(error) => Err(error),
@@ -222,10 +229,10 @@ impl HealSequences<'_> {
                 // The version was removed concurrently.
                 None | Some(Err(Error::NoSuchKey | Error::NoSuchVersion)) => {}
                 Some(found) => {
-                    walk.told += 1;
+                    walk.items_reported += 1;
                     let version = (name != VersionName::Null).then(|| name.to_string());
                     let named = (&*bucket, &*key, version.unwrap_or_default());
-                    items.push(item(self.places, walk.told, named, found));
+                    items.push(item(self.places, walk.items_reported, named, found));
                 }
             }
             walk.at = Some((bucket.clone(), Some((key, name.to_string()))));
@@ -262,13 +269,13 @@ impl HealSequences<'_> {
 
     /// Reports on the bucket itself: the drives of all sets.
     async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
-        walk.told += 1;
+        walk.items_reported += 1;
         let inspector = self.store.inspector();
         let probes = self.store.sets().indexes().map(|set| inspector.probe_set_drives(set));
         let found: Drives = join_all(probes).await.into_iter().flatten().collect();
         let drives = drives(self.places, &found);
         items.push(json!({
-            "resultId": walk.told,
+            "resultId": walk.items_reported,
             "type": "bucket",
             "bucket": bucket,
             "object": "",
@@ -317,11 +324,11 @@ fn item(
 }
 
 fn drives(places: &DeploymentInventory, found: &Drives) -> Value {
-    let told = found.iter().map(|((set, position), health)| {
-        let endpoint = &places.seat(*set, *position).name;
+    let entries = found.iter().map(|((set, position), health)| {
+        let endpoint = &places.drive(*set, *position).name;
         json!({"uuid": "", "endpoint": endpoint, "state": state(*health)})
     });
-    json!({"drives": told.collect::<Vec<_>>()})
+    json!({"drives": entries.collect::<Vec<_>>()})
 }
 
 fn state(health: Health) -> &'static str {
@@ -363,7 +370,7 @@ mod tests {
     }
 
     /// Everything that a walk tells, and how many answers that took.
-    async fn told_to_end(
+    async fn run_to_end(
         walks: &HealSequences<'_>,
         asked: HealSequenceRequest,
     ) -> (Vec<Value>, usize) {
@@ -372,21 +379,21 @@ mod tests {
         let (mut items, mut answers) = (Vec::new(), 0);
         loop {
             let step = Step::GoOn(token.clone());
-            let told = walks
+            let response = walks
                 .answer(HealSequenceRequest { step, ..asked.clone() })
                 .await
                 .expect("all is well");
-            items.extend(told["Items"].as_array().expect("items").clone());
+            items.extend(response["Items"].as_array().expect("items").clone());
             answers += 1;
-            if told["Summary"] != "running" {
-                assert_eq!(told["Summary"], "finished");
+            if response["Summary"] != "running" {
+                assert_eq!(response["Summary"], "finished");
                 return (items, answers);
             }
         }
     }
 
     #[test]
-    fn each_version_is_told_once_and_mended() {
+    fn each_version_is_reported_once_and_healed() {
         let world = TestStore::new(1, NOW_MS);
         let (store, off) = (world.store.clone(), world.mailbox.off.clone());
         world.simulation.block_on(&world.runtime, async move {
@@ -420,7 +427,7 @@ mod tests {
             off.borrow_mut().clear();
             let options = Options { recursive: true, ..Options::default() };
             let everything = ask("", "", Step::Begin(options.clone()));
-            let (items, answers) = told_to_end(&walks, everything.clone()).await;
+            let (items, answers) = run_to_end(&walks, everything.clone()).await;
             assert!(answers > 1, "a page is not all of it");
             let numbers: Vec<_> =
                 items.iter().filter_map(|item| item["resultId"].as_u64()).collect();
@@ -433,12 +440,12 @@ mod tests {
             };
             assert!(lacked(&items, "before") > 0, "a drive was away");
             assert_eq!(lacked(&items, "after"), 0);
-            let (again, _) = told_to_end(&walks, everything).await;
+            let (again, _) = run_to_end(&walks, everything).await;
             assert_eq!(lacked(&again, "before"), 0);
-            let (some, _) = told_to_end(&walks, ask("one", "a/69", Step::Begin(options))).await;
+            let (some, _) = run_to_end(&walks, ask("one", "a/69", Step::Begin(options))).await;
             assert_eq!(some.len(), 11, "the bucket and what begins so");
             let bucket = Step::Begin(Options::default());
-            assert_eq!(told_to_end(&walks, ask("one", "", bucket)).await.0.len(), 1);
+            assert_eq!(run_to_end(&walks, ask("one", "", bucket)).await.0.len(), 1);
         });
     }
 
@@ -478,7 +485,7 @@ mod tests {
             ] {
                 let said = json!({"recursive": true, "pool": pool, "set": set});
                 let begin = Step::Begin(serde_json::from_value(said).expect("options"));
-                let (items, _) = told_to_end(&walks, ask("one", "", begin)).await;
+                let (items, _) = run_to_end(&walks, ask("one", "", begin)).await;
                 assert_eq!(items.len(), 1 + expected, "pool {pool:?}, set {set:?}");
             }
         });
@@ -499,8 +506,9 @@ mod tests {
             let stopped = walks.answer(ask("one", "", Step::Stop)).await.expect("stopped");
             assert_eq!(stopped["clientToken"], begun["clientToken"]);
             let token = begun["clientToken"].as_str().expect("a token").to_owned();
-            let told = walks.answer(ask("one", "", Step::GoOn(token))).await.expect("an answer");
-            assert_eq!(told["Summary"], "stopped");
+            let response =
+                walks.answer(ask("one", "", Step::GoOn(token))).await.expect("an answer");
+            assert_eq!(response["Summary"], "stopped");
             let none = walks.answer(ask("one", "", Step::Stop)).await.expect("an answer");
             assert_eq!(none["clientToken"], "unknown");
         });

@@ -22,11 +22,11 @@ pub(crate) fn message(
     let away = places.all_nodes().zip(nodes).filter(|(_, state)| **state == NodeState::Away);
     let away: Vec<&str> = away.map(|(node, _)| places.endpoint(node)).collect();
     let mut healing = Vec::new();
-    let told = sets.iter().map(|set| {
+    let entries = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);
-        let seats = drives::all_drive_positions(places).filter(|(of, _)| *of == set.set);
+        let positions = drives::all_drive_positions(places).filter(|(of, _)| *of == set.set);
         let disks: Vec<Value> =
-            seats.map(|(of, position)| drives::drive(places, sets, of, position)).collect();
+            positions.map(|(of, position)| drives::drive(places, sets, of, position)).collect();
         let filled = disks.iter().filter(|disk| disk["healing"] == true);
         healing.extend(filled.map(|disk| disk["endpoint"].clone()));
         json!({
@@ -39,12 +39,12 @@ pub(crate) fn message(
             "disks": disks,
         })
     });
-    let told: Vec<Value> = told.collect();
+    let entries: Vec<Value> = entries.collect();
     json!({
         "offline_nodes": away,
         "ScannedItemsCount": scanned_versions,
         "HealDisks": healing,
-        "sets": told,
+        "sets": entries,
         "mrf": {},
         "sc_parity": {
             "STANDARD": places.parity(0).standard,

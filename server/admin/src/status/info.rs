@@ -65,12 +65,13 @@ fn server(
     state: &NodeState,
 ) -> Value {
     let is_its =
-        |(set, position): &(SetIndex, DriveIndex)| places.seat(*set, *position).node == node;
-    let seats: Vec<(SetIndex, DriveIndex)> =
+        |(set, position): &(SetIndex, DriveIndex)| places.drive(*set, *position).node == node;
+    let positions: Vec<(SetIndex, DriveIndex)> =
         drives::all_drive_positions(places).filter(is_its).collect();
-    let own = seats.iter().map(|(set, position)| drives::drive(places, sets, *set, *position));
+    let own = positions.iter().map(|(set, position)| drives::drive(places, sets, *set, *position));
     // They are counted from 1.
-    let mut pools: Vec<usize> = seats.iter().map(|(set, _)| places.pool_of(*set).0 + 1).collect();
+    let mut pools: Vec<usize> =
+        positions.iter().map(|(set, _)| places.pool_of(*set).0 + 1).collect();
     pools.dedup();
     let mut server = json!({
         "state": match state {

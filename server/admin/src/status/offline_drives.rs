@@ -15,7 +15,7 @@ pub const REPORT: &str = "offline-drives";
 pub async fn of_node(reporter: &ActivityReporter) -> Result<Value, String> {
     let background = reporter.collector.background(false).await;
     let reasons = background.ok_or("not all of the node's cores responded")?.offline_reasons;
-    let path = |(set, position)| reporter.inventory.seat(set, position).path.clone();
+    let path = |(set, position)| reporter.inventory.drive(set, position).path.clone();
     Ok(reasons.into_iter().map(|(drive, reason)| (path(drive), reason)).collect())
 }
 

@@ -44,17 +44,17 @@ impl RebalanceInputs {
         let pools = places.pools.iter().enumerate().map(|(id, pool)| {
             let only_receives =
                 pool.first_set + pool.sets >= self.formed && !self.assignment.has_decommissions();
-            let mut told = match only_receives
+            let mut entry = match only_receives
                 || self.assignment.is_closed(SetIndex(pool.set_numbers().start))
             {
                 true => json!({ "status": "None" }),
                 false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
             };
             let all = sum_without_parity(places, sets, id, |drive| drive.capacity_bytes).max(1);
-            told["id"] = id.into();
-            told["used"] =
+            entry["id"] = id.into();
+            entry["used"] =
                 (sum_without_parity(places, sets, id, used_bytes) as f64 / all as f64).into();
-            told
+            entry
         });
         let pools: Vec<Value> = pools.collect();
         json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_pool_has_completed_when_its_keys_and_their_payload_have_moved() {
-        let told = |assignment: &Assignment, at_rest| {
+        let status_of = |assignment: &Assignment, at_rest| {
             let moved = RebalanceTotals {
                 at_rest: Some(at_rest),
                 ended_ms: 5,
@@ -115,15 +115,15 @@ mod tests {
         };
         let started = json!(["Started", 9_000_000]);
         let mut assignment = Assignment::founded(1);
-        assert_eq!(told(&assignment, 0), started, "the new sets have not entered");
+        assert_eq!(status_of(&assignment, 0), started, "the new sets have not entered");
         assignment = assignment.entered(&[1, 1, 1]);
         while let Some(begun) = assignment.begun() {
-            assert_eq!(told(&assignment, assignment.number), started, "a move is due");
-            assert_eq!(told(&begun, begun.number), started, "keys move");
+            assert_eq!(status_of(&assignment, assignment.number), started, "a move is due");
+            assert_eq!(status_of(&begun, begun.number), started, "keys move");
             let to = begun.moves()[0].to;
             assignment = begun.opened(to).ended(to);
         }
-        assert_eq!(told(&assignment, assignment.number - 1), started, "payload follows");
-        assert_eq!(told(&assignment, assignment.number), json!(["Completed", 5_000_000]));
+        assert_eq!(status_of(&assignment, assignment.number - 1), started, "payload follows");
+        assert_eq!(status_of(&assignment, assignment.number), json!(["Completed", 5_000_000]));
     }
 }

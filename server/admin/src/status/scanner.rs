@@ -28,11 +28,11 @@ pub(crate) fn message(
         return json!({ "hosts": null, "aggregated": {}, "final": is_last });
     }
     let works = sets.iter().flat_map(|set| {
-        set.works.iter().map(|(position, work)| (places.seat(set.set, *position), work.scrub))
+        set.works.iter().map(|(position, work)| (places.drive(set.set, *position), work.scrub))
     });
-    let active = works.filter(|(seat, scrub)| is_meant(seat.node) && scrub.done < scrub.all);
+    let active = works.filter(|(drive, scrub)| is_meant(drive.node) && scrub.done < scrub.all);
     let active =
-        active.map(|(seat, scrub)| format!("{}: {} % verified", seat.name, scrub.percent()));
+        active.map(|(drive, scrub)| format!("{}: {} % verified", drive.name, scrub.percent()));
     let cycles = if is_meant(places.this) { cycles } else { &Cycles::default() };
     json!({
         "hosts": hosts,
@@ -59,7 +59,7 @@ pub(crate) fn of_bucket(
     cycles: &Cycles,
     now: WallMs,
 ) -> Value {
-    let told = sets.iter().map(|set| {
+    let entries = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);
         json!({
             "Pool": pool,
@@ -71,7 +71,7 @@ pub(crate) fn of_bucket(
             "Completed": end_times(cycles),
         })
     });
-    told.collect()
+    entries.collect()
 }
 
 fn last_start(cycles: &Cycles) -> String {

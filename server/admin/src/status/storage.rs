@@ -15,7 +15,7 @@ pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState]) -> Value 
     let (mut online, mut offline) = (BTreeMap::new(), BTreeMap::new());
     let mut disks = Vec::new();
     for (set, position) in drives::all_drive_positions(places) {
-        let node = places.endpoint(places.seat(set, position).node);
+        let node = places.endpoint(places.drive(set, position).node);
         let counts = match drives::state(sets, set, position).is_online() {
             true => &mut online,
             false => &mut offline,

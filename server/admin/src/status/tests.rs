@@ -96,16 +96,16 @@ fn serving(connected: &[u16]) -> NodeState {
 
 #[test]
 fn info_tells_of_nodes_drives_sets_and_pools() {
-    let told = info(&places(2), &sets(), &[serving(&[]), NodeState::Away]);
-    assert_eq!(told["mode"], "online");
-    assert_eq!(told["region"], "eu-west-1");
-    assert_eq!(told["deploymentID"], "00000000-0000-0000-0000-000000000007");
+    let report = info(&places(2), &sets(), &[serving(&[]), NodeState::Away]);
+    assert_eq!(report["mode"], "online");
+    assert_eq!(report["region"], "eu-west-1");
+    assert_eq!(report["deploymentID"], "00000000-0000-0000-0000-000000000007");
     let backend = json!({
         "backendType": "Erasure", "onlineDisks": 6, "offlineDisks": 6, "standardSCParity": 2,
         "rrSCParity": 1, "totalSets": [1, 2], "totalDrivesPerSet": [4, 4],
     });
-    assert_eq!(told["backend"], backend);
-    let [here, away] = [&told["servers"][0], &told["servers"][1]];
+    assert_eq!(report["backend"], backend);
+    let [here, away] = [&report["servers"][0], &report["servers"][1]];
     assert_eq!([&here["state"], &away["state"]], ["online", "offline"]);
     assert_eq!([&here["endpoint"], &away["endpoint"]], ["n0:9000", "n1:9000"]);
     assert_eq!(here["uptime"], 77);
@@ -136,44 +136,44 @@ fn info_tells_of_nodes_drives_sets_and_pools() {
         "used_inodes": 0, "local": false, "pool_index": 1, "set_index": 1, "disk_index": 3,
     });
     assert_eq!(away["drives"][5], gone);
-    assert_eq!(told["pools"]["0"]["0"]["healDisks"], 1);
-    assert_eq!(told["pools"]["1"]["1"]["rawCapacity"], 2000);
-    assert_eq!(told["pools"]["1"]["1"]["rawUsage"], 1200);
+    assert_eq!(report["pools"]["0"]["0"]["healDisks"], 1);
+    assert_eq!(report["pools"]["1"]["1"]["rawCapacity"], 2000);
+    assert_eq!(report["pools"]["1"]["1"]["rawUsage"], 1200);
     for (figure, count) in [("buckets", 2), ("objects", 4), ("versions", 8), ("deletemarkers", 2)] {
-        assert_eq!(told[figure], json!({ "count": count }), "{figure}");
+        assert_eq!(report[figure], json!({ "count": count }), "{figure}");
     }
-    assert_eq!(told["usage"], json!({"size": 708}));
+    assert_eq!(report["usage"], json!({"size": 708}));
 }
 
 #[test]
 fn drives_that_serve_no_requests_are_not_ok() {
     let sets = [drawn("vvdj")];
-    let told = info(&places(1), &sets, &[serving(&[])]);
-    let drives = &told["servers"][0]["drives"];
+    let report = info(&places(1), &sets, &[serving(&[])]);
+    let drives = &report["servers"][0]["drives"];
     let field = |name: &str| [0, 1, 2, 3].map(|position| drives[position][name].clone());
     assert_eq!(field("state"), ["ok", "ok", "corrupt", "offline"]);
     assert_eq!(field("condition"), ["online", "online", "damaged", "joining"]);
-    assert_eq!(told["backend"]["onlineDisks"], 2);
-    assert_eq!(told["pools"]["0"]["0"]["state"], "read-only");
+    assert_eq!(report["backend"]["onlineDisks"], 2);
+    assert_eq!(report["pools"]["0"]["0"]["state"], "read-only");
     let storage = storage::message(&places(1), &sets);
     assert_eq!(storage["Backend"]["OnlineDisks"], json!({"n0:9000": 2}));
 }
 
 #[test]
 fn before_the_first_look_no_drive_is_known_to_answer() {
-    let told = info(&places(1), &[], &[serving(&[])]);
-    assert_eq!(told["backend"]["offlineDisks"], 12);
-    assert_eq!(told["servers"][0]["drives"][0]["state"], "offline");
+    let report = info(&places(1), &[], &[serving(&[])]);
+    assert_eq!(report["backend"]["offlineDisks"], 12);
+    assert_eq!(report["servers"][0]["drives"][0]["state"], "offline");
     let starting = info(&places(2), &[], &[serving(&[1]), NodeState::Starting]);
     assert_eq!(starting["servers"][1]["state"], "initializing");
     assert_eq!(starting["servers"][0]["network"]["n1:9000"], "online");
 }
 
 #[test]
-fn storage_is_told_by_node_and_pool() {
-    let told = storage::message(&places(2), &sets());
-    assert_eq!(told["Disks"].as_array().map(Vec::len), Some(12));
-    let backend = &told["Backend"];
+fn storage_is_reported_by_node_and_pool() {
+    let report = storage::message(&places(2), &sets());
+    assert_eq!(report["Disks"].as_array().map(Vec::len), Some(12));
+    let backend = &report["Backend"];
     assert_eq!(backend["Type"], 2);
     assert_eq!(backend["OnlineDisks"], json!({"n0:9000": 6}));
     assert_eq!(backend["OfflineDisks"], json!({"n1:9000": 6}));
@@ -183,24 +183,24 @@ fn storage_is_told_by_node_and_pool() {
 }
 
 #[test]
-fn usage_is_told_by_bucket_and_in_all() {
+fn usage_is_reported_by_bucket_and_in_total() {
     let counted_at = Some(WallMs(1_369_353_600_001));
-    let told = usage::message(
+    let report = usage::message(
         &sets(),
         &usage_cache::UsageSnapshot { used: used(), counted_at, failure: None },
     );
-    assert_eq!((&told["bucketsCount"], &told["objectsCount"]), (&json!(2), &json!(4)));
-    assert_eq!((&told["capacity"], &told["usedCapacity"]), (&json!(6000), &json!(3600)));
-    assert_eq!(told["lastUpdate"], "2013-05-24T00:00:00.000Z");
+    assert_eq!((&report["bucketsCount"], &report["objectsCount"]), (&json!(2), &json!(4)));
+    assert_eq!((&report["capacity"], &report["usedCapacity"]), (&json!(6000), &json!(3600)));
+    assert_eq!(report["lastUpdate"], "2013-05-24T00:00:00.000Z");
     let full = json!({
         "size": 700, "objectsCount": 3, "versionsCount": 7, "deleteMarkersCount": 2,
     });
-    assert_eq!(told["bucketsUsageInfo"]["full"], full);
-    assert_eq!(told["bucketsSizes"], json!({"full": 700, "lake": 8}));
+    assert_eq!(report["bucketsUsageInfo"]["full"], full);
+    assert_eq!(report["bucketsSizes"], json!({"full": 700, "lake": 8}));
 }
 
 #[test]
-fn drives_that_are_verified_are_told_of() {
+fn drives_being_verified_are_reported() {
     let places = places(2);
     let now = WallMs(1_369_353_600_001);
     let message = scanner::message(&places, (&sets(), &Cycles::default()), &[], now, true);
@@ -218,21 +218,24 @@ fn cycles_and_drives_are_those_of_the_nodes_that_are_named() {
     let (ends, began) = (vec![WallMs(1000), WallMs(2000)], Some(WallMs(3000)));
     let cycles = Cycles { count: 20, ends, began, is_under_way: true };
     let sets = [set(0, 4, &[0, 1, 2], &[])];
-    let told = |cycles: &Cycles, host: &str| {
+    let report_of = |cycles: &Cycles, host: &str| {
         scanner::message(&places(2), (&sets, cycles), &[host.to_owned()], WallMs(4000), true)
     };
-    let here = &told(&cycles, "n0:9000")["aggregated"]["scanner"];
+    let here = &report_of(&cycles, "n0:9000")["aggregated"]["scanner"];
     assert_eq!(here["current_cycle"], 21);
     assert_eq!(here["current_started"], basalt_wire::date::precise(3000));
     assert_eq!(here["cycle_complete_times"], json!([1000, 2000].map(basalt_wire::date::precise)));
-    let between = told(&Cycles { is_under_way: false, ..cycles.clone() }, "n0:9000");
+    let between = report_of(&Cycles { is_under_way: false, ..cycles.clone() }, "n0:9000");
     assert_eq!(between["aggregated"]["scanner"]["current_cycle"], 0);
-    let other = told(&cycles, "n1:9000");
+    let other = report_of(&cycles, "n1:9000");
     assert_eq!(other["hosts"], json!(["n1:9000"]));
     let there = &other["aggregated"]["scanner"];
     assert_eq!(there["active"], json!(["http://n1:9000/s0/d1: 20 % verified"]));
     assert_eq!(there["cycle_complete_times"], Value::Null);
-    assert_eq!(told(&cycles, "n2:9000"), json!({"hosts": null, "aggregated": {}, "final": true}));
+    assert_eq!(
+        report_of(&cycles, "n2:9000"),
+        json!({"hosts": null, "aggregated": {}, "final": true})
+    );
 }
 
 #[test]
@@ -256,7 +259,7 @@ fn a_pool_is_named_by_its_argument_or_its_number() {
 fn sets_that_answer_are_counted_while_another_is_away() {
     let ((bucket, usage), usage_cache) = (used().remove(0), UsageCache::default());
     let away = basalt_store::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
-    let told = |bytes: Option<u64>| match bytes {
+    let report_of = |bytes: Option<u64>| match bytes {
         Some(bytes) => Ok([(Incarnation(1), Usage { bytes, ..usage })].into()),
         None => Err(away.clone()),
     };
@@ -268,7 +271,7 @@ fn sets_that_answer_are_counted_while_another_is_away() {
         (4, 2, [Some(3), None], 0, 2),
     ] {
         let buckets = vec![Bucket { incarnation: Incarnation(incarnation), ..bucket.clone() }];
-        let known = usage_cache.sum(Ok(buckets), sets.map(told).into(), WallMs(now));
+        let known = usage_cache.sum(Ok(buckets), sets.map(report_of).into(), WallMs(now));
         assert_eq!((known.used[0].1.bytes, known.counted_at), (bytes, Some(WallMs(counted_at))));
         assert_eq!(known.failure.is_some(), sets.contains(&None));
     }
@@ -285,11 +288,11 @@ fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
         began: Some(WallMs(800)),
         is_under_way: false,
     };
-    let told = scanner::of_bucket(&places(2), &sets, &cycles, WallMs(1000));
-    assert_eq!(told[0]["Cycle"], 20);
-    assert_eq!(told[0]["LastStarted"], basalt_wire::date::precise(800));
-    assert_eq!(told[0]["Completed"][0], basalt_wire::date::precise(900));
-    assert_eq!(told[0]["LastUpdate"], basalt_wire::date::precise(1000));
-    assert_eq!(told[1]["LastUpdate"], usage::NEVER);
-    assert_eq!((&told[1]["Pool"], &told[1]["Set"]), (&json!(1), &json!(1)));
+    let report = scanner::of_bucket(&places(2), &sets, &cycles, WallMs(1000));
+    assert_eq!(report[0]["Cycle"], 20);
+    assert_eq!(report[0]["LastStarted"], basalt_wire::date::precise(800));
+    assert_eq!(report[0]["Completed"][0], basalt_wire::date::precise(900));
+    assert_eq!(report[0]["LastUpdate"], basalt_wire::date::precise(1000));
+    assert_eq!(report[1]["LastUpdate"], usage::NEVER);
+    assert_eq!((&report[1]["Pool"], &report[1]["Set"]), (&json!(1), &json!(1)));
 }

@@ -20,13 +20,13 @@ pub(crate) fn message(sets: &[SetState], known: &UsageSnapshot) -> Value {
     };
     let all = total(used);
     let buckets = used.iter().map(|(bucket, usage)| {
-        let told = json!({
+        let entry = json!({
             "size": usage.bytes,
             "objectsCount": usage.objects,
             "versionsCount": usage.versions + usage.markers,
             "deleteMarkersCount": usage.markers,
         });
-        (bucket.name.clone(), told)
+        (bucket.name.clone(), entry)
     });
     let sizes = used.iter().map(|(bucket, usage)| (bucket.name.clone(), usage.bytes.into()));
     json!({

@@ -65,8 +65,8 @@ impl UsageCache {
             // A pool was removed, so the other sets have new places in the list.
             last.sets.clear();
         }
-        for (set, told) in sets.into_iter().enumerate() {
-            match told {
+        for (set, reported) in sets.into_iter().enumerate() {
+            match reported {
                 Ok(usages) => drop(last.sets.insert(set, (now, usages))),
                 Err(error) => failure = Some(error),
             }

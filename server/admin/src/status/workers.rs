@@ -20,7 +20,7 @@ fn entry(inventory: &DeploymentInventory, worker: &WorkerStatus) -> Value {
     json!({
         "name": worker.name,
         "set": scope.set().map(|set| set.0),
-        "drive": scope.drive().map(|(set, position)| &inventory.seat(set, position).path),
+        "drive": scope.drive().map(|(set, position)| &inventory.drive(set, position).path),
         "state": worker.state.name(),
         "since": precise(worker.since.0),
         "wakesAt": worker.wakes_at.map(|at| precise(at.0)),

@@ -19,23 +19,26 @@ fn get(path: &str, region: &str) -> TestRequest {
 
 fn refusal(response: &Response) -> (u16, String) {
     assert_eq!(response.header("content-type"), "application/json");
-    let told: Value = serde_json::from_str(response.text()).expect("JSON");
-    assert_eq!(told["RequestId"], response.header("x-amz-request-id"));
-    assert!(told["Message"].as_str().is_some_and(|text| !text.is_empty()), "{told}");
-    (response.status, told["Code"].as_str().expect("a code").to_owned())
+    let document: Value = serde_json::from_str(response.text()).expect("JSON");
+    assert_eq!(document["RequestId"], response.header("x-amz-request-id"));
+    assert!(document["Message"].as_str().is_some_and(|text| !text.is_empty()), "{document}");
+    (response.status, document["Code"].as_str().expect("a code").to_owned())
 }
 
 #[test]
-fn root_is_told_whatever_region_it_signs_for() {
+fn root_is_answered_whatever_region_it_signs_for() {
     for (world, region) in [
         (world(), ""),
         (world(), "us-east-1"),
         (World::with(1, Some("eu-west-1"), false), ""),
         (World::with(1, Some("eu-west-1"), false), "us-east-1"),
     ] {
-        let told = world.send(&get("/minio/admin/v3/info", region).sign(), b"");
-        assert!(told.status == 200 && told.text().starts_with(r#"{"of":"Info""#), "{region}");
-        assert_eq!(told.header("content-type"), "application/json");
+        let response = world.send(&get("/minio/admin/v3/info", region).sign(), b"");
+        assert!(
+            response.status == 200 && response.text().starts_with(r#"{"of":"Info""#),
+            "{region}"
+        );
+        assert_eq!(response.header("content-type"), "application/json");
     }
     let world = World::with(1, Some("eu-west-1"), false);
     let objects = world.send(&get("/bucket/key", "").sign(), b"");
@@ -43,7 +46,7 @@ fn root_is_told_whatever_region_it_signs_for() {
 }
 
 #[test]
-fn nobody_else_is_told() {
+fn other_callers_are_refused() {
     let world = world();
     let denied = (403, "AccessDenied".to_owned());
     for path in
@@ -112,8 +115,8 @@ fn nodes_are_ended_and_frozen_by_an_action() {
     let world = world();
     let asked = |action: &str| {
         let target = format!("/minio/admin/v3/service?action={action}&dry-run=false&type=2");
-        let told = world.ask("POST", &target, &[], b"");
-        (told.status, told.text().to_owned())
+        let response = world.ask("POST", &target, &[], b"");
+        (response.status, response.text().to_owned())
     };
     for (action, question) in [
         ("restart", "Service { restarts: true, is_dry: false }"),
@@ -159,11 +162,11 @@ fn listing_workers_needs_the_server_info_permission() {
 
 /// Answers and texts as MinIO gives them, which `mc` prints.
 #[test]
-fn a_master_key_is_told_of_and_no_other_is_made() {
+fn the_master_key_is_reported_and_no_other_can_be_created() {
     let world = with_master_key();
-    let told = |method, path: &str| {
-        let told = ask(&world, ROOT, method, &format!("/minio/kms/v1/{path}"));
-        (told.status, told.document)
+    let reply = |method, path: &str| {
+        let reply = ask(&world, ROOT, method, &format!("/minio/kms/v1/{path}"));
+        (reply.status, reply.document)
     };
     let key = json!([{"name": "my-key", "createdAt": "0001-01-01T00:00:00Z", "createdBy": ""}]);
     let missing = "key with given key ID does not exist";
@@ -177,10 +180,10 @@ fn a_master_key_is_told_of_and_no_other_is_made() {
         ("key/list?pattern=my", key),
         ("key/list?pattern=other", json!([])),
     ] {
-        assert_eq!(told("GET", path), (200, expected), "{path}");
+        assert_eq!(reply("GET", path), (200, expected), "{path}");
     }
-    assert_eq!(told("GET", "status").1["default-key-id"], "my-key");
-    let (status, metrics) = told("GET", "metrics");
+    assert_eq!(reply("GET", "status").1["default-key-id"], "my-key");
+    let (status, metrics) = reply("GET", "metrics");
     assert_eq!((status, &metrics["kms_req_error"]), (200, &json!(0)));
     assert_eq!(metrics["kms_resp_time"]["10000000000"], 0);
     for (method, path, expected, code) in [
@@ -188,17 +191,17 @@ fn a_master_key_is_told_of_and_no_other_is_made() {
         ("POST", "key/create?key-id=other", 501, "kms:NotSupported"),
         ("GET", "apis", 501, "kms:NotSupported"),
     ] {
-        let (status, document) = told(method, path);
+        let (status, document) = reply(method, path);
         assert_eq!((status, &document["Code"]), (expected, &code.into()), "{path}");
     }
-    assert_eq!(told("DELETE", "key/delete?key-id=my-key").0, 501);
+    assert_eq!(reply("DELETE", "key/delete?key-id=my-key").0, 501);
     // Older clients ask in another place.
     let older = ask(&world, ROOT, "GET", "kms/key/status?key-id=my-key");
     assert_eq!((older.status, older.document), (200, json!({"key-id": "my-key"})));
 }
 
 #[test]
-fn where_there_is_no_master_key_only_who_may_know_is_told_so() {
+fn a_missing_master_key_is_revealed_only_to_authorized_callers() {
     let world = world();
     for path in ["status", "version", "metrics", "key/status", "key/list?pattern=%2A"] {
         let path = format!("/minio/kms/v1/{path}");
@@ -221,8 +224,8 @@ fn policies_name_master_keys() {
             Some(_) => path.to_owned(),
             None => format!("/minio/kms/v1/{path}"),
         };
-        let told = ask(&world, ANN, method, &path);
-        (told.status, told.document)
+        let response = ask(&world, ANN, method, &path);
+        (response.status, response.document)
     };
     let every = [
         "status",

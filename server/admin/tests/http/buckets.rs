@@ -5,16 +5,16 @@ use basalt_s3::testing::ALICE;
 use serde_json::{Value, json};
 
 fn export(world: &World, query: &str) -> Vec<(String, Vec<u8>)> {
-    let told = answer(world, ROOT, ("GET", &format!("export-bucket-metadata{query}")), b"");
-    assert_eq!((told.status, told.header("content-type")), (200, "application/zip"));
-    archive::read(&told.body, |_| true, 1 << 20).expect("a zip")
+    let response = answer(world, ROOT, ("GET", &format!("export-bucket-metadata{query}")), b"");
+    assert_eq!((response.status, response.header("content-type")), (200, "application/zip"));
+    archive::read(&response.body, |_| true, 1 << 20).expect("a zip")
 }
 
 fn import(world: &World, query: &str, archive: &[u8]) -> Value {
     let call = ("PUT", &*format!("import-bucket-metadata{query}"));
-    let told = answer(world, ROOT, call, archive);
-    assert_eq!(told.status, 200, "{}", told.text());
-    serde_json::from_slice::<Value>(&told.body).expect("JSON")["buckets"].clone()
+    let response = answer(world, ROOT, call, archive);
+    assert_eq!(response.status, 200, "{}", response.text());
+    serde_json::from_slice::<Value>(&response.body).expect("JSON")["buckets"].clone()
 }
 
 const VERSIONING: &[u8] = b"<VersioningConfiguration><Status>Enabled</Status>\
@@ -39,8 +39,8 @@ fn what_buckets_are_set_to_moves_to_another_server() {
     let put = answer(&from, ROOT, ("PUT", "set-bucket-quota?bucket=lake"), quota);
     assert_eq!(put.status, 200);
     let all = export(&from, "");
-    let names = |told: &[(String, Vec<u8>)]| -> Vec<String> {
-        told.iter().map(|(path, _)| path.clone()).collect()
+    let names = |files: &[(String, Vec<u8>)]| -> Vec<String> {
+        files.iter().map(|(path, _)| path.clone()).collect()
     };
     assert_eq!(names(&export(&from, "?bucket=bucket")), ["bucket/notification.xml"]);
     assert_eq!(
@@ -54,13 +54,13 @@ fn what_buckets_are_set_to_moves_to_another_server() {
             "lake/cors.xml"
         ]
     );
-    let told = import(&to, "", &archive::write(all.clone()));
+    let report = import(&to, "", &archive::write(all.clone()));
     for item in ["versioning", "policy", "tagging", "cors", "quota"] {
-        assert_eq!(told["lake"][item], json!({"isSet": true}), "{told}");
+        assert_eq!(report["lake"][item], json!({"isSet": true}), "{report}");
     }
-    assert_eq!(told["lake"]["lifecycle"], json!({"isSet": false}));
-    let told = ask(&to, ROOT, "GET", "get-bucket-quota?bucket=lake").document;
-    assert_eq!(told["size"], 1000);
+    assert_eq!(report["lake"]["lifecycle"], json!({"isSet": false}));
+    let report = ask(&to, ROOT, "GET", "get-bucket-quota?bucket=lake").document;
+    assert_eq!(report["size"], 1000);
     for (name, _) in parts {
         let target = format!("/lake?{name}");
         assert_eq!(
@@ -74,7 +74,7 @@ fn what_buckets_are_set_to_moves_to_another_server() {
 
 /// As MinIO writes them, with what is not here, and what nobody would write.
 #[test]
-fn each_document_is_told_of() {
+fn import_reports_on_each_document() {
     let world = world();
     let texts: [(&str, &[u8]); 9] = [
         ("one/notification.xml", b"<NotificationConfiguration></NotificationConfiguration>"),
@@ -88,19 +88,21 @@ fn each_document_is_told_of() {
         ("stray", b"?"),
     ];
     let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.to_vec())));
-    let told = import(&world, "?bucket=two", &packed);
-    assert_eq!(told["one"], Value::Null, "only the bucket that was named");
+    let report = import(&world, "?bucket=two", &packed);
+    assert_eq!(report["one"], Value::Null, "only the bucket that was named");
     assert_eq!(world.ask("HEAD", "/one", &[], b"").status, 404);
-    let told = import(&world, "", &packed);
-    assert_eq!(told["one"]["notification"], json!({"isSet": true}));
+    let report = import(&world, "", &packed);
+    assert_eq!(report["one"]["notification"], json!({"isSet": true}));
     for (item, word) in [("lifecycle", "Status"), ("quota", "quota"), ("policy", "policy")] {
-        let error = told["one"][item]["error"].as_str().expect("it fails");
+        let error = report["one"][item]["error"].as_str().expect("it fails");
         assert!(error.contains(word), "{error}");
     }
-    assert!(told["one"]["error"].as_str().is_some_and(|text| text.contains("bucket-targets.json")));
-    assert_eq!(told["two"]["versioning"], json!({"isSet": true}));
-    assert!(told["two"]["error"].as_str().is_some_and(|text| text.contains("other.txt")));
-    assert!(told["Two_"]["error"].as_str().is_some_and(|text| !text.is_empty()));
+    assert!(
+        report["one"]["error"].as_str().is_some_and(|text| text.contains("bucket-targets.json"))
+    );
+    assert_eq!(report["two"]["versioning"], json!({"isSet": true}));
+    assert!(report["two"]["error"].as_str().is_some_and(|text| text.contains("other.txt")));
+    assert!(report["Two_"]["error"].as_str().is_some_and(|text| !text.is_empty()));
     let strange = answer(&world, ROOT, ("PUT", "import-bucket-metadata"), b"no zip");
     assert_eq!(strange.status, 400);
 }
@@ -121,8 +123,8 @@ fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
         ("plain/policy.json", r#"{"Version":"2012-10-17","Statement":[]}"#),
     ];
     let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.into())));
-    let told = import(&world(), "", &packed).to_string();
-    assert!(told.contains("plain") && !told.contains("error"), "{told}");
+    let report = import(&world(), "", &packed).to_string();
+    assert!(report.contains("plain") && !report.contains("error"), "{report}");
 }
 
 #[test]
@@ -139,9 +141,9 @@ fn lock_and_rules_move_and_no_archive_takes_a_lock_away() {
     import(&from, "", &beside_rules(("lake/object-lock.xml", lock)));
     import(&to, "", &archive::write(export(&from, "")));
     assert_eq!(to.ask("GET", "/lake?lifecycle", &[], b"").element("Days"), "7");
-    let told = import(&to, "", &beside_rules(("lake/versioning.xml", VERSIONING)));
+    let report = import(&to, "", &beside_rules(("lake/versioning.xml", VERSIONING)));
     for item in ["versioning", "lifecycle"] {
-        assert!(told["lake"][item]["error"].is_string(), "{told}");
+        assert!(report["lake"][item]["error"].is_string(), "{report}");
     }
     assert_eq!(to.ask("GET", "/lake?object-lock", &[], b"").status, 200);
 }

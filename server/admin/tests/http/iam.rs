@@ -77,9 +77,9 @@ fn users_come_and_go() {
     attach(&world, ROOT, ("user", "ann"), "readonly")
         .is(400, "XMinioAdminPolicyChangeAlreadyApplied");
     attach(&world, ROOT, ("user", "ann"), "absent").is(404, "XMinioAdminNoSuchPolicy");
-    let told = ask(&world, ROOT, "GET", "user-info?accessKey=ann").document;
-    assert_eq!((&told["status"], &told["policyName"]), (&"enabled".into(), &"readonly".into()));
-    assert_eq!(ask(&world, ROOT, "GET", "list-users").document, json!({"ann": told}));
+    let info = ask(&world, ROOT, "GET", "user-info?accessKey=ann").document;
+    assert_eq!((&info["status"], &info["policyName"]), (&"enabled".into(), &"readonly".into()));
+    assert_eq!(ask(&world, ROOT, "GET", "list-users").document, json!({"ann": info}));
     ask(&world, ROOT, "PUT", "set-user-status?accessKey=ann&status=disabled").is_done();
     is(read(&world, ANN), NOBODY);
     ask(&world, ROOT, "PUT", "set-user-status?accessKey=ann&status=enabled").is_done();
@@ -117,8 +117,8 @@ fn groups_give_their_members_what_they_have() {
     members(&["ann"], false).is_done();
     attach(&world, ROOT, ("group", "team"), "readonly").is_done();
     is(read(&world, ANN), FOUND);
-    let told = ask(&world, ROOT, "GET", "group?group=team").document;
-    assert_eq!((&told["members"], &told["policy"]), (&json!(["ann"]), &"readonly".into()));
+    let info = ask(&world, ROOT, "GET", "group?group=team").document;
+    assert_eq!((&info["members"], &info["policy"]), (&json!(["ann"]), &"readonly".into()));
     assert_eq!(ask(&world, ROOT, "GET", "groups").document, json!(["team"]));
     ask(&world, ROOT, "PUT", "set-group-status?group=team&status=disabled").is_done();
     is(read(&world, ANN), DENIED);
@@ -132,16 +132,16 @@ fn groups_give_their_members_what_they_have() {
 }
 
 #[test]
-fn policies_are_put_told_and_removed() {
+fn policies_are_put_read_and_removed() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let statement =
         json!({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"});
     add_policy(&world, "reads", &json!([statement]));
-    let told = ask(&world, ROOT, "GET", "info-canned-policy?name=reads").document;
-    assert_eq!(told["Statement"][0]["Action"], json!(["s3:GetObject"]), "lists are told as such");
+    let info = ask(&world, ROOT, "GET", "info-canned-policy?name=reads").document;
+    assert_eq!(info["Statement"][0]["Action"], json!(["s3:GetObject"]), "lists are told as such");
     let dated = ask(&world, ROOT, "GET", "info-canned-policy?name=reads&v=2").document;
-    assert_eq!((&dated["PolicyName"], &dated["Policy"]), (&"reads".into(), &told));
+    assert_eq!((&dated["PolicyName"], &dated["Policy"]), (&"reads".into(), &info));
     assert_eq!(dated["CreateDate"], dated["UpdateDate"]);
     let all = ask(&world, ROOT, "GET", "list-canned-policies").document;
     let names: Vec<&String> = all.as_object().expect("by name").keys().collect();
@@ -152,9 +152,9 @@ fn policies_are_put_told_and_removed() {
     is(read(&world, ANN), FOUND);
     // Clients sign the values of a name in the order in which they send them.
     let entities = "idp/builtin/policy-entities?policy=writeonly&policy=reads";
-    let told = ask(&world, ROOT, "GET", entities).document["policyMappings"].clone();
+    let info = ask(&world, ROOT, "GET", entities).document["policyMappings"].clone();
     let of = |policy: &str| json!({"policy": policy, "users": ["ann"], "groups": []});
-    assert_eq!(told, json!([of("reads"), of("writeonly")]));
+    assert_eq!(info, json!([of("reads"), of("writeonly")]));
     let remove = "remove-canned-policy?name=reads";
     ask(&world, ROOT, "DELETE", remove).is(400, "XMinioIAMPolicyInUse");
     ask(&world, ROOT, "PUT", set).is_done();
@@ -176,8 +176,8 @@ fn access_keys_do_what_their_user_does_and_no_more() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     attach(&world, ROOT, ("user", "ann"), "readwrite").is_done();
-    let told = add_key(&world, ANN, KEY, &json!({"name": "ci", "description": "of builds"}));
-    assert_eq!(told.document["credentials"]["secretKey"], KEY.1, "{told:?}");
+    let response = add_key(&world, ANN, KEY, &json!({"name": "ci", "description": "of builds"}));
+    assert_eq!(response.document["credentials"]["secretKey"], KEY.1, "{response:?}");
     is(read(&world, KEY), FOUND);
     add_key(&world, ANN, KEY, &json!({})).is(400, "XMinioIAMServiceAccountNotAllowed");
     let info = ask(&world, ANN, "GET", "info-service-account?accessKey=key-of-ann").document;
@@ -349,9 +349,9 @@ fn nothing_is_left_to_the_next_of_a_name() {
     for turn in 0..2 {
         add_user(&world, ROOT, ANN).is_done();
         is(read(&world, KEY), NOBODY);
-        let told = ask(&world, ROOT, "GET", "user-info?accessKey=ann").document;
+        let info = ask(&world, ROOT, "GET", "user-info?accessKey=ann").document;
         assert_eq!(
-            (&told["policyName"], &told["memberOf"]),
+            (&info["policyName"], &info["memberOf"]),
             (&Value::Null, &Value::Null),
             "{turn}"
         );
@@ -362,8 +362,8 @@ fn nothing_is_left_to_the_next_of_a_name() {
         ask(&world, ROOT, "DELETE", "remove-user?accessKey=ann").is_done();
         is(read(&world, KEY), NOBODY);
     }
-    let told = ask(&world, ROOT, "GET", "group?group=team").document;
-    assert_eq!(told["members"], json!([]));
+    let info = ask(&world, ROOT, "GET", "group?group=team").document;
+    assert_eq!(info["members"], json!([]));
 }
 
 #[test]
@@ -384,9 +384,9 @@ fn bodies_are_taken_only_as_they_were_sealed() {
     }
     // A known class: an error that repeats what it could not read, into the answer and the log.
     for wrong in [json!("a-secret-to-keep"), json!({"secretKey": ["a-secret-to-keep"]})] {
-        let told = put_sealed(&world, ROOT, call, &wrong);
-        told.is(400, "XMinioAdminConfigBadJSON");
-        assert!(!told.document.to_string().contains("a-secret"), "{told:?}");
+        let response = put_sealed(&world, ROOT, call, &wrong);
+        response.is(400, "XMinioAdminConfigBadJSON");
+        assert!(!response.document.to_string().contains("a-secret"), "{response:?}");
     }
     send(&world, ROOT, call, &vec![0; 300_000]).is(400, "XMinioAdminConfigTooLarge");
     ask(&world, ROOT, "GET", "user-info?accessKey=ann").is(404, "XMinioAdminNoSuchUser");
@@ -424,10 +424,10 @@ fn identities_move_to_another_server() {
     is(read(&new, ANN), NOBODY);
     let of_ann = send(&new, ROOT, ("PUT", "import-iam-v2"), &export(ANN)).document;
     assert_eq!(of_ann["added"]["serviceAccounts"], json!([KEY.0]), "none of root's: {of_ann}");
-    let told = send(&new, ROOT, ("PUT", "import-iam-v2"), &export(ROOT)).document;
-    assert_eq!(told["failed"], json!({}), "{told}");
-    assert_eq!(told["added"]["users"], json!(["ann", "ben"]));
-    assert_eq!(told["added"]["userPolicies"], json!([{"ann": ["consoleAdmin"]}]));
+    let report = send(&new, ROOT, ("PUT", "import-iam-v2"), &export(ROOT)).document;
+    assert_eq!(report["failed"], json!({}), "{report}");
+    assert_eq!(report["added"]["users"], json!(["ann", "ben"]));
+    assert_eq!(report["added"]["userPolicies"], json!([{"ann": ["consoleAdmin"]}]));
     for signer in [ANN, KEY, ROOTS] {
         is(read(&new, signer), FOUND);
     }
@@ -442,9 +442,9 @@ fn identities_move_to_another_server() {
     let third = filled();
     add_user(&third, ROOT, ANN).is_done();
     attach(&third, ROOT, ("user", "ann"), "consoleAdmin").is_done();
-    let told = send(&third, ANN, ("PUT", "import-iam-v2"), &export(ROOT)).document;
-    let failed = told["failed"]["serviceAccounts"][0]["name"].as_str().expect("one").to_owned();
-    assert!(failed.starts_with("key-of-root: ") && failed.contains("only root"), "{told}");
+    let report = send(&third, ANN, ("PUT", "import-iam-v2"), &export(ROOT)).document;
+    let failed = report["failed"]["serviceAccounts"][0]["name"].as_str().expect("one").to_owned();
+    assert!(failed.starts_with("key-of-root: ") && failed.contains("only root"), "{report}");
     is(read(&third, ROOTS), NOBODY);
     send(&third, ROOT, ("PUT", "import-iam-v2"), b"no zip").is(400, "InvalidRequest");
 }
@@ -455,7 +455,7 @@ fn identities_move_to_another_server() {
 fn what_minio_exported_is_taken() {
     let archive = include_bytes!("minio.zip");
     let world = filled();
-    let told = send(&world, ROOT, ("PUT", "import-iam-v2"), archive).document;
+    let report = send(&world, ROOT, ("PUT", "import-iam-v2"), archive).document;
     let policies = ["consoleAdmin", "diagnostics", "readonly", "reads", "readwrite", "writeonly"];
     let added = json!({
         "policies": policies,
@@ -465,9 +465,9 @@ fn what_minio_exported_is_taken() {
         "userPolicies": [{"ann": ["reads", "writeonly"]}],
         "groupPolicies": [{"team": ["diagnostics"]}],
     });
-    assert_eq!(told["added"], added);
-    let failed = told["failed"]["serviceAccounts"][0]["name"].as_str().expect("one");
-    assert!(failed.starts_with("rootkey1: ") && failed.contains("rootuser"), "{told}");
+    assert_eq!(report["added"], added);
+    let failed = report["failed"]["serviceAccounts"][0]["name"].as_str().expect("one");
+    assert!(failed.starts_with("rootkey1: ") && failed.contains("rootuser"), "{report}");
     for signer in [ANN, ("annkey12", "annkeysecret"), ("annkey13", "annkeysecret")] {
         is(read(&world, signer), FOUND);
         let put = world.ask_as(signer, "PUT", "/bucket/new", &[], b"data").status;
@@ -483,19 +483,19 @@ fn what_minio_exported_is_taken() {
 
 /// What a console asks first, of whoever signs in.
 #[test]
-fn everybody_is_told_what_it_may_do() {
+fn account_info_shows_each_caller_its_permissions() {
     let world = filled();
     assert_eq!(world.ask("PUT", "/other", &[], b"").status, 200);
     add_user(&world, ROOT, ANN).is_done();
     let account = |signer| {
-        let told = ask(&world, signer, "GET", "accountinfo").document;
-        let buckets = told["Buckets"].as_array().expect("a list").clone();
+        let info = ask(&world, signer, "GET", "accountinfo").document;
+        let buckets = info["Buckets"].as_array().expect("a list").clone();
         let access = |bucket: &Value| (bucket["name"].clone(), bucket["access"].clone());
-        (told["AccountName"].clone(), told, buckets.iter().map(access).collect::<Vec<_>>())
+        (info["AccountName"].clone(), info, buckets.iter().map(access).collect::<Vec<_>>())
     };
-    let (name, told, buckets) = account(ROOT);
+    let (name, info, buckets) = account(ROOT);
     assert_eq!(name, ACCESS);
-    assert_eq!(told["Policy"]["Statement"][0]["Action"], json!(["admin:*"]));
+    assert_eq!(info["Policy"]["Statement"][0]["Action"], json!(["admin:*"]));
     let all = json!({"read": true, "write": true});
     assert_eq!(buckets, [("bucket".into(), all.clone()), ("other".into(), all)]);
     assert_eq!(account(ANN).2, []);
@@ -506,9 +506,9 @@ fn everybody_is_told_what_it_may_do() {
         {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::bucket"}]),
     );
     attach(&world, ROOT, ("user", "ann"), "some").is_done();
-    let (name, told, buckets) = account(ANN);
-    assert_eq!((name, &told["Server"]), ("ann".into(), &json!({"Type": 2})));
-    assert_eq!(told["Policy"]["Statement"][0]["Action"], json!(["s3:ListBucket"]));
+    let (name, info, buckets) = account(ANN);
+    assert_eq!((name, &info["Server"]), ("ann".into(), &json!({"Type": 2})));
+    assert_eq!(info["Policy"]["Statement"][0]["Action"], json!(["s3:ListBucket"]));
     assert_eq!(buckets, [("bucket".into(), json!({"read": true, "write": false}))]);
     assert_eq!(account(ALICE).1["Policy"]["Statement"], json!([]));
     let unsigned = world.ask_unsigned("GET", "/minio/admin/v3/accountinfo", &[], b"");
@@ -541,12 +541,12 @@ fn tools_that_manage_identities_find_what_they_put() {
     let nothing = json!({"Version": "", "Statement": null});
     let key = ("key-of-ann", "secret-of-key");
     add_key(&world, ROOT, key, &json!({"targetUser": "ann", "policy": nothing})).is_done();
-    let told = || {
-        let told = ask(&world, ROOT, "GET", "info-service-account?accessKey=key-of-ann").document;
-        let policy = told["policy"].as_str().expect("a text");
-        (told["impliedPolicy"] == true, serde_json::from_str::<Value>(policy).expect("JSON"))
+    let info = || {
+        let info = ask(&world, ROOT, "GET", "info-service-account?accessKey=key-of-ann").document;
+        let policy = info["policy"].as_str().expect("a text");
+        (info["impliedPolicy"] == true, serde_json::from_str::<Value>(policy).expect("JSON"))
     };
-    assert_eq!(told(), (true, nothing.clone()));
+    assert_eq!(info(), (true, nothing.clone()));
     // A policy that allows nothing is not none: whoever puts back what it reads loosens nothing.
     let allows_nothing = json!({"Version": "2012-10-17", "Statement": []});
     let change = |policy: &Value| {
@@ -554,10 +554,10 @@ fn tools_that_manage_identities_find_what_they_put() {
         put_sealed(&world, ROOT, call, &json!({ "newPolicy": policy })).is_done();
     };
     change(&allows_nothing);
-    assert_eq!(told(), (false, allows_nothing.clone()));
+    assert_eq!(info(), (false, allows_nothing.clone()));
     attach(&world, ROOT, ("user", "ann"), "readonly").is_done();
     is(read(&world, key), DENIED);
-    change(&told().1);
+    change(&info().1);
     is(read(&world, key), DENIED);
     change(&nothing);
     is(read(&world, key), FOUND);

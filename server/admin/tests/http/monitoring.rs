@@ -17,7 +17,7 @@ fn get_as(world: &World, token: &str) -> Response {
 }
 
 #[test]
-fn health_is_told_to_anybody() {
+fn health_needs_no_credentials() {
     let world = world();
     for (path, status) in [
         ("/minio/health/live", 200),

@@ -44,7 +44,7 @@ fn names(events: &[Value]) -> Vec<&str> {
 }
 
 #[test]
-fn every_request_is_told_also_one_that_fails() {
+fn every_request_is_traced_even_if_it_fails() {
     let world = world();
     let subscriber = Subscriber::new(&world, ALL);
     assert_eq!(world.ask("PUT", "/bucket/a%20b", &[("x-amz-meta-a", "b")], b"content").status, 200);
@@ -222,9 +222,9 @@ fn an_account_of_each_request_is_sent() {
 }
 
 #[test]
-fn the_background_is_told_of_as_often_as_is_asked_for() {
+fn background_status_is_sent_as_often_as_requested() {
     let world = world();
-    let told = |query: &str| {
+    let read_stream = |query: &str| {
         let pipe =
             world.begin("GET", &format!("/minio/admin/v3/metrics?types=1&{query}"), &[], b"");
         world.simulation.run_for(Duration::from_secs(10));
@@ -233,8 +233,8 @@ fn the_background_is_told_of_as_often_as_is_asked_for() {
         let count = |is_last: &str| text.matches(&format!("is_last: {is_last}")).count();
         (count("false"), count("true"), text.ends_with("0\r\n\r\n"))
     };
-    assert_eq!(told("n=3&interval=2s"), (2, 1, true));
-    assert_eq!(told("n=0&interval=3s"), (4, 0, false));
+    assert_eq!(read_stream("n=3&interval=2s"), (2, 1, true));
+    assert_eq!(read_stream("n=0&interval=3s"), (4, 0, false));
 }
 
 /// What stands behind one of these, until something that belongs to no signature.
@@ -247,7 +247,7 @@ fn proofs(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn nothing_secret_is_told() {
+fn traces_contain_no_secrets() {
     const TOKEN: &str = "dG9rZW4gb2Ygc29tZWJvZHk";
     const KEY: &str = "a2V5IG9mIGEgY3VzdG9tZXI";
     let world = world();
@@ -297,16 +297,16 @@ fn nothing_secret_is_told() {
     let mut ldap = TestRequest::new("POST", "/", "").with("content-type", type_of_form);
     ldap.query = format!("Action=AssumeRoleWithLDAPIdentity&LDAPPassword={TOKEN}");
     assert!(world.send(&ldap, b"").status >= 400);
-    let told = subscriber.read();
+    let output = subscriber.read();
     let accounts = accounts.take().join("\n");
-    assert_eq!(told.matches("\"funcname\"").count(), requests.len() + 3);
+    assert_eq!(output.matches("\"funcname\"").count(), requests.len() + 3);
     assert_eq!(accounts.matches("\"deploymentid\"").count(), requests.len() + 3);
     assert!(
         secrets.len() > requests.len() && secrets.iter().all(|secret| secret.len() > 8),
         "{secrets:?}"
     );
     for secret in secrets {
-        assert!(!told.contains(&secret) && !accounts.contains(&secret), "{secret} is told");
+        assert!(!output.contains(&secret) && !accounts.contains(&secret), "{secret} is told");
     }
-    assert!(told.contains(&format!("Credential={ACCESS}/")), "who signed is no secret");
+    assert!(output.contains(&format!("Credential={ACCESS}/")), "who signed is no secret");
 }

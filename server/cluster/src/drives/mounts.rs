@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_mounted_is_told_from_a_directory() {
+    fn a_mount_point_is_distinguished_from_a_directory() {
         assert!(is_mounted(Path::new("/proc")));
         assert!(!is_mounted(Path::new("/proc/self")));
     }

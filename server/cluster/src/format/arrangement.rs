@@ -43,12 +43,12 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     let known_sets = known_sets.filter(|sets| *sets > 0).unwrap_or(u16::MAX);
     let own = places(found)
         .filter(|(set, _, found)| **found != LocationContents::Unreached && set.0 < known_sets);
-    let seats: Vec<SetPosition> = own.map(|(set, position, _)| (set, position)).collect();
+    let slots: Vec<SetPosition> = own.map(|(set, position, _)| (set, position)).collect();
 
     let mut claims: Vec<_> = drives
         .iter()
         .map(|(from, identity)| (*from, (identity.set, identity.position), identity))
-        .filter(|(from, to, _)| seats.contains(from) && seats.contains(to))
+        .filter(|(from, to, _)| slots.contains(from) && slots.contains(to))
         .collect();
     // Of two drives for one position, the one that the newest map names wins; of two copies the newer, then the one in place.
     claims.sort_by_key(|(from, to, identity)| {
@@ -58,10 +58,10 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     let path_of: BTreeMap<SetPosition, SetPosition> =
         claims.iter().map(|(from, to, _)| (*to, *from)).collect();
 
-    let is_claimed = |seat: &&SetPosition| path_of.contains_key(seat);
-    let is_used = |seat: &&SetPosition| path_of.values().any(|from| from == *seat);
-    let displaced = seats.iter().filter(|seat| is_claimed(seat) && !is_used(seat));
-    let vacated = seats.iter().filter(|seat| is_used(seat) && !is_claimed(seat));
+    let is_claimed = |slot: &&SetPosition| path_of.contains_key(slot);
+    let is_used = |slot: &&SetPosition| path_of.values().any(|from| from == *slot);
+    let displaced = slots.iter().filter(|slot| is_claimed(slot) && !is_used(slot));
+    let vacated = slots.iter().filter(|slot| is_used(slot) && !is_claimed(slot));
     let left =
         displaced.zip(vacated).map(|(from, to)| Move { from: *from, to: *to, has_drive: false });
     let claimed = path_of.iter().map(|(to, from)| Move { from: *from, to: *to, has_drive: true });

@@ -30,9 +30,9 @@ pub enum LayoutMismatch {
     #[error(
         "the command line adds erasure sets, but the drive of set {}, position {} is at the \
          path for set {}, position {}",
-        u32::from(found.0.0) + 1, found.1.0, u32::from(seat.0.0) + 1, seat.1.0
+        u32::from(found.0.0) + 1, found.1.0, u32::from(expected.0.0) + 1, expected.1.0
     )]
-    OtherSeat { seat: (SetIndex, DriveIndex), found: (SetIndex, DriveIndex) },
+    WrongPosition { expected: (SetIndex, DriveIndex), found: (SetIndex, DriveIndex) },
     #[error(
         "a new pool needs {needed} drives of each existing set, but set {} has {shown}",
         u32::from(set.0) + 1

@@ -96,7 +96,7 @@ impl Rounds {
         let unreached = |nodes: &Vec<NodeIndex>| vec![LocationContents::Unreached; nodes.len()];
         let mut found: Vec<Vec<LocationContents>> = self.nodes.iter().map(unreached).collect();
         for (node, answer) in self.call_from(SetIndex(0), &Call::Identify { ticket }).await {
-            let Some(CallAnswer::Seats(reports)) = answer else { continue };
+            let Some(CallAnswer::PositionReports(reports)) = answer else { continue };
             for PositionReport { set, position, state } in reports {
                 let (set, position) = (usize::from(set.0), usize::from(position.0));
                 // A node reports only its own paths.

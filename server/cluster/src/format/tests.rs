@@ -147,8 +147,8 @@ fn a_first_start_waits_for_every_node() {
     assert_eq!(decided(found(), 0), waiting);
     assert_eq!(decided(found(), 2), waiting);
     let Decision::Wait(waiting) = waiting else { unreachable!() };
-    let told = "no formatted drives found; asking peers for the cluster's state (a first start needs every node); no answer yet from node 2, node 4";
-    assert_eq!(waiting.to_string(), told);
+    let expected = "no formatted drives found; asking peers for the cluster's state (a first start needs every node); no answer yet from node 2, node 4";
+    assert_eq!(waiting.to_string(), expected);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_later_start_needs_the_identities_of_a_read_quorum() {
 }
 
 #[test]
-fn what_is_not_at_its_seat_shows_nothing() {
+fn a_drive_in_the_wrong_position_proves_nothing() {
     let moved = vec![
         ours(0, false),
         ours(3, false),
@@ -278,8 +278,8 @@ fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
     let found = vec![ours(0, false), LocationContents::Ours(stray), ours(2, false), ours(3, false)];
     let Decision::Start(plan) = decided(found, 1) else { panic!("three suffice") };
     assert_eq!(plan.deployment, DeploymentId(7));
-    let told = format!("deployment {}", DeploymentId(8));
-    assert!(matches!(&plan.steps[0][1], Step::Refuse(reason) if reason.contains(&told)));
+    let expected = format!("deployment {}", DeploymentId(8));
+    assert!(matches!(&plan.steps[0][1], Step::Refuse(reason) if reason.contains(&expected)));
 }
 
 mod command_line;

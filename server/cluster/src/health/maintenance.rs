@@ -122,8 +122,8 @@ async fn check_key(
 }
 
 fn drives_here(places: &DeploymentInventory, set: SetIndex) -> DriveSet {
-    let all = DriveSet::all(places.seats[usize::from(set.0)].len()).iter();
-    all.filter(|position| places.seat(set, *position).node == places.this).collect()
+    let all = DriveSet::all(places.drives[usize::from(set.0)].len()).iter();
+    all.filter(|position| places.drive(set, *position).node == places.this).collect()
 }
 
 #[cfg(test)]

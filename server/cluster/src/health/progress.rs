@@ -116,13 +116,13 @@ fn full_bytes(set: &SetState) -> u64 {
 /// Periodically logs the progress of this node's drives.
 pub(crate) fn log_progress(set: &SetState, places: &DeploymentInventory, elapsed: Duration) {
     for (position, work) in &set.works {
-        let seat = places.seat(set.set, *position);
-        if seat.node != places.this || set.status(*position).is_none() {
+        let location = places.drive(set.set, *position);
+        if location.node != places.this || set.status(*position).is_none() {
             continue;
         }
         let log = |progress: &Progress, what: &str| {
             tracing::info!(
-                drive = seat.name,
+                drive = location.name,
                 set = set.set.0,
                 percent = progress.percent(),
                 mib_per_second = progress.bytes_per_second() >> 20,
@@ -179,11 +179,11 @@ mod tests {
     #[test]
     fn one_line_an_interval() {
         let mut progress = Progress::begin(0, 100, WallMs(0));
-        let mut told = 0;
+        let mut logged = 0;
         for _ in 0..180 {
             progress = progress.advance(1, 100, SECOND, WallMs(0));
-            told += u32::from(progress.is_due(FILL_REPORT, SECOND));
+            logged += u32::from(progress.is_due(FILL_REPORT, SECOND));
         }
-        assert_eq!(told, 3);
+        assert_eq!(logged, 3);
     }
 }

@@ -33,7 +33,7 @@ fn view(inventory: &DeploymentInventory, set: &SetState) -> SetView {
     let nodes_where = |is_online| {
         let drives = DriveSet::all(set.quorums.drives).iter();
         let matching = drives.filter(|drive| set.drive_state(*drive).is_online() == is_online);
-        matching.map(|drive| inventory.seat(set.set, drive).node).collect()
+        matching.map(|drive| inventory.drive(set.set, drive).node).collect()
     };
     let (online, offline) = (nodes_where(true), nodes_where(false));
     SetView { here: inventory.this, online, offline, write_quorum: set.write_quorum() }

@@ -17,7 +17,7 @@ pub(crate) struct Redundancy {
 impl Redundancy {
     /// A set that is healthy from the start is not logged.
     pub(crate) fn new(places: Rc<DeploymentInventory>) -> Self {
-        let known = places.seats.iter().map(|seats| (healthy(seats.len()), String::new()));
+        let known = places.drives.iter().map(|drives| (healthy(drives.len()), String::new()));
         Self { known: known.collect(), places }
     }
 
@@ -42,7 +42,7 @@ impl Redundancy {
     fn missing(&self, set: &SetState) -> String {
         let all = DriveSet::all(set.quorums.drives).iter();
         let missing = all.filter(|position| !set.drive_state(*position).is_online());
-        let names = missing.map(|position| self.places.seat(set.set, position).name.as_str());
+        let names = missing.map(|position| self.places.drive(set.set, position).name.as_str());
         names.collect::<Vec<_>>().join(" ")
     }
 }

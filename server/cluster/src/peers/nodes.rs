@@ -87,12 +87,17 @@ impl Nodes {
     }
 
     /// Another node's entries for `topic` after `after`; `None` if the node does not respond.
-    pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<StreamBatch> {
+    pub async fn poll_stream(
+        &self,
+        node: NodeIndex,
+        topic: Topic,
+        after: u64,
+    ) -> Option<StreamBatch> {
         let call = Call::Tell { topic, after };
         let answer = pin!(self.peers.as_ref()?.call(node, &call));
         let limit = pin!(self.runtime.sleep(TIMEOUT));
         match select(answer, limit).await {
-            Either::Left((Some(CallAnswer::Told(told)), _)) => Some(told),
+            Either::Left((Some(CallAnswer::StreamBatch(batch)), _)) => Some(batch),
             Either::Left(_) | Either::Right(_) => None,
         }
     }

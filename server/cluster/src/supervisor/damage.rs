@@ -111,11 +111,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return Ok(false);
         }
         let (drive, set, began) = (self.location.name(), self.set.0, self.runtime.now());
-        let told = Cell::new(began);
+        let last_logged = Cell::new(began);
         let tell = |SalvageProgress { kept, of }| {
             let now = self.runtime.now();
-            if now.since(told.get()) >= LOG_INTERVAL {
-                told.set(now);
+            if now.since(last_logged.get()) >= LOG_INTERVAL {
+                last_logged.set(now);
                 let per_second = kept / now.since(began).as_secs();
                 let seconds_left = of.saturating_sub(kept).checked_div(per_second);
                 tracing::info!(

@@ -37,7 +37,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             }
             if let Some(drive) = self.drive() {
                 if let Err(reason) = self.probe(&drive, stalls).await {
-                    stalls.leave(self.seat());
+                    stalls.leave(self.set_position());
                     self.fence(&drive, &reason);
                 }
             } else {

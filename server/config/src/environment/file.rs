@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_with_its_line() {
+    fn parse_errors_are_reported_with_their_line() {
         for (saved, cause) in [
             (&b"\nMINIO_A: 1"[..], "line 2 is not NAME=VALUE"),
             (b"\r\nMINIO_A=\"1", "line 2: a quote"),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_systemd_would_misread_is_told() {
+    fn lines_that_systemd_would_misread_are_reported() {
         for (saved, cause) in [
             (&b"\xef\xbb\xbfMINIO_VOLUMES=/a"[..], Some("line 1 begins with a byte-order mark")),
             (b"\xff\xfeM\0", Some("it is UTF-16, from line 1 on")),

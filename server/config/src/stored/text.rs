@@ -338,36 +338,39 @@ mod tests {
 
     #[test]
     fn a_target_of_events_is_on_once_it_is_set() {
-        let told = |stored: &Stored| stored.lines("notify_webhook", &Environment::of(&[])).unwrap();
+        let output =
+            |stored: &Stored| stored.lines("notify_webhook", &Environment::of(&[])).unwrap();
         let unset = Stored::default();
-        assert!(told(&unset).contains("enable=off"));
-        assert_eq!(unset.with_exported(&told(&unset)).unwrap(), unset);
+        assert!(output(&unset).contains("enable=off"));
+        assert_eq!(unset.with_exported(&output(&unset)).unwrap(), unset);
         let off = unset.with("notify_webhook enable=off endpoint=http://a").unwrap();
-        assert_eq!(unset.with_exported(&told(&off)).unwrap(), off);
-        assert!(told(&off.with("notify_webhook endpoint=http://b").unwrap()).contains("enable=on"));
+        assert_eq!(unset.with_exported(&output(&off)).unwrap(), off);
+        assert!(
+            output(&off.with("notify_webhook endpoint=http://b").unwrap()).contains("enable=on")
+        );
     }
 
     #[test]
     fn a_webhook_is_off_for_want_of_an_endpoint_and_no_longer() {
         for name in ["audit_webhook", "logger_webhook"] {
-            let told = |stored: &Stored| stored.lines(name, &Environment::of(&[])).unwrap();
+            let output = |stored: &Stored| stored.lines(name, &Environment::of(&[])).unwrap();
             let unset = Stored::default();
-            assert!(told(&unset).contains("enable=off"));
-            assert_eq!(unset.with_exported(&told(&unset)).unwrap(), unset);
-            let copied = unset.with(&told(&unset)).unwrap();
+            assert!(output(&unset).contains("enable=off"));
+            assert_eq!(unset.with_exported(&output(&unset)).unwrap(), unset);
+            let copied = unset.with(&output(&unset)).unwrap();
             let on = copied.with(&format!("{name} endpoint=http://a")).unwrap();
-            assert!(told(&on).contains("enable=on"));
+            assert!(output(&on).contains("enable=on"));
             let off = on.with(&format!("{name} enable=off\n{name} batch_size=2")).unwrap();
-            assert!(told(&unset.with_exported(&told(&off)).unwrap()).contains("enable=off"));
+            assert!(output(&unset.with_exported(&output(&off)).unwrap()).contains("enable=off"));
         }
         let environment = Environment::of(&[("MINIO_AUDIT_WEBHOOK_ENDPOINT", "http://a")]);
-        let told = Stored::default().lines("audit_webhook", &environment).unwrap();
-        assert!(told.contains("enable=on"), "{told}");
+        let output = Stored::default().lines("audit_webhook", &environment).unwrap();
+        assert!(output.contains("enable=on"), "{output}");
         let off =
             Stored::default().with("audit_webhook enable=off\naudit_webhook batch_size=2").unwrap();
-        let told = off.lines("audit_webhook", &environment).unwrap();
-        let imported = Stored::default().with_exported(&told).unwrap();
-        assert_eq!(imported.get("audit_webhook", "enable"), Some("off"), "{told}");
+        let output = off.lines("audit_webhook", &environment).unwrap();
+        let imported = Stored::default().with_exported(&output).unwrap();
+        assert_eq!(imported.get("audit_webhook", "enable"), Some("off"), "{output}");
     }
 
     #[test]
@@ -458,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_told_in_exports_alone() {
+    fn secrets_appear_only_in_exports() {
         let set = "identity_openid client_id=o client_secret='well hidden'\nsite region=eu";
         let stored = Stored::default().with(set).expect("understood");
         assert!(!format!("{stored:?}").contains("hidden"), "{stored:?}");

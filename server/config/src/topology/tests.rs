@@ -57,8 +57,8 @@ fn urls_name_nodes_in_the_order_of_their_first_drives() {
         named_sets(&topology),
         [["n1:9001/d1", "n2:9001/d1", "n1:9001/d2"], ["n2:9001/d2", "n1:9001/d3", "n2:9001/d3"]]
     );
-    let seats: Vec<u16> = topology.drives().map(|place| place.node.0).collect();
-    assert_eq!(seats, [0, 1, 0, 1, 0, 1]);
+    let drive_nodes: Vec<u16> = topology.drives().map(|place| place.node.0).collect();
+    assert_eq!(drive_nodes, [0, 1, 0, 1, 0, 1]);
 
     let later = parse(&["http://n{3...4}/d{1...2}", "http://n{1...3}/e{1...2}"]).unwrap();
     let nodes: Vec<&str> = later.nodes.iter().map(|node| node.host.as_str()).collect();

@@ -103,7 +103,7 @@ impl ConsoleRequest {
 }
 
 fn display_name(caller: &AdminCaller<'_>) -> String {
-    caller.guest.map_or(caller.user, name_of).to_owned()
+    caller.federated_user.map_or(caller.user, name_of).to_owned()
 }
 
 fn names(actions: impl IntoIterator<Item = Action>) -> Vec<String> {

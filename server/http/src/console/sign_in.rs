@@ -126,11 +126,13 @@ impl ConsoleRequest {
         let shown = self.read(body, SHOWN_BYTES_MAX).await?;
         let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
         let (runtime, page) = (self.server.runtime().clone(), page.clone());
-        let (telling, told) = futures_channel::oneshot::channel();
+        let (telling, receiver) = futures_channel::oneshot::channel();
         // Spawned, so that disconnecting avoids neither the audit entry nor the delay after a wrong
         // password.
         runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
-        told.await.map_err(|_| S3Error::new(Code::InternalError, "The sign-in was interrupted."))?
+        receiver
+            .await
+            .map_err(|_| S3Error::new(Code::InternalError, "The sign-in was interrupted."))?
     }
 
     async fn judge(&self, page: &PageToken, shown: SignInCredentials) -> Result<Reply, S3Error> {

@@ -120,8 +120,9 @@ impl TokenService {
         arrival: Arrival,
     ) -> Result<S3Response, S3Error> {
         let keys = self.identities.keys().await?;
-        let (guest, made) = self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
-        let mut answer = pages::credentials(&guest, &made);
+        let (federated_user, made) =
+            self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
+        let mut answer = pages::credentials(&federated_user, &made);
         response::set(&mut answer, SET_COOKIE, &cookie("", 0));
         Ok(answer)
     }
@@ -184,13 +185,14 @@ impl TokenService {
             .filled("code")
             .ok_or_else(|| invalid("The identity provider has sent no code."))?;
         let brought = CallbackParameters { code, issuer: query.get("iss") };
-        let (guest, ends_ms) =
+        let (federated_user, ends_ms) =
             self.verifier.sign_in_by_code(provider, &attempt, brought, now_ms).await?;
         // The provider has taken its time.
         let seconds = ends_ms.saturating_sub(self.runtime.wall().0) / 1000;
         let wanted = CredentialOptions { seconds: None, policy: None };
-        let made = self.make_for(&guest, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
-        Ok((guest, made))
+        let made =
+            self.make_for(&federated_user, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
+        Ok((federated_user, made))
     }
 }
 

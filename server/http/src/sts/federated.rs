@@ -66,14 +66,14 @@ impl TokenService {
             access_token: trimmed("WebIdentityAccessToken"),
             nonce: None,
         };
-        let (guest, ends_ms) = self.verifier.authenticate(provider, shown, now_ms).await?;
+        let (federated_user, ends_ms) = self.verifier.authenticate(provider, shown, now_ms).await?;
         // No longer than the provider vouches for it.
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
-        let made = self.make_for(&guest, seconds, &wanted, arrival).await?;
+        let made = self.make_for(&federated_user, seconds, &wanted, arrival).await?;
         let more = |xml: &mut basalt_wire::xml::Writer| {
             assumed_user(xml);
-            xml.text(of_subject, guest.source.subject());
+            xml.text(of_subject, federated_user.source.subject());
         };
         Ok(response::xml(document(root, result, &made, more)))
     }
@@ -89,9 +89,9 @@ impl TokenService {
         let providers = self.identities.providers().await?;
         let directory = providers.checked_ldap()?;
         let directory = directory.ok_or_else(|| invalid("No LDAP directory is set up here."))?;
-        let guest = self.directories.authenticate(directory, shown, arrival.peer).await?;
+        let federated_user = self.directories.authenticate(directory, shown, arrival.peer).await?;
         let seconds = wanted.seconds.unwrap_or(SECONDS);
-        let made = self.make_for(&guest, seconds, &wanted, arrival).await?;
+        let made = self.make_for(&federated_user, seconds, &wanted, arrival).await?;
         let (root, result) =
             ("AssumeRoleWithLDAPIdentityResponse", "AssumeRoleWithLDAPIdentityResult");
         Ok(response::xml(document(root, result, &made, |_| {})))
@@ -111,29 +111,32 @@ impl TokenService {
             return Ok(None);
         };
         let found = self.directories.authenticate(directory, shown, arrival.peer).await;
-        let guest = match found {
+        let federated_user = match found {
             Err(providers::Error::Refused(_)) => return Ok(None),
             found => found?,
         };
         let wanted = CredentialOptions { seconds: None, policy: None };
-        self.make_for(&guest, seconds, &wanted, arrival).await.map(Some)
+        self.make_for(&federated_user, seconds, &wanted, arrival).await.map(Some)
     }
 
     /// Creates the credentials. A user without any policy is rejected here, rather than on each
     /// later request.
     pub(super) async fn make_for(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
         seconds: u64,
         wanted: &CredentialOptions,
         arrival: Arrival,
     ) -> Result<TemporaryCredentials, S3Error> {
         let identities = &self.identities;
-        let policies = identities.federated_policies(guest).await?;
+        let policies = identities.federated_policies(federated_user).await?;
         if policies.is_empty() {
-            return Err(invalid(match &guest.source {
+            return Err(invalid(match &federated_user.source {
                 Source::OpenId { .. } => {
-                    let names = identities.federated_policy_names(guest).await?.unwrap_or_default();
+                    let names = identities
+                        .federated_policy_names(federated_user)
+                        .await?
+                        .unwrap_or_default();
                     let names = names.join(",");
                     format!(
                         "None of the given policies (`{names}`) are defined, credentials will not be generated"
@@ -142,16 +145,21 @@ impl TokenService {
                 Source::Ldap { groups, .. } => format!(
                     "expecting a policy to be set for user `{}` or one of their groups: `{}` - rejecting this \
                      request",
-                    guest.name,
+                    federated_user.name,
                     groups.join("`,`")
                 ),
             }));
         }
-        if let Source::OpenId { .. } = &guest.source {
+        if let Source::OpenId { .. } = &federated_user.source {
             // A request without a duration is authorized for the maximum, which it receives.
-            check_federated_user(guest, &policies, wanted.seconds.unwrap_or(seconds), arrival)?;
+            check_federated_user(
+                federated_user,
+                &policies,
+                wanted.seconds.unwrap_or(seconds),
+                arrival,
+            )?;
         }
-        let (lasting, holder) = (Duration::from_secs(seconds), Holder::Federated(guest));
+        let (lasting, holder) = (Duration::from_secs(seconds), Holder::Federated(federated_user));
         let made = identities.make_temporary(holder, lasting, wanted.policy.as_deref()).await?;
         if made.token.len() > SESSION_TOKEN_BYTES_MAX {
             return Err(too_long(&made));

@@ -35,17 +35,20 @@ pub(super) fn redirect(to: &str) -> S3Response {
 }
 
 /// The user's display name.
-pub(crate) fn name_of(guest: &FederatedUser) -> &str {
+pub(crate) fn name_of(federated_user: &FederatedUser) -> &str {
     let names = ["jwt:preferred_username", "jwt:email", "ldap:username"];
-    match names.iter().find_map(|name| guest.says.get(*name)) {
+    match names.iter().find_map(|name| federated_user.says.get(*name)) {
         Some(ClaimValue::Text(name)) => name.as_str(),
-        _ => guest.source.subject(),
+        _ => federated_user.source.subject(),
     }
 }
 
-pub(super) fn credentials(guest: &FederatedUser, made: &TemporaryCredentials) -> S3Response {
+pub(super) fn credentials(
+    federated_user: &FederatedUser,
+    made: &TemporaryCredentials,
+) -> S3Response {
     let [who, access_key, secret, token] =
-        [name_of(guest), &made.access_key, made.secret.reveal(), &made.token].map(escape);
+        [name_of(federated_user), &made.access_key, made.secret.reveal(), &made.token].map(escape);
     let content = format!(
         "<p>These credentials of <b>{who}</b> are good until {}. They are shown this once.</p>\n<pre>\n\
          export AWS_ACCESS_KEY_ID={access_key}\n\

@@ -127,7 +127,7 @@ impl Session {
 }
 
 #[test]
-fn a_role_says_what_guests_may_do() {
+fn a_role_sets_the_permissions_of_federated_users() {
     let (world, provider) = begin();
     set_up(&world, "role_policy=readonly");
     let listed = ask(&world, ROOT, "GET", "idp-config/openid").document;
@@ -342,7 +342,7 @@ fn userinfo_is_of_whoever_the_token_is_of() {
 }
 
 #[test]
-fn guests_have_access_keys_of_their_own() {
+fn federated_users_have_their_own_access_keys() {
     let (world, provider) = begin();
     set_up(&world, "");
     let session = |policy: &str, more: &str| {
@@ -363,8 +363,8 @@ fn guests_have_access_keys_of_their_own() {
         ask(&world, signer, "GET", &path)
     };
     for (signer, whose) in [(ROOT, "&all=true"), (ROOT, "&users=1234"), (key, "")] {
-        let told = list(signer, whose).document;
-        assert_eq!(told[0]["users"][0]["serviceAccounts"][0]["accessKey"], key.0, "{told}");
+        let listed = list(signer, whose).document;
+        assert_eq!(listed[0]["users"][0]["serviceAccounts"][0]["accessKey"], key.0, "{listed}");
     }
     assert_eq!(list(ROOT, "&users=5678").document[0]["users"], json!([]));
     for whose in ["&all=true", "&users=5678"] {
@@ -389,7 +389,8 @@ fn guests_have_access_keys_of_their_own() {
 #[test]
 fn providers_are_administered_as_with_minio() {
     let (world, _) = begin();
-    let is = |told: basalt_fixture::admin::TestAdminResponse, code: &str| told.is(400, code);
+    let is =
+        |response: basalt_fixture::admin::TestAdminResponse, code: &str| response.is(400, code);
     is(put_text(&world, ("POST", DEX.1), "enable=off"), "XMinioAdminConfigIDPCfgNameDoesNotExist");
     is(ask(&world, ROOT, "DELETE", DEX.1), "XMinioAdminNoSuchConfigTarget");
     is(ask(&world, ROOT, "GET", "idp-config/saml"), "XMinioAdminConfigInvalidIDPType");
@@ -398,8 +399,8 @@ fn providers_are_administered_as_with_minio() {
     is(put_text(&world, DEX, "client_id=x"), "XMinioAdminConfigIDPCfgNameAlreadyExists");
     let same = format!("config_url={CONFIG_URL} client_id={CLIENT}");
     is(put_text(&world, ("PUT", "idp-config/openid/_"), &same), "XMinioConfigError");
-    let told = ask(&world, ROOT, "GET", DEX.1).document;
-    let keys: Vec<&str> = told["info"]
+    let response = ask(&world, ROOT, "GET", DEX.1).document;
+    let keys: Vec<&str> = response["info"]
         .as_array()
         .expect("a list")
         .iter()

@@ -92,16 +92,16 @@ fn administrators_see_them_until_they_end() {
     put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).is_done();
     let made = ask(&world, ann, "");
     let name = made.element("AccessKeyId");
-    let told = |signer, path: &str| admin::ask(&world, signer, "GET", path);
+    let admin_call = |signer, path: &str| admin::ask(&world, signer, "GET", path);
     let list = "list-access-keys-bulk?listType=sts-only&users=ann";
-    assert_eq!(told(ROOT, list).document["ann"]["stsKeys"][0]["accessKey"], name);
+    assert_eq!(admin_call(ROOT, list).document["ann"]["stsKeys"][0]["accessKey"], name);
     for call in ["temporary-account-info", "info-access-key"] {
         let path = format!("{call}?accessKey={name}");
-        assert_eq!(told(ROOT, &path).document["parentUser"], "ann");
-        told(ALICE, &path).is(403, "AccessDenied");
+        assert_eq!(admin_call(ROOT, &path).document["parentUser"], "ann");
+        admin_call(ALICE, &path).is(403, "AccessDenied");
     }
     admin::ask(&world, ROOT, "POST", "revoke-tokens/builtin?user=ann&fullRevoke=true").is_done();
-    assert_eq!(told(ROOT, list).document, json!({}));
+    assert_eq!(admin_call(ROOT, list).document, json!({}));
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn any_valid_credentials_get_their_caller_identity() {
     let send = |request: TestRequest| world.send(&request.for_tokens().sign_unsaid(body), body);
     let is = |answer: Response, user: &str, arn: &str| {
         let arn = format!("arn:aws:iam::000000000000:{arn}");
-        let told = ["UserId", "Account", "Arn"].map(|name| answer.element(name));
-        assert_eq!((answer.status, told), (200, [user, "000000000000", &arn]), "{answer:?}");
+        let elements = ["UserId", "Account", "Arn"].map(|name| answer.element(name));
+        assert_eq!((answer.status, elements), (200, [user, "000000000000", &arn]), "{answer:?}");
         assert!(answer.text().contains("<GetCallerIdentityResult>"), "{answer:?}");
     };
     let (ann, key) = (("ann", "secret-of-ann"), ("key-of-ann", "secret-of-the-key"));

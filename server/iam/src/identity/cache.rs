@@ -80,7 +80,7 @@ fn entry_bytes(
         (own + size_of_val(policies)) as u64
             + counted.map(|policy| policy.memory_bytes()).sum::<u64>()
             // Its condition values repeat the groups and claims.
-            + subject.guest.as_ref().map_or(0, |guest| 3 * guest.memory_bytes())
+            + subject.federated_user.as_ref().map_or(0, |federated_user| 3 * federated_user.memory_bytes())
     };
     ENTRY_BYTES + access_key.len() as u64 + subject.map_or(0, of_subject)
 }
@@ -383,16 +383,20 @@ mod tests {
         most
     }
 
-    fn owner(policies: Vec<Rc<Policy>>, guest: Option<Rc<FederatedUser>>) -> Owner {
-        Owner { name: String::new(), rights: Rights::Of(policies), guest }
+    fn owner(policies: Vec<Rc<Policy>>, federated_user: Option<Rc<FederatedUser>>) -> Owner {
+        Owner { name: String::new(), rights: Rights::Of(policies), federated_user }
     }
 
     #[test]
     fn the_cache_holds_a_bounded_number_of_groups() {
         let groups = vec![String::new(); 1000];
         let source = Source::Ldap { directory: String::new(), user: String::new(), groups };
-        let guest = Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() });
-        assert_eq!(most_cached(|| owner(Vec::new(), Some(guest.clone())).by(Secret::default())), 5);
+        let federated_user =
+            Rc::new(FederatedUser { name: String::new(), source, says: BTreeMap::new() });
+        assert_eq!(
+            most_cached(|| owner(Vec::new(), Some(federated_user.clone())).by(Secret::default())),
+            5
+        );
     }
 
     #[test]

@@ -124,8 +124,11 @@ impl Identities {
         let Some((_, grant)) = claims.vended.filter(|(key, _)| key == access_key) else {
             return Ok(None);
         };
-        let owner =
-            Owner { name: caller.name.clone(), rights: Rights::Of(Vec::new()), guest: None };
+        let owner = Owner {
+            name: caller.name.clone(),
+            rights: Rights::Of(Vec::new()),
+            federated_user: None,
+        };
         let secret = secret_of(&*self.keys().await?, access_key);
         let bounds = Some(Rc::new(parse("of vended credentials", DENIAL)?));
         let expires_ms = claims.expires_ms.min(caller.expires_ms.unwrap_or(u64::MAX));

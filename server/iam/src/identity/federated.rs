@@ -51,25 +51,34 @@ impl Identities {
     }
 
     /// Resolves a federated user; `None` if its provider no longer exists.
-    pub(crate) async fn federated_owner(&self, guest: &FederatedUser) -> Result<Option<Owner>> {
-        let Some(names) = self.federated_policy_names(guest).await? else { return Ok(None) };
+    pub(crate) async fn federated_owner(
+        &self,
+        federated_user: &FederatedUser,
+    ) -> Result<Option<Owner>> {
+        let Some(names) = self.federated_policy_names(federated_user).await? else {
+            return Ok(None);
+        };
         let rights = Rights::Of(self.policies_named(names).await?);
-        let (name, guest) = (guest.name.clone(), Some(Rc::new(guest.clone())));
-        Ok(Some(Owner { name, rights, guest }))
+        let (name, federated_user) =
+            (federated_user.name.clone(), Some(Rc::new(federated_user.clone())));
+        Ok(Some(Owner { name, rights, federated_user }))
     }
 
     /// The policies that apply to a federated user.
-    pub async fn federated_policies(&self, guest: &FederatedUser) -> Result<Vec<Rc<Policy>>> {
-        let names = self.federated_policy_names(guest).await?.unwrap_or_default();
+    pub async fn federated_policies(
+        &self,
+        federated_user: &FederatedUser,
+    ) -> Result<Vec<Rc<Policy>>> {
+        let names = self.federated_policy_names(federated_user).await?.unwrap_or_default();
         self.policies_named(names).await
     }
 
     /// The names of a federated user's policies, whether or not they exist.
     pub async fn federated_policy_names(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
     ) -> Result<Option<Vec<String>>> {
-        let entries = match self.providers().await?.checked_standing(guest)? {
+        let entries = match self.providers().await?.checked_standing(federated_user)? {
             None => return Ok(None),
             Some(PolicySource::Policies(names)) => return Ok(Some(names)),
             Some(PolicySource::Entries(entries)) => entries,

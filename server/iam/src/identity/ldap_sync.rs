@@ -56,7 +56,7 @@ impl Identities {
             let (was, key) = match sign_ins.next() {
                 Some(user) => (user, None),
                 None => match keys.next().await? {
-                    Some((name, AccessKey { guest: Some(user), enabled, .. })) => {
+                    Some((name, AccessKey { federated_user: Some(user), enabled, .. })) => {
                         (user, Some((name, enabled)))
                     }
                     Some(_) => continue,
@@ -108,8 +108,8 @@ impl Identities {
         now: Option<&FederatedUser>,
     ) -> Result<()> {
         let follow = |key: AccessKey| match now {
-            _ if key.guest.as_ref() != Some(was) => key,
-            Some(now) => AccessKey { guest: Some(now.clone()), ..key },
+            _ if key.federated_user.as_ref() != Some(was) => key,
+            Some(now) => AccessKey { federated_user: Some(now.clone()), ..key },
             None => AccessKey { enabled: false, ..key },
         };
         match self.change::<_, Infallible>(name, |key| Ok(key.map(follow))).await {

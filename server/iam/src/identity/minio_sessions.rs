@@ -43,7 +43,8 @@ impl Identities {
     ) -> LocalBoxFuture<'a, Result<MinioSession>> {
         Box::pin(async move {
             let keys = self.keys().await?;
-            let holder = key.guest.as_ref().map_or(Holder::User(&key.parent), Holder::Federated);
+            let holder =
+                key.federated_user.as_ref().map_or(Holder::User(&key.parent), Holder::Federated);
             let (ends, policy) = (key.expires_ms.unwrap_or(0) / 1000, key.policy.as_deref());
             let claims = self.new_claims(access_key.to_owned(), holder, ends, policy, &keys).await;
             let token = signed(&keys, &claims);

@@ -180,8 +180,8 @@ pub struct AccessKey {
     pub description: String,
     pub created_ms: u64,
     /// Whose it is, where a provider knows the parent and not the store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub guest: Option<FederatedUser>,
+    #[serde(rename = "guest", default, skip_serializing_if = "Option::is_none")]
+    pub federated_user: Option<FederatedUser>,
 }
 
 /// The policies attached to an LDAP entry, stored under its distinguished name.

@@ -1,7 +1,7 @@
 //! Stored sign-ins of federated users, which session tokens refer to by a sign-in ID (`visit`).
 //!
 //! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::ldap_sync`]). A user
-//! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its guest.
+//! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its user.
 //!
 //! Invariant: a token whose sign-in is not on its issuer's drives is invalid there, so losing a
 //! record never grants access.
@@ -33,7 +33,8 @@ const VISIT_CHARACTERS: usize = 20;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct StoredSignIn {
-    guest: FederatedUser,
+    #[serde(rename = "guest")]
+    federated_user: FederatedUser,
     /// Of a directory's user: random, so that one who leaves and comes back gets another. Else the record's name.
     visit: String,
     until_ms: u64,
@@ -45,23 +46,25 @@ impl IamRecord for StoredSignIn {
 
 /// The name of a federated user's record. An LDAP user has one for each login name, since policies
 /// may test that name. An OpenID user has one for each set of claims.
-fn name_of(guest: &FederatedUser) -> String {
-    let who = match &guest.source {
-        Source::Ldap { directory, user, .. } => serde_json::to_vec(&[directory, &guest.name, user]),
-        Source::OpenId { .. } => serde_json::to_vec(guest),
+fn name_of(federated_user: &FederatedUser) -> String {
+    let who = match &federated_user.source {
+        Source::Ldap { directory, user, .. } => {
+            serde_json::to_vec(&[directory, &federated_user.name, user])
+        }
+        Source::OpenId { .. } => serde_json::to_vec(federated_user),
     };
     BASE64.encode(Sha256::digest(who.expect("texts")))
 }
 
 /// The part of a stored federated user that a token carries: with the sign-in ID, enough to find
 /// the record.
-pub(super) fn abridged(guest: &FederatedUser) -> FederatedUser {
-    let mut source = guest.source.clone();
+pub(super) fn abridged(federated_user: &FederatedUser) -> FederatedUser {
+    let mut source = federated_user.source.clone();
     match &mut source {
         Source::Ldap { groups, .. } => groups.clear(),
         Source::OpenId { policies, .. } => policies.clear(),
     }
-    FederatedUser { name: guest.name.clone(), source, says: BTreeMap::new() }
+    FederatedUser { name: federated_user.name.clone(), source, says: BTreeMap::new() }
 }
 
 /// Whether `new` differs from `stored` in more than lacking some groups.
@@ -79,12 +82,14 @@ impl Identities {
     /// fails: sign-in must work without write quorum.
     pub(super) async fn record_sign_in(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
         expires_ms: u64,
     ) -> Option<String> {
-        let name = name_of(guest);
+        let name = name_of(federated_user);
         let is_current = |stored: &Option<StoredSignIn>| {
-            stored.as_ref().is_some_and(|one| one.until_ms >= expires_ms && one.guest == *guest)
+            stored.as_ref().is_some_and(|one| {
+                one.until_ms >= expires_ms && one.federated_user == *federated_user
+            })
         };
         let late = self.store.runtime().sleep(RECORD_TIMEOUT);
         if let Either::Left((Ok(stored), _)) =
@@ -93,7 +98,7 @@ impl Identities {
         {
             return stored.map(|stored| stored.visit);
         }
-        let (this, user) = (self.clone(), guest.clone());
+        let (this, user) = (self.clone(), federated_user.clone());
         let writing = async move { this.write_sign_in(&name, &user, expires_ms).await };
         let (this, writing) = (self.clone(), writing.boxed_local().shared());
         // A later sign-in finds nothing to change, so a write that outlasts this one is published too.
@@ -107,7 +112,7 @@ impl Identities {
         let late = self.store.runtime().sleep(RECORD_TIMEOUT);
         let Either::Left(((Some(visit), _), _)) = select(writing, pin!(late)).await else {
             tracing::warn!(
-                owner = guest.name,
+                owner = federated_user.name,
                 "a sign-in could not be written to the drives: it gets credentials for {UNRECORDED_LIFETIME_SECONDS} s only, or none if its groups do not fit into a session token"
             );
             return None;
@@ -120,10 +125,10 @@ impl Identities {
     async fn write_sign_in(
         &self,
         name: &str,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
         expires_ms: u64,
     ) -> (Option<String>, bool) {
-        let new = match guest.source {
+        let new = match federated_user.source {
             Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
             Source::OpenId { .. } => name.to_owned(),
         };
@@ -131,16 +136,23 @@ impl Identities {
         let began = self.store.runtime().now();
         let writing = self.change(name, |before: Option<StoredSignIn>| {
             visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
-            has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
+            has_changed =
+                before.as_ref().is_some_and(|before| before.federated_user != *federated_user);
             // The stored groups may be from a later sign-in, or from LDAP sync.
             is_late = self.store.runtime().now().since(began) >= RECORD_TIMEOUT
-                && before.as_ref().is_some_and(|before| may_grant_more(guest, &before.guest));
+                && before
+                    .as_ref()
+                    .is_some_and(|before| may_grant_more(federated_user, &before.federated_user));
             let until_ms = before.map_or(0, |before| before.until_ms);
             if is_late || until_ms >= expires_ms && !has_changed {
                 return Err(());
             }
             let until_ms = until_ms.max(expires_ms + SPARE_MS);
-            Ok(Some(StoredSignIn { guest: guest.clone(), visit: visit.clone(), until_ms }))
+            Ok(Some(StoredSignIn {
+                federated_user: federated_user.clone(),
+                visit: visit.clone(),
+                until_ms,
+            }))
         });
         let is_stored = matches!(writing.await, Ok(()) | Err(IdentityUpdateError::Refused(())));
         ((is_stored && !is_late).then_some(visit), has_changed && !is_late)
@@ -149,47 +161,48 @@ impl Identities {
     /// The current state of the user of a sign-in; `None` if the sign-in has ended.
     pub(crate) async fn signed_in_user(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
         visit: &str,
     ) -> Result<Option<FederatedUser>> {
-        let name = match guest.source {
-            Source::Ldap { .. } => name_of(guest),
+        let name = match federated_user.source {
+            Source::Ldap { .. } => name_of(federated_user),
             Source::OpenId { .. } => visit.to_owned(),
         };
         // A new sign-in is not published.
         let is_meant =
             |stored: &Option<StoredSignIn>| stored.as_ref().is_some_and(|one| one.visit == visit);
         let visitor = self.cached_if(&name, is_meant).await?;
-        Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
+        Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.federated_user))
     }
 
     /// The current state of an LDAP user who signed in at another site. This site asks the
     /// directory once and stores a sign-in of its own, which LDAP sync then keeps current.
     pub(super) async fn signed_in_at_peer(
         &self,
-        guest: &FederatedUser,
+        federated_user: &FederatedUser,
         expires_ms: u64,
     ) -> Result<Option<FederatedUser>> {
         let providers = self.providers().await?;
         if expires_ms <= self.store.runtime().wall().0
-            || providers.checked_standing(guest)?.is_none()
+            || providers.checked_standing(federated_user)?.is_none()
         {
             return Ok(None);
         }
         if let Some(stored) =
-            self.cached_if::<StoredSignIn>(&name_of(guest), Option::is_some).await?
+            self.cached_if::<StoredSignIn>(&name_of(federated_user), Option::is_some).await?
         {
-            return Ok(Some(stored.guest));
+            return Ok(Some(stored.federated_user));
         }
         let (Some(client), Some(directory)) = (&self.ldap, &providers.ldap) else {
             return Ok(None);
         };
-        let known = client.known(directory, guest.source.subject()).await.map_err(|error| {
-            let what = format!("the LDAP entry of {}", guest.name);
-            Error::Unclear { what, reason: error.to_string() }
-        })?;
+        let known =
+            client.known(directory, federated_user.source.subject()).await.map_err(|error| {
+                let what = format!("the LDAP entry of {}", federated_user.name);
+                Error::Unclear { what, reason: error.to_string() }
+            })?;
         // The login name may belong to another user by now.
-        let known = known.filter(|known| known.name == guest.name);
+        let known = known.filter(|known| known.name == federated_user.name);
         if let Some(known) = &known {
             self.record_sign_in(known, expires_ms).await;
         }
@@ -202,7 +215,7 @@ impl Identities {
         let stays = |visitor: &StoredSignIn| visitor.until_ms >= now_ms;
         for (name, visitor) in self.list::<StoredSignIn>().await? {
             match stays(&visitor) {
-                true => present.push(visitor.guest),
+                true => present.push(visitor.federated_user),
                 false => self.change_sign_in(&name, |one| Some(one).filter(stays)).await?,
             }
         }
@@ -217,8 +230,8 @@ impl Identities {
     ) -> Result<()> {
         // Under another name the next round would not find it.
         let now = now.filter(|now| name_of(now) == name_of(was));
-        let follow = |visitor: StoredSignIn| match visitor.guest == *was {
-            true => now.map(|now| StoredSignIn { guest: now.clone(), ..visitor }),
+        let follow = |visitor: StoredSignIn| match visitor.federated_user == *was {
+            true => now.map(|now| StoredSignIn { federated_user: now.clone(), ..visitor }),
             false => Some(visitor),
         };
         let name = name_of(was);

@@ -173,7 +173,7 @@ impl Identities {
 
     /// A text that is equal at two sites only if the holder is the same identity at both.
     async fn identity_of(&self, claims: &Claims) -> Result<Option<String>> {
-        if claims.guest.is_some() {
+        if claims.federated_user.is_some() {
             // The claims name the provider.
             return Ok(Some("federated".to_owned()));
         }

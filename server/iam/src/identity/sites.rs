@@ -134,7 +134,7 @@ impl Subject {
 
     /// The site ID, if the subject is a peer site.
     pub fn site(&self) -> Option<&str> {
-        self.name.strip_prefix(Site::FOLDER).filter(|_| self.guest.is_none())
+        self.name.strip_prefix(Site::FOLDER).filter(|_| self.federated_user.is_none())
     }
 }
 
@@ -162,7 +162,7 @@ impl Identities {
         let Some(ticket) = access_key.strip_prefix(ACCESS_KEY_PREFIX) else { return Ok(None) };
         let Some(site) = self.read::<Site>(ticket).await? else { return Ok(None) };
         let rights = Rights::Of(vec![Rc::new(parse("of sites", RIGHTS)?)]);
-        let owner = Owner { name: super::name_of::<Site>(ticket), rights, guest: None };
+        let owner = Owner { name: super::name_of::<Site>(ticket), rights, federated_user: None };
         Ok(Some(owner.by(site.secret)))
     }
 

@@ -25,7 +25,7 @@ pub struct Subject {
     /// When the credentials expire.
     pub expires_ms: Option<u64>,
     /// Where a provider knows the user, not the store.
-    pub guest: Option<Rc<FederatedUser>>,
+    pub federated_user: Option<Rc<FederatedUser>>,
     /// What policies may ask about it, whatever the request.
     pub facts: ConditionValues,
     /// Set for credentials that the catalog has vended. The other fields then allow nothing.
@@ -37,15 +37,27 @@ pub struct Owner {
     /// The name of a stored user, a federated user or root.
     pub(super) name: String,
     pub(super) rights: Rights,
-    pub(super) guest: Option<Rc<FederatedUser>>,
+    pub(super) federated_user: Option<Rc<FederatedUser>>,
 }
 
 impl Owner {
     /// The subject for requests signed with the owner's own secret.
     pub(super) fn by(self, secret: Secret) -> Subject {
-        let Self { name, rights, guest } = self;
-        let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
-        Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts, vended: None }
+        let Self { name, rights, federated_user } = self;
+        let facts = federated_user
+            .as_ref()
+            .map(|federated_user| federated_user.facts())
+            .unwrap_or_default();
+        Subject {
+            name,
+            secret,
+            rights,
+            bounds: None,
+            expires_ms: None,
+            federated_user,
+            facts,
+            vended: None,
+        }
     }
 
     /// The subject for requests signed with a service account or temporary credentials. Policies
@@ -88,7 +100,7 @@ impl Identities {
                     true => Rights::Of(self.policies_of(&user).await?),
                     false => return Ok(None),
                 };
-                let owner = Owner { name: access_key.to_owned(), rights, guest: None };
+                let owner = Owner { name: access_key.to_owned(), rights, federated_user: None };
                 return Ok(Some(owner.by(user.secret)));
             }
             let Some(AccessKey {
@@ -98,14 +110,14 @@ impl Identities {
                 enabled: true,
                 policy,
                 expires_ms,
-                guest,
+                federated_user,
                 ..
             }) = further
             else {
                 return Ok(None);
             };
-            let owner = match guest {
-                Some(guest) => self.federated_owner(&guest).await?,
+            let owner = match federated_user {
+                Some(federated_user) => self.federated_owner(&federated_user).await?,
                 None if of_root => Some(self.root_as_owner()),
                 // Where root has taken the name of a user, that one's keys do not become root's.
                 None if self.is_root(&parent) => {
@@ -123,7 +135,7 @@ impl Identities {
     }
 
     pub(super) fn root_as_owner(&self) -> Owner {
-        Owner { name: self.root().to_owned(), rights: Rights::All, guest: None }
+        Owner { name: self.root().to_owned(), rights: Rights::All, federated_user: None }
     }
 
     /// The parent user of a key created at `made_ms`. Never root.
@@ -145,7 +157,7 @@ impl Identities {
                     _ => return Ok(None),
                 }
             };
-            Ok(Some(Owner { name: name.to_owned(), rights, guest: None }))
+            Ok(Some(Owner { name: name.to_owned(), rights, federated_user: None }))
         })
     }
 

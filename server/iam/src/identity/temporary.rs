@@ -1,6 +1,6 @@
 //! Credentials that end by themselves. No core has to know them: the session token says whose they are and until
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
-//! with their user, or when its tokens are revoked; those of a guest end with its provider or when it leaves its directory
+//! with their user, or when its tokens are revoked; those of a federated user end with its provider or when it leaves its directory
 //! ([`super::sign_ins`]), those of root and of a file's users with their credentials, and all when the key is renewed.
 //! A site of a site group issues [`super::site_tokens`] with the same claims.
 
@@ -54,9 +54,9 @@ pub(super) struct Claims {
     #[serde(rename = "sessionPolicy", skip_serializing_if = "Option::is_none")]
     policy: Option<String>,
     /// The parent, if it is a federated user: see [`pack`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) guest: Option<String>,
-    /// Refers to a stored sign-in ([`super::sign_ins`]); `guest` is then [`abridged`].
+    #[serde(rename = "guest", default, skip_serializing_if = "Option::is_none")]
+    pub(super) federated_user: Option<String>,
+    /// Refers to a stored sign-in ([`super::sign_ins`]); `federated_user` is then [`abridged`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) visit: Option<String>,
     /// Of the parent's credentials, where these have one.
@@ -83,7 +83,7 @@ impl Holder<'_> {
     fn name(&self) -> &str {
         match self {
             Self::User(name) => name,
-            Self::Federated(guest) => &guest.name,
+            Self::Federated(federated_user) => &federated_user.name,
         }
     }
 }
@@ -119,7 +119,7 @@ impl Identities {
                 secret,
                 token: token.unwrap_or_else(|| signed(&keys, &claims)),
                 expires_ms: claims.exp * 1000,
-                has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
+                has_groups_in_token: claims.federated_user.is_some() && claims.visit.is_none(),
                 access_key: claims.access_key,
             })
         })
@@ -140,12 +140,14 @@ impl Identities {
             exp: ends,
             iat_ms: self.store.runtime().wall().0,
             policy: policy.map(|policy| BASE64.encode(policy)),
-            guest: None,
+            federated_user: None,
             visit: None,
             mark: None,
         };
         match holder {
-            Holder::Federated(guest) => self.add_federated_user(&mut claims, guest, keys).await,
+            Holder::Federated(federated_user) => {
+                self.add_federated_user(&mut claims, federated_user, keys).await
+            }
             Holder::User(name) => {
                 claims.mark = self.mark_of(name, keys);
                 // The clock that created the user or revoked its credentials may be ahead of this one.
@@ -160,16 +162,21 @@ impl Identities {
     }
 
     /// Puts the federated user into the claims: whole, or as a reference to a stored sign-in.
-    async fn add_federated_user(&self, claims: &mut Claims, guest: &FederatedUser, keys: &Keys) {
-        claims.guest = Some(pack(guest));
-        let is_of_directory = matches!(guest.source, Source::Ldap { .. });
+    async fn add_federated_user(
+        &self,
+        claims: &mut Claims,
+        federated_user: &FederatedUser,
+        keys: &Keys,
+    ) {
+        claims.federated_user = Some(pack(federated_user));
+        let is_of_directory = matches!(federated_user.source, Source::Ldap { .. });
         // An OpenID sign-in that fits needs no write, and nodes of the previous release accept its token.
         if !is_of_directory && signed(keys, claims).len() <= SESSION_TOKEN_BYTES_MAX {
             return;
         }
-        claims.visit = self.record_sign_in(guest, claims.exp * 1000).await;
+        claims.visit = self.record_sign_in(federated_user, claims.exp * 1000).await;
         match claims.visit {
-            Some(_) => claims.guest = Some(pack(&abridged(guest))),
+            Some(_) => claims.federated_user = Some(pack(&abridged(federated_user))),
             None => claims.exp = claims.exp.min(claims.iat_ms / 1000 + UNRECORDED_LIFETIME_SECONDS),
         }
     }
@@ -199,17 +206,23 @@ impl Identities {
             let Some(VerifiedToken { claims, secret, is_from_peer }) = token else {
                 return Ok(None);
             };
-            let owner = match (&claims.guest, &claims.visit) {
-                (Some(guest), None) => self.federated_owner(&unpack(guest)?).await?,
-                (Some(guest), Some(visit)) => {
-                    let (guest, expires_ms) = (unpack(guest)?, claims.exp.saturating_mul(1000));
-                    let current = match is_from_peer && matches!(guest.source, Source::Ldap { .. })
+            let owner = match (&claims.federated_user, &claims.visit) {
+                (Some(federated_user), None) => {
+                    self.federated_owner(&unpack(federated_user)?).await?
+                }
+                (Some(federated_user), Some(visit)) => {
+                    let (federated_user, expires_ms) =
+                        (unpack(federated_user)?, claims.exp.saturating_mul(1000));
+                    let current = match is_from_peer
+                        && matches!(federated_user.source, Source::Ldap { .. })
                     {
-                        true => Box::pin(self.signed_in_at_peer(&guest, expires_ms)).await?,
-                        false => self.signed_in_user(&guest, visit).await?,
+                        true => {
+                            Box::pin(self.signed_in_at_peer(&federated_user, expires_ms)).await?
+                        }
+                        false => self.signed_in_user(&federated_user, visit).await?,
                     };
                     match current {
-                        Some(guest) => self.federated_owner(&guest).await?,
+                        Some(federated_user) => self.federated_owner(&federated_user).await?,
                         None => None,
                     }
                 }
@@ -301,9 +314,9 @@ pub(super) fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> 
 }
 
 /// Groups have long names that are much alike, and headers are short.
-fn pack(guest: &FederatedUser) -> String {
+fn pack(federated_user: &FederatedUser) -> String {
     let mut packed = DeflateEncoder::new(Vec::new(), Compression::best());
-    serde_json::to_writer(&mut packed, guest).expect("texts, in memory");
+    serde_json::to_writer(&mut packed, federated_user).expect("texts, in memory");
     BASE64.encode(packed.finish().expect("in memory"))
 }
 

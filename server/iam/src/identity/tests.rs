@@ -119,7 +119,7 @@ fn tokens_of_a_declared_user_end_with_its_secret() {
         let owner = subject::Owner {
             name: "alice".to_owned(),
             rights: Rights::Of(Vec::new()),
-            guest: None,
+            federated_user: None,
         };
         let alice = ("alice".to_owned(), Rc::new(owner.by(Secret::new(secret))));
         Core { declared: Rc::new(FileUsers::from([alice])), ..core(&world) }
@@ -227,7 +227,7 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
     let with = |wrapping| with(&world, wrapping);
     let old = with(WrappingKeys::new(KEY, Vec::new()));
     let new = with(WrappingKeys::new([8; 32], Vec::new()));
-    let told = with(WrappingKeys::new([8; 32], vec![KEY]));
+    let with_both_keys = with(WrappingKeys::new([8; 32], vec![KEY]));
     let new_again = with(WrappingKeys::new([8; 32], Vec::new()));
     let old_again = with(WrappingKeys::new(KEY, Vec::new()));
     world.simulation.block_on(&world.runtime, async move {
@@ -235,16 +235,21 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
         let sealed = old.store.values().get("user/alice").await.expect("read").expect("there");
         assert_eq!(new.read::<User>("alice").await, Err(Error::Sealed));
         assert_eq!(new.renew_keys().await, Err(Error::Sealed));
-        told.clone().renew_keys_at_start().await;
+        with_both_keys.clone().renew_keys_at_start().await;
         let alice = new_again.read::<User>("alice").await.expect("opens").expect("there");
         assert_eq!(alice.secret.reveal(), "alice-secret");
         assert_eq!(old_again.read::<User>("alice").await, Err(Error::Sealed));
-        let before = told.store.values().get_for_update("user/alice").await.expect("read");
+        let before =
+            with_both_keys.store.values().get_for_update("user/alice").await.expect("read");
         assert_ne!(before.bytes, Some(sealed.clone()));
-        told.store.values().update(before, Some(sealed)).await.expect("written");
-        assert_eq!(told.read::<User>("alice").await, Ok(Some(alice)), "the old key is retired");
+        with_both_keys.store.values().update(before, Some(sealed)).await.expect("written");
+        assert_eq!(
+            with_both_keys.read::<User>("alice").await,
+            Ok(Some(alice)),
+            "the old key is retired"
+        );
         assert_eq!(old_again.read::<User>("alice").await, Err(Error::Sealed));
-        assert_eq!(kept_keys(&told).await.len(), 1);
+        assert_eq!(kept_keys(&with_both_keys).await.len(), 1);
     });
 }
 
@@ -274,8 +279,9 @@ fn every_start_may_bring_new_root_credentials_however_short_it_is() {
 #[test]
 fn what_is_written_late_with_the_old_key_is_not_lost_to_nodes_that_start_one_after_the_other() {
     let world = TestStore::new(7, NOW_MS).upgraded();
-    let told = || with(&world, WrappingKeys::new([8; 32], vec![KEY]));
-    let (old, one, other, runtime) = (core(&world), told(), told(), world.runtime.clone());
+    let with_both_keys = || with(&world, WrappingKeys::new([8; 32], vec![KEY]));
+    let (old, one, other, runtime) =
+        (core(&world), with_both_keys(), with_both_keys(), world.runtime.clone());
     world.simulation.block_on(&world.runtime, async move {
         set(&old, "alice", Some(user("alice-secret"))).await;
         let sealed = old.store.values().get("user/alice").await.expect("read");

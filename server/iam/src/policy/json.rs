@@ -203,15 +203,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slips_are_told_with_their_line() {
-        for (text, told) in [
+    fn mistakes_are_reported_with_their_line() {
+        for (text, expected) in [
             ("[1,\r\n 2 // two\n]", "line 2 has a comment"),
             ("\u{feff}{\n“a”: 1}", "line 2 has quotes other than"),
             ("{\"a\":\u{a0}1}", "line 1 has an invisible character"),
             ("[1,\n]", "trailing comma at line 2"),
         ] {
             let said = Json::parse_saved(text.as_bytes()).unwrap_err();
-            assert!(said.contains(told), "{said}");
+            assert!(said.contains(expected), "{said}");
         }
     }
 

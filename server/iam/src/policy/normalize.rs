@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_alone_is_told_as_a_list() {
+    fn a_single_value_is_normalized_to_a_list() {
         let short = r#"{"Version":"2012-10-17","Statement":{"Sid":"a","Effect":"Allow","Action":"s3:*",
             "Resource":"*","Condition":{"StringEquals":{"aws:username":"alice"}}}}"#;
         let long = r#"{"Version":"2012-10-17","Statement":[{"Sid":"a","Effect":"Allow","Action":["s3:*"],"Resource":["*"],"Condition":{"StringEquals":{"aws:username":["alice"]}}}]}"#;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_told_together() {
+    fn policies_are_combined_into_one_document() {
         let [one, other] = [
             r#"{"Statement":{"Action":"a"}}"#,
             r#"{"Version":"x","Statement":[{"Action":["b"]}]}"#,

@@ -252,7 +252,7 @@ impl Verifier {
         };
         let expected = Expected { issuer: &issuer.name, client_id: &provider.client_id, now_ms };
         let Checked { iss, subject, ends } = token::check(&claims, &expected)?;
-        let name = guest_name(subject, iss);
+        let name = federated_user_name(subject, iss);
         if shown
             .nonce
             .is_some_and(|nonce| claims.get("nonce").and_then(Value::as_str) != Some(nonce))
@@ -270,12 +270,12 @@ impl Verifier {
             Grants::Role { .. } => Vec::new(),
             Grants::Claim(claim) => named_by(&claims, claim)?,
         };
-        let guest = FederatedUser {
+        let federated_user = FederatedUser {
             name,
             source: Source::OpenId { provider: provider.fingerprint(), subject, policies },
             says: said(&claims),
         };
-        Ok((guest, ends.saturating_mul(1000)))
+        Ok((federated_user, ends.saturating_mul(1000)))
     }
 }
 
@@ -293,7 +293,7 @@ fn add(claims: &mut Claims, more: Claims, subject: &str) -> Result<(), Error> {
 }
 
 /// As with MinIO: the same person has the same name whatever the provider calls it, and no user of the store has it.
-fn guest_name(subject: &str, issuer: &str) -> String {
+fn federated_user_name(subject: &str, issuer: &str) -> String {
     BASE64.encode(Sha256::digest(format!("openid:{subject}:{issuer}")))
 }
 

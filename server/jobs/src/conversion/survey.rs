@@ -113,7 +113,7 @@ impl Converter {
                 key: String::from_utf8_lossy(key).into_owned(),
                 alias: name.clone(),
                 name,
-                owed: targets,
+                pending: targets,
                 asked_ms: self.store.runtime().wall().0,
                 state: Default::default(),
                 is_repeated: false,

@@ -123,15 +123,16 @@ impl Inspector {
 
     /// What drives say that they have.
     async fn holding(&self, payloads: &[Layout]) -> Drives {
-        let mut owed: BTreeMap<(SetIndex, DriveIndex), Vec<PayloadId>> = BTreeMap::new();
+        let mut expected: BTreeMap<(SetIndex, DriveIndex), Vec<PayloadId>> = BTreeMap::new();
         for layout in payloads {
             for drive in layout.drives().iter() {
-                owed.entry((SetIndex(layout.set), drive)).or_default().push(layout.payload);
+                expected.entry((SetIndex(layout.set), drive)).or_default().push(layout.payload);
             }
         }
-        let mut drives: Drives = owed.keys().map(|seat| (*seat, Health::Away)).collect();
+        let mut drives: Drives =
+            expected.keys().map(|set_position| (*set_position, Health::Away)).collect();
         for set in self.store.sets().indexes() {
-            let here = owed.iter().filter(|((of, _), _)| *of == set);
+            let here = expected.iter().filter(|((of, _), _)| *of == set);
             let request = |((_, drive), payloads): (&(SetIndex, DriveIndex), &Vec<PayloadId>)| {
                 (*drive, Request::Holds { payloads: payloads.clone() })
             };
@@ -198,8 +199,8 @@ impl Inspector {
 }
 
 /// A drive is as good as the worst that is known of it.
-fn note(drives: &mut Drives, seat: (SetIndex, DriveIndex), health: Health) {
-    let known = drives.entry(seat).or_insert(health);
+fn note(drives: &mut Drives, set_position: (SetIndex, DriveIndex), health: Health) {
+    let known = drives.entry(set_position).or_insert(health);
     *known = health.max(*known);
 }
 
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_told_and_mended() {
+    fn missing_or_wrong_data_is_reported_and_healed() {
         use Health::{Missing, Sound, Wrong};
         // Two runs of each shard.
         let looks = looks(3 << 20);

@@ -67,17 +67,17 @@ impl Purger {
             entry.key.space() == after.space() && next.as_ref().is_none_or(|end| entry.key <= *end)
         };
         let all: DriveSet = pages.iter().map(|(drive, _)| *drive).collect();
-        let mut told = BTreeMap::new();
+        let mut reported = BTreeMap::new();
         for (drive, (entries, _)) in pages {
             for ScanEntry { key, slot, certified, .. } in entries.into_iter().take_while(is_within)
             {
-                let (newest, silent) = told.entry(key).or_insert(((slot, certified), all));
+                let (newest, silent) = reported.entry(key).or_insert(((slot, certified), all));
                 *newest = (slot, certified).max(*newest);
                 silent.remove(drive);
             }
         }
         let (mut keys, mut doubtful) = (Vec::new(), Vec::new());
-        for (key, ((slot, is_decided), silent)) in told {
+        for (key, ((slot, is_decided), silent)) in reported {
             if slot.generation <= generation || key.space() == Keyspace::Versions {
                 let spent = PurgeableKey { key, slot, is_decided };
                 if silent.is_empty() { keys.push(spent) } else { doubtful.push((spent, silent)) }

@@ -199,7 +199,7 @@ fn versions_uploads_and_tasks_outlive_two_pools() {
                 key: "gone".to_owned(),
                 name: "null".to_owned(),
                 alias: String::new(),
-                owed: serde_json::from_str("[1]").unwrap(),
+                pending: serde_json::from_str("[1]").unwrap(),
                 asked_ms: 0,
                 state: Default::default(),
                 is_repeated: false,

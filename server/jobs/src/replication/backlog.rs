@@ -47,7 +47,7 @@ pub struct PendingVersion {
     pub size: u64,
     pub modified_ms: u64,
     pub stamps: Stamps,
-    pub owed: Targets,
+    pub pending: Targets,
     pub arrived: Targets,
     operation: OperationId,
     pub has_failed: bool,
@@ -57,7 +57,7 @@ impl PendingVersion {
     pub(super) fn of(which: VersionSelector, record: &Record) -> Option<Self> {
         let replication_state =
             record.is_pending().then(|| VersionReplication::of(record.metadata()))?;
-        (!replication_state.owed.is_empty()).then(|| Self {
+        (!replication_state.pending.is_empty()).then(|| Self {
             name: which.name(record),
             alias: own_id(record.version()).as_str().to_owned(),
             is_marker: record.kind() == Kind::Marker,
@@ -66,7 +66,7 @@ impl PendingVersion {
             size: record.size(),
             modified_ms: record.modified_ms(),
             stamps: replication_state.stamps,
-            owed: replication_state.owed,
+            pending: replication_state.pending,
             arrived: replication_state.arrived,
             operation: record.operation(),
             has_failed: replication_state.has_failed,
@@ -152,8 +152,8 @@ impl Replication {
                     .live()
                     .map(|record| serde_json::from_slice::<PendingRemoval>(&record.metadata()));
                 let Some(Ok(mut removal)) = stored else { return Ok(()) };
-                change(&mut removal.owed);
-                let left = Some(&removal).filter(|left| !left.owed.is_empty());
+                change(&mut removal.pending);
+                let left = Some(&removal).filter(|left| !left.pending.is_empty());
                 match self
                     .store
                     .replication_queue()
@@ -214,15 +214,15 @@ impl Replication {
                 replication_state.arrived.extend(arrived);
                 if writes.origin(former) == writes.origin(pending_version.operation) {
                     replication_state
-                        .owed
+                        .pending
                         .retain(|target| !arrived.contains(target) && !void.contains(target));
                 }
                 // The failure may be that of another target, which is still pending.
                 let is_other_pending =
-                    replication_state.owed.iter().any(|target| !arrived.contains(target));
+                    replication_state.pending.iter().any(|target| !arrived.contains(target));
                 replication_state.has_failed =
                     has_failed || (replication_state.has_failed && is_other_pending);
-                if !replication_state.owed.is_empty() {
+                if !replication_state.pending.is_empty() {
                     writes.add(operation, former);
                 }
             };
@@ -301,7 +301,7 @@ fn pending_versions<'a>(
         let of_head = head.as_ref().and_then(|head| PendingVersion::of(head.which, &head.record));
         let is_head_pending = of_head.is_some();
         let mut pending_versions: VecDeque<(Slot, PendingVersion)> = of_head
-            .filter(|head| !head.owed.is_subset(ignored))
+            .filter(|head| !head.pending.is_subset(ignored))
             .map(|pending_version| (archive_slot(slot), pending_version))
             .into_iter()
             .collect();
@@ -329,7 +329,7 @@ fn pending_versions<'a>(
                 // What came after the head that was read would overtake it.
                 if generation_of(&archive) == slot.generation
                     && place < archive_slot(slot)
-                    && !pending_version.owed.is_subset(ignored)
+                    && !pending_version.pending.is_subset(ignored)
                 {
                     pending_versions.push_back((place, pending_version));
                 }

@@ -111,7 +111,7 @@ impl Resync {
         modified_ms: u64,
     ) {
         let ResyncRequest { target, before_ms, .. } = self.request;
-        lacking.extend(status.arrived.difference(&status.owed));
+        lacking.extend(status.arrived.difference(&status.pending));
         lacking.retain(|one| *one == target && before_ms.is_none_or(|before| modified_ms < before));
     }
 
@@ -134,8 +134,10 @@ impl Resync {
             let change = ReplicatedChange::Existing { is_marker };
             let is_sent_replica = status.is_replica
                 && self.request.includes_replicas
-                && rules.owed(change, &object.key, Some(&object.attributes().1)).contains(&target);
-            if status.owed.contains(&target) {
+                && rules
+                    .targets_for(change, &object.key, Some(&object.attributes().1))
+                    .contains(&target);
+            if status.pending.contains(&target) {
                 must_wait = true;
                 if status.has_failed {
                     waiting.failed_count += 1;

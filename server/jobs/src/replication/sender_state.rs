@@ -182,7 +182,7 @@ impl Replication {
         let Some(CheckpointTask { key, name, alias, target }) = stored else { return Ok(false) };
         if let Some(name) = VersionName::parse(&name)
             && let Some(version) = self.pending_version(bucket, key.as_bytes(), name).await?
-            && version.owed.contains(&target)
+            && version.pending.contains(&target)
         {
             return Ok(false);
         }

@@ -106,7 +106,7 @@ impl Replication {
         (set, task): (SetIndex, &str),
         left: &PendingRemoval,
     ) -> Result<()> {
-        let left = Some(left).filter(|left| !left.owed.is_empty());
+        let left = Some(left).filter(|left| !left.pending.is_empty());
         self.store
             .replication_queue()
             .set_task_on(set, task_key(bucket.incarnation, task), left)
@@ -239,10 +239,10 @@ impl Replication {
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
         let named = rules.targets();
         let mark_pending = async |versions: &[(Bytes, VersionName, Targets)]| {
-            for (key, name, owed) in versions {
+            for (key, name, pending) in versions {
                 let noted = self.change_status(bucket, key, *name, |replication_state, _| {
                     replication_state.arrived.retain(|target| named.contains(target));
-                    replication_state.owed.extend(owed);
+                    replication_state.pending.extend(pending);
                 });
                 match noted.await {
                     Err(Error::InvalidAnnex(why)) => {
@@ -290,21 +290,25 @@ fn lacking(
             covered = (object.key.clone(), object.attributes().1);
         }
         let replication_state = VersionReplication::of(object.kept);
-        let mut owed =
-            rules.owed(ReplicatedChange::Existing { is_marker }, &object.key, Some(&covered.1));
-        owed.retain(|target| {
-            !replication_state.owed.contains(target) && !replication_state.arrived.contains(target)
+        let mut pending = rules.targets_for(
+            ReplicatedChange::Existing { is_marker },
+            &object.key,
+            Some(&covered.1),
+        );
+        pending.retain(|target| {
+            !replication_state.pending.contains(target)
+                && !replication_state.arrived.contains(target)
         });
-        owed.retain(|target| {
+        pending.retain(|target| {
             !replication_state.is_replica || rules.hand_on(*target, object.modified_ms)
         });
         if let Some(resync) = resync {
-            resync.select(&mut owed, &replication_state, object.modified_ms);
+            resync.select(&mut pending, &replication_state, object.modified_ms);
         }
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
         let is_local = replication_state.expiry_of.is_some();
-        if is_versioned && !is_local && !object.is_lost && !owed.is_empty() {
-            lacking.push((object.key, name, owed));
+        if is_versioned && !is_local && !object.is_lost && !pending.is_empty() {
+            lacking.push((object.key, name, pending));
         }
     }
     lacking

@@ -36,8 +36,8 @@ impl ListenerFilter {
 
     /// The matching lines from the nodes' replies, each with its bucket, ordered by the nodes'
     /// clocks.
-    pub fn lines<'a>(&self, told: &'a [StreamBatch]) -> Vec<(&'a str, &'a str)> {
-        let lines = told.iter().flat_map(|told| told.lines.split_inclusive('\n'));
+    pub fn lines<'a>(&self, batches: &'a [StreamBatch]) -> Vec<(&'a str, &'a str)> {
+        let lines = batches.iter().flat_map(|batch| batch.lines.split_inclusive('\n'));
         let mut lines: Vec<_> = lines.filter_map(|line| Some((self.wanted(line)?, line))).collect();
         lines.sort_by_key(|(record, _)| record.time);
         lines.into_iter().map(|(record, line)| (record.s3.bucket.name, line)).collect()
@@ -188,7 +188,7 @@ mod tests {
             bucket: Some("one".into()),
             filter: Filter::default(),
         };
-        let told = lines.clone().map(|lines| StreamBatch { until: 1, lines });
-        assert_eq!(interest.lines(&told), [("one", &*lines[1]), ("one", &*lines[0])]);
+        let batches = lines.clone().map(|lines| StreamBatch { until: 1, lines });
+        assert_eq!(interest.lines(&batches), [("one", &*lines[1]), ("one", &*lines[0])]);
     }
 }

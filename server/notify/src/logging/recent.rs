@@ -89,8 +89,8 @@ pub fn since(number: u64, deployment: DeploymentId, node: &str) -> StreamBatch {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // Numbers of a process that ended say nothing about this one.
     let number = if number > lines.count { 0 } else { number };
-    let told = lines.ring.after(number).map(|(_, line)| line.to_json(deployment, node));
-    StreamBatch { until: lines.count, lines: told.collect() }
+    let entries = lines.ring.after(number).map(|(_, line)| line.to_json(deployment, node));
+    StreamBatch { until: lines.count, lines: entries.collect() }
 }
 
 /// Returns the last line's number, and the warnings and errors after line `number` in webhook
@@ -135,13 +135,13 @@ impl Line {
     }
 
     fn to_json(&self, deployment: DeploymentId, node: &str) -> String {
-        let mut told = self.entry(deployment);
-        told["node"] = node.into();
+        let mut document = self.entry(deployment);
+        document["node"] = node.into();
         if self.level > Level::WARN {
             // Clients call everything else an error.
-            told["ConsoleMsg"] = self.text().into();
+            document["ConsoleMsg"] = self.text().into();
         }
-        format!("{told}\n")
+        format!("{document}\n")
     }
 }
 
@@ -153,12 +153,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_told_as_clients_read_them() {
+    fn log_lines_have_the_format_clients_expect() {
         let deployment = DeploymentId(7);
         let to_json = |after| {
-            let told = since(after, deployment, "n1:9000");
-            let lines = told.lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
-            (told.until, lines.collect::<Vec<Value>>())
+            let batch = since(after, deployment, "n1:9000");
+            let lines = batch.lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
+            (batch.until, lines.collect::<Vec<Value>>())
         };
         let before = to_json(0).0;
         tracing::subscriber::with_default(registry().with(RecentLogLayer), || {

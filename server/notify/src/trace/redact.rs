@@ -145,8 +145,8 @@ mod tests {
             ("referer", "https://a.example/bucket/key?a=b&X-Amz-Signature=c2lnbmVk"),
             ("x-original-uri", "/bucket/key%3fX-Amz-Signature%3Dc2lnbmVk"),
         ] {
-            let (_, told) = shown(name, value);
-            assert!(!told.contains("c2ln") && told.contains(HIDDEN), "{name}: {told}");
+            let (_, redacted) = shown(name, value);
+            assert!(!redacted.contains("c2ln") && redacted.contains(HIDDEN), "{name}: {redacted}");
         }
         let plain = ("Content-Type".to_owned(), "text/plain".to_owned());
         assert_eq!(shown("content-type", "text/plain"), plain);
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn parameters_are_hidden_however_their_names_are_written() {
-        for (raw, told) in [
+        for (raw, expected) in [
             ("", ""),
             ("prefix=a%2Fb&delete", "prefix=a%2Fb&delete"),
             (
@@ -179,7 +179,7 @@ mod tests {
             ("link=%2Fkey%3FX-Amz-Signature%3Dx", "link=*REDACTED*"),
             ("prefix=tokens/", "prefix=tokens/"),
         ] {
-            assert_eq!(query(raw), told);
+            assert_eq!(query(raw), expected);
         }
     }
 }

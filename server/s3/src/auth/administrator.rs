@@ -49,7 +49,7 @@ impl Administrator {
         AdminCaller {
             access_key: &self.access_key,
             user: &self.user,
-            guest: self.requester.federated_user(),
+            federated_user: self.requester.federated_user(),
             is_root: self.requester.has_all_rights(),
             is_bound: self.requester.bounds().is_some(),
             verdict,

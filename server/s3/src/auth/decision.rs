@@ -173,7 +173,7 @@ impl Requester {
     pub fn federated_user(&self) -> Option<&FederatedUser> {
         match &self.identity {
             Identity::Root | Identity::Anonymous => None,
-            Identity::User(subject) => subject.guest.as_deref(),
+            Identity::User(subject) => subject.federated_user.as_deref(),
         }
     }
 

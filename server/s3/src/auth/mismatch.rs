@@ -57,8 +57,8 @@ pub(super) fn with_string_to_sign(failure: S3Error, text: &[u8]) -> S3Error {
 
 /// Adds the version 4 canonical request.
 pub(super) fn with_canonical_request(failure: S3Error, signed: &SignedPartsV4<'_>) -> S3Error {
-    let may_be_told = signed.header_names.iter().all(|name| is_of_client(name));
-    if failure.code != Code::SignatureDoesNotMatch || !may_be_told {
+    let may_be_shown = signed.header_names.iter().all(|name| is_of_client(name));
+    if failure.code != Code::SignatureDoesNotMatch || !may_be_shown {
         return failure;
     }
     let request = signed.canonical_request();

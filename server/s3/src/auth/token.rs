@@ -50,8 +50,8 @@ impl Authenticator {
             Identity::Anonymous => return Err(unsigned()),
         };
         let is_own = head.claimant.is_none_or(|one| one.access_key == one.subject.name);
-        let is_guest = head.claimant.is_some_and(|one| one.subject.guest.is_some());
-        let is_root = !is_guest && name == self.users.root_name();
+        let is_federated = head.claimant.is_some_and(|one| one.subject.federated_user.is_some());
+        let is_root = !is_federated && name == self.users.root_name();
         Ok((TokenCaller { name: name.to_owned(), is_root, is_own }, authenticated.payload))
     }
 }
@@ -59,14 +59,14 @@ impl Authenticator {
 /// Fails if a federated user's policy denies credentials of this duration. No explicit allow is
 /// required.
 pub fn check_federated_user(
-    guest: &FederatedUser,
+    federated_user: &FederatedUser,
     policies: &[Rc<Policy>],
     seconds: u64,
     arrival: Arrival,
 ) -> Result<(), S3Error> {
-    let caller = Caller::User(guest.name.clone());
+    let caller = Caller::User(federated_user.name.clone());
     let mut facts = arrival.facts(&caller);
-    facts.extend(&guest.facts());
+    facts.extend(&federated_user.facts());
     let lasting = i64::try_from(seconds).unwrap_or(i64::MAX);
     facts.set(Key::Named(Name::SessionSeconds), ConditionValue::Number(lasting));
     let (action, resource) = (Action::AssumeRoleWithWebIdentity, Resource::Service);

@@ -60,7 +60,7 @@ impl Users {
                 rights: Rights::Of(user.policy.map(Rc::new).into_iter().collect()),
                 bounds: None,
                 expires_ms: None,
-                guest: None,
+                federated_user: None,
                 facts: ConditionValues::default(),
                 vended: None,
             };

@@ -136,8 +136,8 @@ impl Authenticator {
         }
         let failure = mismatch(access_key, signature);
         let names = signed.headers.keys().map(HeaderName::as_str);
-        let may_be_told = names.filter(|name| name.starts_with("x-amz-")).all(is_of_client);
-        Err(match may_be_told {
+        let may_be_shown = names.filter(|name| name.starts_with("x-amz-")).all(is_of_client);
+        Err(match may_be_shown {
             true => with_string_to_sign(failure, &signed.string_to_sign("")),
             false => failure,
         })

@@ -24,11 +24,11 @@ impl ObjectApi {
         let names_version = request.parameter("versionId").is_some();
         if (!names_version || self.auth.compat.get().minio_responses)
             && let Some(rules) = self.store.buckets().rules_for_response(request.bucket()).await
-            && let Some(told) =
+            && let Some(expiration) =
                 self.expiry(&rules, request, info.size, &info.tags, info.modified_ms)
             && (!names_version || Box::pin(self.is_current(request, info)).await)
         {
-            response::set(answer, EXPIRATION, &told);
+            response::set(answer, EXPIRATION, &expiration);
         }
     }
 
@@ -40,10 +40,10 @@ impl ObjectApi {
         written: &Written,
     ) {
         if let Some(rules) = self.store.buckets().rules_for_response(request.bucket()).await
-            && let Some(told) =
+            && let Some(expiration) =
                 self.expiry(&rules, request, written.size, &written.tags, written.modified_ms)
         {
-            response::set(answer, EXPIRATION, &told);
+            response::set(answer, EXPIRATION, &expiration);
         }
     }
 

@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_told_apart() {
+    fn requests_map_to_their_operations() {
         use Operation as O;
         let expected = [
             ("GET", "/", O::ListBuckets),

@@ -189,7 +189,7 @@ fn a_copy_reads_its_source_with_the_rights_of_who_asks() {
 }
 
 #[test]
-fn absence_is_told_to_those_who_may_list() {
+fn a_missing_key_is_revealed_to_those_who_may_list() {
     let world = world();
     set(&world, "bucket", &[allow("s3:GetObject*"), allow("s3:PutObject")]);
     for (method, target) in [

@@ -15,9 +15,9 @@ fn put(world: &World, agent: &str, policy: &str) -> Response {
 fn clients_that_show_the_message_alone_find_the_cause_there() {
     let (world, policy) = (world(), PUBLIC.replace("s3:ListBucket", "s3:Lost"));
     assert_eq!(put(&world, "Boto3", &policy).element("Message"), "Policy has invalid action");
-    let told = put(&world, MC, &policy);
-    refused(&told, 400, "MalformedPolicy");
-    assert!(told.element("Message").contains("s3:Lost"), "{}", told.text());
+    let response = put(&world, MC, &policy);
+    refused(&response, 400, "MalformedPolicy");
+    assert!(response.element("Message").contains("s3:Lost"), "{}", response.text());
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use basalt_fixture::world::{refused, world};
 
 #[test]
-fn what_is_not_set_is_told_in_s3s_words() {
+fn unset_configurations_get_s3_responses() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"x").status, 200);
     let missing = [

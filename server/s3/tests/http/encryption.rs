@@ -137,7 +137,7 @@ fn a_body_that_is_not_what_was_said_is_refused_as_any_other() {
 }
 
 #[test]
-fn nothing_is_told_of_a_customers_object_without_its_key() {
+fn an_sse_c_object_reveals_nothing_without_its_key() {
     let (world, own, other) = (keyed(), key(1), key(2));
     put(&world, "plain", &[], b"data");
     for body in [&b""[..], b"secret"] {
@@ -265,8 +265,11 @@ fn a_copy_is_encrypted_as_it_asks_and_so_keys_are_changed() {
     refused(&world.ask("PUT", "/bucket/key", &source, b""), 400, "InvalidRequest");
     let named = [source[0], BY_NAME, (KEY_ID, "arn:aws:kms:my-key"), (CONTEXT, &context)];
     put(&world, "key", &named, b"");
-    let told = get(&world, "key", &[]);
-    assert_eq!((told.header(KEY_ID), told.header(CONTEXT)), ("arn:aws:kms:my-key", &*context));
+    let response = get(&world, "key", &[]);
+    assert_eq!(
+        (response.header(KEY_ID), response.header(CONTEXT)),
+        ("arn:aws:kms:my-key", &*context)
+    );
     put(&world, "key", &[&source[..], &bringing(CUSTOMER, &one)].concat(), b"");
     let from_one = [&source[..], &bringing(CUSTOMER_OF_SOURCE, &one)].concat();
     let id = begin(&world, "parts", &[BY_SERVER]);
@@ -331,7 +334,7 @@ fn a_long_body_without_a_length_is_encrypted_piece_by_piece() {
 }
 
 #[test]
-fn a_default_is_told_as_it_was_set() {
+fn default_encryption_is_returned_as_it_was_set() {
     let world = keyed();
     let named = |name| {
         format!("<SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>{name}</KMSMasterKeyID>")

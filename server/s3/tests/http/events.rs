@@ -174,11 +174,11 @@ fn rules_bind_once_they_are_answered() {
         done(&world, "PUT", &format!("/bucket/{key}"), "");
     }
     done(&world, "DELETE", "/bucket/az", "");
-    let told = || done(&world, "GET", "/bucket?notification", "").text().to_owned();
-    assert!(told().contains(&rules), "{}", told());
+    let current_rules = || done(&world, "GET", "/bucket?notification", "").text().to_owned();
+    assert!(current_rules().contains(&rules), "{}", current_rules());
     assert_eq!(short(&arrived()), "Put az, Put bz");
     world.adjust(&[]);
-    assert!(!told().contains(ARN), "its target is gone");
+    assert!(!current_rules().contains(ARN), "its target is gone");
     world.adjust(&TARGET);
     done(&world, "PUT", "/bucket/again", "");
     set(&world, "");
@@ -223,8 +223,9 @@ fn a_wrong_variable_is_passed_over_and_a_wrong_setting_refused() {
     let world = world();
     world.adjust(&[TARGET[0], ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_odd", "nowhere")]);
     assert_eq!(ask(&world, ROOT, "GET", "info").document["sqsARN"], json!([ARN]));
-    let told = put_text(&world, ("PUT", "set-config-kv"), "notify_webhook:odd endpoint=nowhere");
-    assert_eq!(told.status, 400);
+    let response =
+        put_text(&world, ("PUT", "set-config-kv"), "notify_webhook:odd endpoint=nowhere");
+    assert_eq!(response.status, 400);
 }
 
 #[test]
@@ -240,9 +241,9 @@ fn a_target_of_events_is_tried_when_it_is_set() {
         (below("file/queue"), "Not a directory"),
         (with("queue"), "not absolute"),
     ] {
-        let told = set(&text);
-        told.is(400, "XMinioAdminConfigBadJSON");
-        assert!(told.document["Message"].to_string().contains(cause), "{told:?}");
+        let response = set(&text);
+        response.is(400, "XMinioAdminConfigBadJSON");
+        assert!(response.document["Message"].to_string().contains(cause), "{response:?}");
     }
     ask(&world, ROOT, "GET", "get-config-kv?key=notify_webhook:a").is(400, "XMinioConfigError");
     set("notify_webhook:off endpoint=http://dead.example enable=off").is_done();
@@ -259,9 +260,9 @@ fn a_target_that_takes_no_connection_is_offline_before_its_first_event() {
         ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_dead", "http://dead.example"),
         ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_live", "http://hook.example"),
     ]);
-    let told = json!([{"dead": {"status": "offline"}}, {"live": {"status": "online"}}]);
+    let expected = json!([{"dead": {"status": "offline"}}, {"live": {"status": "online"}}]);
     let info = ask(&world, ROOT, "GET", "info").document;
-    assert_eq!(info["services"]["notifications"][0]["webhook"], told);
+    assert_eq!(info["services"]["notifications"][0]["webhook"], expected);
 }
 
 /// As a core that has just started, of a deployment that has a target and a rule for it.
@@ -300,7 +301,7 @@ fn every_request_right_after_a_start_goes_by_the_stored_settings() {
 }
 
 #[test]
-fn rules_are_not_told_without_their_targets() {
+fn rules_are_not_returned_without_their_targets() {
     let world = world();
     let _arrived = hook(&world);
     restarted(&world, || (0..3).for_each(|drive| world.lose(drive)));

@@ -56,8 +56,8 @@ fn answers_tell_when_an_object_expires() {
         world.ask("GET", "/bucket/key", &[], b""),
         world.ask("HEAD", "/bucket/key", &[], b""),
     ] {
-        let told = r#"expiry-date="Sun, 26 May 2013 00:00:00 GMT", rule-id="one""#;
-        assert_eq!(answer.header("x-amz-expiration"), told);
+        let expected = r#"expiry-date="Sun, 26 May 2013 00:00:00 GMT", rule-id="one""#;
+        assert_eq!(answer.header("x-amz-expiration"), expected);
     }
     let tells = |method, target| {
         world

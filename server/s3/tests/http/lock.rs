@@ -126,10 +126,10 @@ fn policies_bound_a_retention_and_hide_it() {
         let answer = world.ask_as(ALICE, "PUT", "/bucket/key?retention", &[], document.as_bytes());
         assert_eq!(answer.status, status);
     }
-    for (actions, is_told) in [(r#""s3:GetObject""#, false), (r#""s3:GetObject*""#, true)] {
+    for (actions, is_shown) in [(r#""s3:GetObject""#, false), (r#""s3:GetObject*""#, true)] {
         allow(&world, actions, "");
         let answer = world.ask_as(ALICE, "GET", "/bucket/key", &[], b"");
-        assert_eq!((answer.status, answer.headers.contains_key(MODE)), (200, is_told));
+        assert_eq!((answer.status, answer.headers.contains_key(MODE)), (200, is_shown));
     }
 }
 

@@ -301,7 +301,7 @@ fn an_upload_in_parts_becomes_one_object() {
 }
 
 #[test]
-fn attributes_are_told() {
+fn object_attributes_are_returned() {
     let world = world();
     let crc = [("x-amz-checksum-crc32", &*crc32(b"data"))];
     assert_eq!(world.ask("PUT", "/bucket/key", &crc, b"data").status, 200);
@@ -431,7 +431,7 @@ fn heads_beyond_s3s_limits_are_refused_in_its_words() {
 }
 
 #[test]
-fn whoever_is_too_many_is_told_so() {
+fn a_connection_over_the_limit_gets_slow_down() {
     let world = world();
     let pipe = world.connect_as_too_many();
     pipe.send(&TestRequest::new("GET", "/bucket/key", "UNSIGNED-PAYLOAD").sign().wire(b""));
@@ -513,7 +513,7 @@ fn a_refused_body_is_read_if_its_end_is_near() {
 }
 
 #[test]
-fn lost_drives_are_told_as_what_they_are() {
+fn lost_drives_are_reported_as_such() {
     let world = world();
     let data = bytes(200_000);
     assert_eq!(world.ask("PUT", "/bucket/key", &[], &data).status, 200);
@@ -572,7 +572,7 @@ fn a_request_says_for_which_host_it_is() {
 }
 
 #[test]
-fn who_may_not_upload_is_told_before_everything_came() {
+fn a_forbidden_upload_is_refused_before_the_whole_body_arrives() {
     let world = world();
     let put = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD")
         .by((ACCESS, "another-secret"))

@@ -252,9 +252,9 @@ fn upload(world: &World, key: &str, count: u32, data: &[u8]) {
 fn release(world: &World) -> usize {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
-        let seats = SetPositions::all_here(store.sets().mailbox().drive_count(SET));
+        let positions = SetPositions::all_here(store.sets().mailbox().drive_count(SET));
         basalt_store::testing::settle_all(&store).await;
-        let released = store.registers().release_relocated(SET, seats.drives(), None).await;
+        let released = store.registers().release_relocated(SET, positions.drives(), None).await;
         let released = released.expect("every drive answers");
         assert_eq!(released.next, None, "all of it was one page");
         released.shards
@@ -524,15 +524,15 @@ fn rebuild_a_part(world: &World, key: &'static str) {
     let (store, runtime) = (world.store.clone(), world.runtime.clone());
     world.simulation.block_on(&runtime, async move {
         let ask = |request| store.sets().mailbox().send(SET, vec![(DriveIndex(0), request)]);
-        let told = ask(Request::Relocated { after: None, limit: 1 }).next().await;
-        let Some((_, Reply::Orphans { entries, .. })) = told else { panic!("{told:?}") };
+        let reply = ask(Request::Relocated { after: None, limit: 1 }).next().await;
+        let Some((_, Reply::Orphans { entries, .. })) = reply else { panic!("{reply:?}") };
         let incarnation = store.buckets().get("bucket").await.expect("it is there").incarnation;
         let object = Key::new(Keyspace::Objects, incarnation, key.as_bytes());
         let drop = Request::DoubtShard { payload: entries[0].payload, key: object.clone() };
         let dropped = ask(drop).next().await;
         assert!(matches!(dropped, Some((_, Reply::Done))), "{dropped:?}");
-        let told = ask(Request::Unsettled { after: None, limit: 9 }).next().await;
-        let Some((_, Reply::Scanned { entries, .. })) = told else { panic!("{told:?}") };
+        let reply = ask(Request::Unsettled { after: None, limit: 9 }).next().await;
+        let Some((_, Reply::Scanned { entries, .. })) = reply else { panic!("{reply:?}") };
         let keys: Vec<&Key> = entries.iter().map(|entry| &entry.key).collect();
         assert_eq!(keys, [&object]);
         assert_eq!(

@@ -72,7 +72,7 @@ fn keys(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn a_bucket_keeps_versions_once_it_is_told_so() {
+fn a_bucket_keeps_versions_once_versioning_is_enabled() {
     let world = world();
     let status = || get(&world, "?versioning").element("Status").to_owned();
     assert_eq!(status(), "");
@@ -369,9 +369,9 @@ fn a_former_version_can_be_copied() {
     assert_eq!(listed(&get(&world, "?versions&prefix=key")).len(), 3);
     let attributes = [("x-amz-object-attributes", "ObjectSize")];
     let target = format!("/bucket/key?attributes&versionId={old}");
-    let told = world.ask("GET", &target, &attributes, b"");
+    let response = world.ask("GET", &target, &attributes, b"");
     assert_eq!(
-        (told.element("ObjectSize"), told.header("x-amz-version-id")),
+        (response.element("ObjectSize"), response.header("x-amz-version-id")),
         ("100000", old.as_str())
     );
     let marker = delete(&world, "key").header("x-amz-version-id").to_owned();
@@ -528,8 +528,8 @@ fn excluded_keys_keep_no_versions() {
         <ExcludedPrefixes><Prefix>tmp</Prefix></ExcludedPrefixes>";
     let document = format!("<VersioningConfiguration>{excluded}</VersioningConfiguration>");
     set(&world, document.as_bytes());
-    let told = get(&world, "?versioning");
-    assert!(told.text().contains(excluded), "{told:?}");
+    let response = get(&world, "?versioning");
+    assert!(response.text().contains(excluded), "{response:?}");
     for key in ["job/_temporary/0", "folder/", "tmp-1"] {
         assert_eq!([put(&world, key, b"1"), put(&world, key, b"2")], ["", ""], "{key}");
         assert_eq!(listed(&get(&world, "?versions")), [format!("{key} null*")]);

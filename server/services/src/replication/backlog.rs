@@ -66,14 +66,14 @@ impl Listing {
             key.strip_prefix(self.prefix.as_bytes())?;
             line["object"] = String::from_utf8_lossy(key).into();
         }
-        let (owed, status) =
+        let (pending, status) =
             match self.store.replication().backlog_entry(&self.bucket, item).await.transpose()? {
                 Ok(BacklogEntry::Version(version)) => {
                     line["versionId"] = version.name.to_string().into();
                     line["lastModified"] = date::precise(version.modified_ms).into();
                     line["deletemarker"] = version.is_marker.into();
                     line["rStatus"] = if version.has_failed { "FAILED" } else { "PENDING" }.into();
-                    (version.owed, json!({ "rStatus": line["rStatus"] }))
+                    (version.pending, json!({ "rStatus": line["rStatus"] }))
                 }
                 Ok(BacklogEntry::Removal(removal)) => {
                     removal.key.strip_prefix(&self.prefix)?;
@@ -81,13 +81,13 @@ impl Listing {
                     line["versionId"] = removal.name.into();
                     line["lastModified"] = date::precise(removal.asked_ms).into();
                     line["dStatus"] = "PENDING".into();
-                    (removal.owed, json!({ "drStatus": "PENDING" }))
+                    (removal.pending, json!({ "drStatus": "PENDING" }))
                 }
                 // An unreadable item is listed without its details.
                 Err(_) => return Some(line),
             };
         let arns =
-            self.rules.0.iter().filter(|rule| owed.contains(&rule.target)).map(|rule| &rule.arn);
+            self.rules.0.iter().filter(|rule| pending.contains(&rule.target)).map(|rule| &rule.arn);
         let targets: Map<_, _> = arns.map(|arn| (arn.clone(), status.clone())).collect();
         let is_selected = self.arn.as_ref().is_none_or(|arn| targets.contains_key(arn));
         line["targets"] = targets.into();

@@ -106,11 +106,11 @@ impl Queue {
         })
     }
 
-    /// The bucket's rules. They are read again unless the cached ones name all `owed` targets.
-    async fn rules_for(&self, owed: &Targets) -> Result<Rc<Rules>> {
+    /// The bucket's rules. They are read again unless the cached ones name all `pending` targets.
+    async fn rules_for(&self, pending: &Targets) -> Result<Rc<Rules>> {
         if let Some(link) = &self.link
             && let Ok(config) = link.config(&self.bucket).await
-            && owed.is_subset(&config.rules.targets())
+            && pending.is_subset(&config.rules.targets())
         {
             return Ok(Rc::clone(&config.rules));
         }
@@ -150,10 +150,10 @@ impl Queue {
         must_wait: bool,
         is_behind: &Cell<bool>,
     ) -> Result<JobResult> {
-        let mut void = &version.owed - &self.rules_for(&version.owed).await?.targets();
+        let mut void = &version.pending - &self.rules_for(&version.pending).await?.targets();
         let (mut arrived, mut has_failed) = (Targets::new(), false);
         if let Some(link) = &self.link
-            && (&version.owed - &void).contains(&link.target)
+            && (&version.pending - &void).contains(&link.target)
             && !must_wait
         {
             match self.transfer(link, key, Change::Version(version)).await {
@@ -189,15 +189,16 @@ impl Queue {
             replication.change_removal(bucket, task, &Targets::clear).await?;
             return Ok(JobResult::Progressed);
         }
-        let rules = self.rules_for(&removal.owed).await?;
-        let unnamed = &removal.owed - &rules.targets();
+        let rules = self.rules_for(&removal.pending).await?;
+        let unnamed = &removal.pending - &rules.targets();
         if !unnamed.is_empty() {
             // Sites get new target IDs when their bucket is created again.
-            let replace = |owed: &mut Targets| *owed = &(&*owed - &unnamed) | &rules.sites();
+            let replace =
+                |pending: &mut Targets| *pending = &(&*pending - &unnamed) | &rules.sites();
             replication.change_removal(bucket, task, &replace).await?;
             return Ok(JobResult::Progressed);
         }
-        let Some(link) = self.link.as_ref().filter(|link| removal.owed.contains(&link.target))
+        let Some(link) = self.link.as_ref().filter(|link| removal.pending.contains(&link.target))
         else {
             return Ok(JobResult::NoWork);
         };
@@ -208,7 +209,7 @@ impl Queue {
             return Ok(JobResult::Deferred);
         }
         let send = async {
-            let is_for_sites = !removal.owed.is_disjoint(&rules.sites());
+            let is_for_sites = !removal.pending.is_disjoint(&rules.sites());
             if replication.has_removed(bucket, &removal, is_for_sites).await? {
                 match self.transfer(link, &key, Change::Removal(&removal)).await {
                     Some(Ok(_)) => {}
@@ -229,7 +230,7 @@ impl Queue {
             } else if !removal.is_repeated && age_ms <= REMOVAL_TAKES_MS {
                 return Ok(JobResult::Failed);
             }
-            let finish = |owed: &mut Targets| owed.retain(|target| *target != link.target);
+            let finish = |pending: &mut Targets| pending.retain(|target| *target != link.target);
             replication.change_removal(bucket, task, &finish).await.map(|()| JobResult::Progressed)
         };
         self.with_key(&key, send).await

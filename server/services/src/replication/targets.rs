@@ -132,7 +132,7 @@ impl Replicator {
         if is_region_unknown {
             // The configured region may be right even if the credentials may not read the bucket's location.
             target.region = match ask(&target, "location").await {
-                Ok(told) => xml::parse(&told.body, "LocationConstraint")
+                Ok(response) => xml::parse(&response.body, "LocationConstraint")
                     .map(|root| region_of_location(&root.text).to_owned())
                     .unwrap_or_default(),
                 Err(remote_error) if remote_error.status.is_none() => {
@@ -158,7 +158,7 @@ impl Replicator {
                 Err(remote_error) if remote_error.status == Some(StatusCode::NOT_FOUND) => {
                     return Err(Reason::RemoteTargetWithoutLock.into());
                 }
-                told => told.map(drop).map_err(refusal)?,
+                response => response.map(drop).map_err(refusal)?,
             }
         }
         Ok(target)
@@ -182,7 +182,7 @@ impl Replicator {
     }
 
     pub async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, S3Error> {
-        let mut told = Vec::new();
+        let mut listed = Vec::new();
         for (_, target) in self.identities.list::<RemoteTarget>().await? {
             let Some(bucket) = buckets.iter().find(|one| one.incarnation.0 == target.source) else {
                 continue;
@@ -193,7 +193,7 @@ impl Replicator {
             let [current_ns, mean_ns, max_ns] =
                 [latency.current, latency.mean(), latency.max].map(|us| us * 1000);
             let now_ms = self.store.runtime().wall().0;
-            told.push(json!({
+            listed.push(json!({
                 "sourcebucket": bucket.name,
                 "endpoint": target.endpoint,
                 "credentials": { "accessKey": target.access_key },
@@ -215,6 +215,6 @@ impl Replicator {
                 "totalDowntime": figures.down_ms(now_ms).saturating_mul(1_000_000),
             }));
         }
-        Ok(told)
+        Ok(listed)
     }
 }

@@ -64,7 +64,9 @@ impl Call {
 /// The ID of the calling site. No policy can make a user count as a site.
 pub fn caller_site_id<'a>(asking: &AdminCaller<'a>) -> Result<&'a str, AdminError> {
     let ticket = asking.user.strip_prefix(Site::FOLDER);
-    ticket.filter(|_| asking.guest.is_none() && !asking.is_root).ok_or(Reason::AccessDenied.into())
+    ticket
+        .filter(|_| asking.federated_user.is_none() && !asking.is_root)
+        .ok_or(Reason::AccessDenied.into())
 }
 
 /// A deployment that is to be joined, with the credentials of its administrator.

@@ -64,7 +64,7 @@ fn of_user(user: &User) -> Option<LocalItem> {
 }
 
 fn is_of_user(key: &AccessKey) -> bool {
-    !key.of_root && key.guest.is_none()
+    !key.of_root && key.federated_user.is_none()
 }
 
 /// `None` of one that stays at this site.
@@ -298,7 +298,7 @@ impl SiteGroup<'_> {
             name: text(values, NAME),
             description: text(values, DESCRIPTION),
             created_ms: *mark,
-            guest: None,
+            federated_user: None,
         };
         self.replace(entry, of, Some(key.clone())).await?;
         // A concurrent removal of its user may have missed it.

@@ -55,24 +55,26 @@ pub fn invitations(
     if !is_named(asked) {
         return Err("the deployment that receives this request must be among the sites".to_owned());
     }
-    let members = || all.iter().filter_map(|(_, told)| told.membership.as_ref());
+    let members = || all.iter().filter_map(|(_, introduction)| introduction.membership.as_ref());
     let removed: BTreeSet<String> = members().flat_map(|one| one.removed.clone()).collect();
     let site_group = members().next().map(|one| one.league.clone());
-    for (Address { name, .. }, told) in all {
-        let Some(membership) = &told.membership else { continue };
+    for (Address { name, .. }, introduction) in all {
+        let Some(membership) = &introduction.membership else { continue };
         if Some(&membership.league) != site_group.as_ref() || removed.contains(&membership.ticket) {
             return Err(format!(
                 "{name} has other sites, or was removed while it was offline; first run \
                  `mc admin replicate rm {name} {name} --force`"
             ));
         }
-        let mut others = told.others.iter().filter(|(ticket, _)| !removed.contains(*ticket));
+        let mut others =
+            introduction.others.iter().filter(|(ticket, _)| !removed.contains(*ticket));
         if let Some((_, left_out)) = others.find(|(_, other)| !is_named(&other.deployment)) {
             return Err(format!("{name} replicates with {}; include that site too", left_out.name));
         }
     }
-    let filled: Vec<_> = all.iter().filter(|(_, told)| told.has_buckets).collect();
-    if filled.len() > 1 && filled.iter().any(|(_, told)| told.membership.is_none()) {
+    let filled: Vec<_> = all.iter().filter(|(_, introduction)| introduction.has_buckets).collect();
+    if filled.len() > 1 && filled.iter().any(|(_, introduction)| introduction.membership.is_none())
+    {
         let names: Vec<&str> = filled.iter().map(|(one, _)| one.name.as_str()).collect();
         return Err(format!(
             "{} have buckets; only one deployment, or those that are sites already, may have any",
@@ -83,19 +85,22 @@ pub fn invitations(
     let new_name = || format!("{:016X}", draw());
     let (is_founding, site_group) = (site_group.is_none(), site_group.unwrap_or_else(new_name));
     // The addresses in this command replace those that `update` has set.
-    let known = all.iter().flat_map(|(_, told)| told.others.values());
+    let known = all.iter().flat_map(|(_, introduction)| introduction.others.values());
     let updates = known.chain(members().map(|one| &one.address)).filter_map(|one| one.updated_ms);
     let updated_ms = updates.max().map(|last_ms| now_ms.max(last_ms.saturating_add(1)));
-    let invite = |(address, told): &(Address, Introduction)| {
+    let invite = |(address, introduction): &(Address, Introduction)| {
         let is_newcomer = !(is_founding && address.deployment == founder);
-        let joined_ms = match &told.membership {
+        let joined_ms = match &introduction.membership {
             Some(membership) => membership.address.joined_ms,
             None if is_newcomer => now_ms,
             None => 0,
         };
         let membership = Membership {
             league: site_group.clone(),
-            ticket: told.membership.as_ref().map_or_else(new_name, |one| one.ticket.clone()),
+            ticket: introduction
+                .membership
+                .as_ref()
+                .map_or_else(new_name, |one| one.ticket.clone()),
             address: Address { joined_ms, updated_ms, ..address.clone() },
             is_newcomer,
             has_left: false,

@@ -40,9 +40,10 @@ impl SiteReplicator {
         self.store.sets().require(Feature::SITE_REPLICATION).await?;
         let (named, mut all) = (parse_sites_to_add(body)?, Vec::new());
         for one in &named {
-            let told = self.introduction_of(one).await?;
-            let (deployment, region) = (told.deployment.clone(), told.region.clone());
-            all.push((Address { deployment, region, ..one.address.clone() }, told));
+            let introduction = self.introduction_of(one).await?;
+            let (deployment, region) =
+                (introduction.deployment.clone(), introduction.region.clone());
+            all.push((Address { deployment, region, ..one.address.clone() }, introduction));
         }
         let asked = self.store.sets().deployment().to_string();
         let runtime = self.store.runtime();
@@ -72,13 +73,13 @@ impl SiteReplicator {
     async fn introduction_of(&self, named: &SiteToAdd) -> Result<Introduction, S3Error> {
         let SiteToAdd { address, access_key, secret } = named;
         let site = format!("{} at {}", address.name, address.url());
-        let told = self.call_site(address, (access_key, secret), Call::Introduce, Bytes::new());
+        let reply = self.call_site(address, (access_key, secret), Call::Introduce, Bytes::new());
         let is_foreign = |status: StatusCode| {
             status == StatusCode::NOT_IMPLEMENTED
                 || !status.is_server_error() && status != StatusCode::FORBIDDEN
         };
-        let introduction = match told.await {
-            Ok(told) => serde_json::from_slice(&told).ok(),
+        let introduction = match reply.await {
+            Ok(reply) => serde_json::from_slice(&reply).ok(),
             Err(remote_error) if remote_error.status.is_some_and(is_foreign) => None,
             Err(remote_error) => {
                 let remedy = "this server must be able to reach it, with credentials that \
@@ -165,8 +166,8 @@ impl SiteReplicator {
         }
         site_group.remove(&tickets).await?;
         site_group.own.removed.extend(tickets);
-        let untold = site_group.notify_peers().await;
-        if untold.is_empty() {
+        let not_notified = site_group.notify_peers().await;
+        if not_notified.is_empty() {
             // `mc` knows success by these words.
             return Ok(
                 json!({ "status": "Requested site(s) were removed from cluster replication successfully." }),
@@ -176,11 +177,11 @@ impl SiteReplicator {
             "Not notified: {}. A remaining site learns of the removal from the other remaining \
              sites. On a removed site, or on the only remaining one, repeat the command with \
              the names of the removed sites.",
-            untold.join(", ")
+            not_notified.join(", ")
         );
         // Of the removal of all `mc` shows nothing but a refusal.
         if unwanted.all {
-            return Err(AdminError::because(Reason::SitesUntold, detail).into());
+            return Err(AdminError::because(Reason::SitesNotNotified, detail).into());
         }
         Ok(json!({ "status": "Partial", "errorDetail": detail }))
     }

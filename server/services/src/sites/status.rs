@@ -57,12 +57,13 @@ fn compared(kind: Kind, here: Option<&Values>, there: Option<&Values>) -> Value 
         Kind::Group => json!({ "HasGroup": has, "GroupDescMismatch": differs }),
         Kind::User | Kind::AccessKey => json!({ "HasUser": has, "UserInfoMismatch": differs }),
         Kind::Bucket => {
-            let mut told = json!({ "HasBucket": has, "HasReplicationCfg": has });
+            let mut comparison = json!({ "HasBucket": has, "HasReplicationCfg": has });
             for (field, is_set, is_other) in OF_BUCKETS {
                 let [here, there] = [here, there].map(|values| values?.get(field));
-                (told[is_set], told[is_other]) = (there.is_some().into(), (here != there).into());
+                (comparison[is_set], comparison[is_other]) =
+                    (there.is_some().into(), (here != there).into());
             }
-            told
+            comparison
         }
     }
 }
@@ -123,9 +124,9 @@ pub(super) async fn status(
             for ((_, address), heard) in site_group.all().zip(&heard) {
                 let there =
                     heard.as_ref().and_then(|all| all.get(*item).map_or(here.cloned(), theirs));
-                let mut told = compared(kind, here, there.as_ref());
-                told["DeploymentID"] = address.deployment.as_str().into();
-                status[list][&item.name][&address.deployment] = told;
+                let mut comparison = compared(kind, here, there.as_ref());
+                comparison["DeploymentID"] = address.deployment.as_str().into();
+                status[list][&item.name][&address.deployment] = comparison;
             }
         }
     }

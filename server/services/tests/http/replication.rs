@@ -137,8 +137,8 @@ fn set_target(world: &World, site: usize, more: &Value) -> TestAdminResponse {
 
 /// A rule with `more` in it, for a target that is set for it.
 fn rule(world: &World, site: usize, more: &str) -> String {
-    let told = set_target(world, site, &Value::Null);
-    let arn = told.document.as_str().unwrap_or_else(|| panic!("{told:?}"));
+    let response = set_target(world, site, &Value::Null);
+    let arn = response.document.as_str().unwrap_or_else(|| panic!("{response:?}"));
     format!(
         "<Rule><Status>Enabled</Status><Priority>{site}</Priority>{more}\
          <Destination><Bucket>{arn}</Bucket></Destination></Rule>"
@@ -308,10 +308,10 @@ fn rules_come_back_as_they_were_and_what_is_not_honoured_is_refused() {
         assert_eq!(set_rules(here, &rules).status, 200);
     }
     assert_eq!(set_rules(here, &good).status, 200);
-    let told = here.ask("GET", "/bucket?replication", &[], b"");
-    assert!(told.text().contains(filter) && told.text().contains(MARKERS), "{told:?}");
-    assert_eq!(here.ask("PUT", "/bucket?replication", &[], &told.body).status, 200);
-    assert_eq!(here.ask("GET", "/bucket?replication", &[], b"").text(), told.text());
+    let response = here.ask("GET", "/bucket?replication", &[], b"");
+    assert!(response.text().contains(filter) && response.text().contains(MARKERS), "{response:?}");
+    assert_eq!(here.ask("PUT", "/bucket?replication", &[], &response.body).status, 200);
+    assert_eq!(here.ask("GET", "/bucket?replication", &[], b"").text(), response.text());
 }
 
 #[test]

@@ -222,8 +222,8 @@ impl Sites {
     }
 
     fn names(&self, site: usize) -> BTreeSet<String> {
-        let told = self.call(site, "GET", "site-replication/info").document;
-        let all = told["sites"].as_array().into_iter().flatten();
+        let info = self.call(site, "GET", "site-replication/info").document;
+        let all = info["sites"].as_array().into_iter().flatten();
         all.map(|one| one["name"].as_str().expect("a name").to_owned()).collect()
     }
 
@@ -288,9 +288,9 @@ fn deployments_that_cannot_be_sites_are_refused_and_none_is_changed() {
         (other("endpoints", "http://1.test/path"), "HOST"),
         (other("secretKey", "another"), "SignatureDoesNotMatch"),
     ] {
-        let told = sites.add_named(0, &all);
-        told.is(400, REFUSED);
-        assert!(told.document["Message"].to_string().contains(words), "{told:?}");
+        let response = sites.add_named(0, &all);
+        response.is(400, REFUSED);
+        assert!(response.document["Message"].to_string().contains(words), "{response:?}");
     }
     let expiry = ("PUT", "site-replication/add?replicateILMExpiry=true");
     sites.call_sealed(0, expiry, &json!([named(0), named(1)])).is(501, "NotImplemented");
@@ -298,8 +298,11 @@ fn deployments_that_cannot_be_sites_are_refused_and_none_is_changed() {
     sites.call_sealed(0, expiry, &json!({})).is(501, "NotImplemented");
     assert!((0..3).all(|site| sites.names(site).is_empty()));
     sites.add(0, &[0, 1]).is_done();
-    let told = sites.add(0, &[0, 2]);
-    assert!(told.document["Message"].to_string().contains("include that site too"), "{told:?}");
+    let response = sites.add(0, &[0, 2]);
+    assert!(
+        response.document["Message"].to_string().contains("include that site too"),
+        "{response:?}"
+    );
     for (method, path) in [
         ("PUT", "add"),
         ("GET", "info"),
@@ -322,15 +325,15 @@ fn the_status_names_what_a_site_lacks() {
         |query: &str| sites.call(0, "GET", &format!("site-replication/status{query}")).document;
     let of = |site: usize| sites.worlds[site].store.sets().deployment().to_string();
     sites.settle();
-    let told = status("");
-    assert_eq!((&told["MaxUsers"], &told["MaxBuckets"]), (&json!(1), &json!(1)));
-    assert_eq!((&told["UserStats"], &told["BucketStats"]), (&json!({}), &json!({})));
+    let report = status("");
+    assert_eq!((&report["MaxUsers"], &report["MaxBuckets"]), (&json!(1), &json!(1)));
+    assert_eq!((&report["UserStats"], &report["BucketStats"]), (&json!({}), &json!({})));
     assert_eq!(status("?entity=user&entityvalue=ann")["UserStats"]["ann"][of(1)]["HasUser"], true);
     sites.cut_off.replace([1].into());
-    let told = status("");
-    assert_eq!(told["BucketStats"]["bucket"][of(0)]["HasBucket"], true);
-    assert_eq!(told["BucketStats"]["bucket"][of(1)]["HasBucket"], false);
-    assert_eq!(told["Metrics"]["replMetrics"][of(1)]["isOnline"], false);
+    let report = status("");
+    assert_eq!(report["BucketStats"]["bucket"][of(0)]["HasBucket"], true);
+    assert_eq!(report["BucketStats"]["bucket"][of(1)]["HasBucket"], false);
+    assert_eq!(report["Metrics"]["replMetrics"][of(1)]["isOnline"], false);
 }
 
 #[test]

@@ -83,10 +83,11 @@ fn add(world: &World, (member, value): (&str, &str)) -> TestAdminResponse {
     let place = json!({
         "Endpoint": "http://cold.test", "AccessKey": "key", "SecretKey": "of the tier", "Bucket": "bucket", "Prefix": "moved/",
     });
-    let mut told = json!({ "Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": place });
-    let within = if told.get(member).is_some() { &mut told } else { &mut told["MinIO"] };
+    let mut document = json!({ "Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": place });
+    let within =
+        if document.get(member).is_some() { &mut document } else { &mut document["MinIO"] };
     within[member] = value.into();
-    put_sealed(world, ROOT, ("PUT", "tier?force=false"), &told)
+    put_sealed(world, ROOT, ("PUT", "tier?force=false"), &document)
 }
 
 const AS_IT_IS: (&str, &str) = ("Version", "v1");
@@ -168,8 +169,8 @@ fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
     add(&world, AS_IT_IS).is_done();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
     assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
-    let told = world.ask("GET", "/bucket?lifecycle", &[], b"");
-    assert!(RULE.contains(told.elements("Rule")[0]), "{}", told.text());
+    let response = world.ask("GET", "/bucket?lifecycle", &[], b"");
+    assert!(RULE.contains(response.elements("Rule")[0]), "{}", response.text());
 
     // As `mc` says it.
     let without_days = RULE.replace("<Days>0</Days>", "");

@@ -108,21 +108,21 @@ fn leave_missing(drive: &Drive, step: &mut Step) {
 
 /// This node's drives with their positions.
 pub(crate) fn local_drive_slots(config: &NodeConfig) -> LocalDriveSlots {
-    let sets = config.sets.iter().zip(0u16..).map(|(seats, set)| (SetIndex(set), seats));
-    let own = sets.flat_map(|(set, seats)| {
-        let seats = seats.iter().zip(0u8..).map(|(seat, at)| (DriveIndex(at), seat));
-        seats.filter_map(move |(position, seat)| Some((set, position, seat.here()?.clone())))
+    let sets = config.sets.iter().zip(0u16..).map(|(slots, set)| (SetIndex(set), slots));
+    let own = sets.flat_map(|(set, slots)| {
+        let slots = slots.iter().zip(0u8..).map(|(slot, at)| (DriveIndex(at), slot));
+        slots.filter_map(move |(position, slot)| Some((set, position, slot.here()?.clone())))
     });
     own.collect()
 }
 
 /// The node of each drive, by set, then by position.
 pub(crate) fn nodes(config: &NodeConfig, this: NodeIndex) -> Vec<Vec<NodeIndex>> {
-    let node = |seat: &DriveSlot| match seat {
+    let node = |slot: &DriveSlot| match slot {
         DriveSlot::Here(_) => this,
         DriveSlot::There(node) => *node,
     };
-    config.sets.iter().map(|seats| seats.iter().map(node).collect()).collect()
+    config.sets.iter().map(|slots| slots.iter().map(node).collect()).collect()
 }
 
 /// The rounds of a node whose `config` is in the order of the command line. `local` answers its own calls.
@@ -208,7 +208,7 @@ async fn turn_away(stream: &impl Stream) {
 impl ClusterBootstrap {
     async fn agree(self, config: &NodeConfig) -> Result<Plan, StartFailure> {
         let runtime = &self.here.runtime;
-        let mut told = None;
+        let mut last_logged = None;
         let mut planner = Planner::default();
         loop {
             takeover::check_not_refused(&self.here.minio)?;
@@ -237,13 +237,13 @@ impl ClusterBootstrap {
                 Decision::Wait(waiting) => {
                     let waiting = self.describe(&waiting);
                     let now = runtime.now();
-                    let again = told.as_ref().is_none_or(|(before, since)| {
+                    let again = last_logged.as_ref().is_none_or(|(before, since)| {
                         *before != waiting || now.since(*since) >= TELL_INTERVAL
                     });
                     if again {
                         tracing::info!("waiting: {waiting}");
                         crate::node::systemd::notify_status(&format!("waiting: {waiting}"));
-                        told = Some((waiting, now));
+                        last_logged = Some((waiting, now));
                     }
                 }
             }
@@ -354,7 +354,7 @@ impl LocalBootstrap {
             Call::Positions => Ok(CallAnswer::Positions(Vec::new())),
             Call::Pools => Ok(CallAnswer::Pools(PoolState::Starting)),
             Call::Identify { ticket } => {
-                self.drives.identify(asker, ticket).await.map(CallAnswer::Seats)
+                self.drives.identify(asker, ticket).await.map(CallAnswer::PositionReports)
             }
             Call::Format { .. } | Call::Mark { .. } => Ok(self.drives.obey(call).await),
             Call::Describe

@@ -17,31 +17,31 @@ use crate::node::{DriveSlot, NodeConfig};
 
 /// Reads the superblocks of this node's drives, and puts the paths in `config` into their order.
 pub(crate) async fn arrange(runtime: &CoreRuntime, config: &mut NodeConfig) {
-    let look = async |seat: &DriveSlot| match seat {
+    let look = async |slot: &DriveSlot| match slot {
         DriveSlot::Here(drive) => {
             LocalDriveLocation::new(runtime.clone(), drive.clone()).look_with_timeout().await
         }
         DriveSlot::There(_) => LocationContents::Unreached,
     };
-    let found = join_all(config.sets.iter().map(|seats| join_all(seats.iter().map(look)))).await;
-    let (seats, names) = (config.sets.clone(), config.names.clone());
+    let found = join_all(config.sets.iter().map(|slots| join_all(slots.iter().map(look)))).await;
+    let (slots, names) = (config.sets.clone(), config.names.clone());
     let index =
         |(set, position): arrangement::SetPosition| (usize::from(set.0), usize::from(position.0));
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     for Move { from, to, has_drive } in arrangement::moves(&found) {
         let ((set, position), (to_set, to_position)) = (index(from), index(to));
-        config.sets[to_set][to_position] = seats[set][position].clone();
+        config.sets[to_set][to_position] = slots[set][position].clone();
         config.names[to_set][to_position].clone_from(&names[set][position]);
         let (here, former) = (&names[set][position], &names[to_set][to_position]);
-        told.push(match has_drive {
+        messages.push(match has_drive {
             true => format!("{here} has the drive of {former}"),
             false => format!("{here} takes the place of {former}"),
         });
     }
-    if !told.is_empty() {
+    if !messages.is_empty() {
         tracing::info!(
             "drives have changed places, and are identified by their superblocks: {}",
-            told.join("; ")
+            messages.join("; ")
         );
     }
 }
@@ -86,9 +86,9 @@ pub(crate) fn log_plan(config: &NodeConfig, plan: &Plan) {
 pub(crate) fn label(config: &mut NodeConfig, deployment: DeploymentId) {
     let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
     let paths: Arc<[_]> = drives.map(|drive| drive.path.clone()).collect();
-    for (seats, set) in config.sets.iter_mut().zip((0..).map(SetIndex)) {
-        for (seat, position) in seats.iter_mut().zip((0..).map(DriveIndex)) {
-            if let DriveSlot::Here(drive) = seat {
+    for (slots, set) in config.sets.iter_mut().zip((0..).map(SetIndex)) {
+        for (slot, position) in slots.iter_mut().zip((0..).map(DriveIndex)) {
+            if let DriveSlot::Here(drive) = slot {
                 drive.terms.accepts_minio = false;
                 drive.label = Some(Label { deployment, set, position, paths: Arc::clone(&paths) });
             }

@@ -49,7 +49,7 @@ pub(crate) struct NewDrives {
     runtime: CoreRuntime,
     shared: Arc<Bootstrap>,
     /// By the sets that the command line lists.
-    seats: Rc<LocalDriveSlots>,
+    slots: Rc<LocalDriveSlots>,
     /// The number of sets on the command line.
     listed_sets: usize,
 }
@@ -59,10 +59,10 @@ impl NewDrives {
         runtime: &CoreRuntime,
         config: &NodeConfig,
         shared: Arc<Bootstrap>,
-        seats: LocalDriveSlots,
+        slots: LocalDriveSlots,
     ) -> Self {
         let listed_sets = config.pool_sets.iter().sum();
-        Self { runtime: runtime.clone(), shared, seats: Rc::new(seats), listed_sets }
+        Self { runtime: runtime.clone(), shared, slots: Rc::new(slots), listed_sets }
     }
 
     /// Carries out a command to format or to mark the drives.
@@ -104,18 +104,18 @@ impl NewDrives {
         ticket: BootstrapRound,
     ) -> Result<Vec<PositionReport>, String> {
         self.state().question(asker, ticket).map_err(text)?;
-        let seats = self.seats.iter().zip(self.look(SetIndex(0)).await?);
-        let seats = seats.map(|((set, position, _), found)| PositionReport {
+        let slots = self.slots.iter().zip(self.look(SetIndex(0)).await?);
+        let slots = slots.map(|((set, position, _), found)| PositionReport {
             set: *set,
             position: *position,
             state: found.into(),
         });
-        Ok(seats.collect())
+        Ok(slots.collect())
     }
 
-    /// This node's seats of the set `first` and of those behind it.
-    fn seats_from(&self, first: SetIndex) -> impl Iterator<Item = &(SetIndex, DriveIndex, Drive)> {
-        self.seats.iter().filter(move |(set, _, _)| *set >= first)
+    /// This node's drives in set `first` and in later sets.
+    fn slots_from(&self, first: SetIndex) -> impl Iterator<Item = &(SetIndex, DriveIndex, Drive)> {
+        self.slots.iter().filter(move |(set, _, _)| *set >= first)
     }
 
     async fn look(&self, first: SetIndex) -> Result<Vec<LocationContents>, String> {
@@ -123,7 +123,7 @@ impl NewDrives {
         if self.is_closed() {
             return Err(text(BootstrapRejection::Started));
         }
-        let looks = self.seats_from(first).map(|(_, _, drive)| async move {
+        let looks = self.slots_from(first).map(|(_, _, drive)| async move {
             LocalDriveLocation::new(self.runtime.clone(), drive.clone()).look_with_timeout().await
         });
         Ok(join_all(looks).await)
@@ -149,7 +149,7 @@ impl NewDrives {
         let found = self.look(first).await?;
         self.state().format(ticket, &found).map_err(text)?;
         let _turn = self.turn().await;
-        let formatting = self.seats_from(first).map(|(set, position, drive)| async move {
+        let formatting = self.slots_from(first).map(|(set, position, drive)| async move {
             let map = maps.get(usize::from(set.0 - first.0)).ok_or("the plan lacks a set")?;
             let member =
                 map.drives.get(usize::from(position.0)).ok_or("the plan lacks a drive position")?;
@@ -170,7 +170,7 @@ impl NewDrives {
     ) -> Result<(), String> {
         self.state().mark(ticket).map_err(text)?;
         let _turn = self.turn().await;
-        let marking = self.seats_from(first).map(|(set, position, drive)| async move {
+        let marking = self.slots_from(first).map(|(set, position, drive)| async move {
             // They know how many sets there are since they were formatted.
             let host = self.host(deployment, SetCount::default(), *set, *position, drive);
             // After a failure, the drive is marked when it is opened later.

@@ -18,9 +18,9 @@ use crate::node::{DriveSlot, NodeConfig, StartFailure};
 /// Formats new erasure sets if needed, and returns the plan for opening the drives.
 pub(crate) async fn form(runtime: &CoreRuntime, config: &NodeConfig) -> Result<Plan, StartFailure> {
     let mut found = Vec::new();
-    for seats in &config.sets {
-        let looks = seats.iter().map(|seat| async move {
-            match seat {
+    for slots in &config.sets {
+        let looks = slots.iter().map(|slot| async move {
+            match slot {
                 DriveSlot::Here(drive) => {
                     LocalDriveLocation::new(runtime.clone(), drive.clone())
                         .look_with_timeout()
@@ -55,9 +55,9 @@ pub(crate) async fn form(runtime: &CoreRuntime, config: &NodeConfig) -> Result<P
 }
 
 fn report_refused(config: &NodeConfig, found: &[Vec<LocationContents>]) {
-    for (seats, found) in config.sets.iter().zip(found) {
-        for (seat, found) in seats.iter().zip(found) {
-            if let (DriveSlot::Here(drive), LocationContents::Unusable(reason)) = (seat, found) {
+    for (slots, found) in config.sets.iter().zip(found) {
+        for (slot, found) in slots.iter().zip(found) {
+            if let (DriveSlot::Here(drive), LocationContents::Unusable(reason)) = (slot, found) {
                 tracing::warn!(drive = %drive.path.display(), reason, "drive stays offline");
             }
         }

@@ -106,18 +106,18 @@ impl Buckets {
             let requests = asked.iter().map(|&drive| (drive, request.clone())).collect();
             let mut replies = self.sets().mailbox().send(set, requests);
             let deadline = self.runtime().now().plus(STEP_DEADLINE);
-            let mut told = Vec::new();
+            let mut reports = Vec::new();
             while let Some((_, reply)) = self.sets().next_before(&mut replies, deadline).await {
                 // Nodes of earlier releases say how their drives are instead.
                 if let Reply::Usage { buckets, more } = reply {
-                    told.push((buckets, more));
+                    reports.push((buckets, more));
                 }
             }
-            told.sort_by_key(|(buckets, _)| {
+            reports.sort_by_key(|(buckets, _)| {
                 buckets.iter().map(|(_, usage)| (usage.versions, usage.bytes)).max()
             });
-            if !told.is_empty() {
-                return Ok(told.swap_remove(told.len() / 2));
+            if !reports.is_empty() {
+                return Ok(reports.swap_remove(reports.len() / 2));
             }
         }
         Err(Error::Unavailable { set, action: "report bucket usage", short_by: 1 })

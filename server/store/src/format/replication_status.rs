@@ -32,7 +32,7 @@ pub struct VersionReplication {
     /// Its legal hold was lifted here. Unless so, a target keeps one that it has.
     pub is_released: bool,
     /// The targets that lack the version, or its current tags or protection.
-    pub owed: Targets,
+    pub pending: Targets,
     pub arrived: Targets,
     /// In an upload alone: the id of the replica that it is to become.
     pub id_to_be: Option<ExternalVersionId>,
@@ -73,7 +73,7 @@ impl VersionReplication {
             is_replica: status == REPLICA,
             has_failed: status == FAILED,
             is_released: words.split(' ').any(|word| word == RELEASED),
-            owed: after('-').filter_map(TargetId::parse).collect(),
+            pending: after('-').filter_map(TargetId::parse).collect(),
             arrived: after('+').filter_map(TargetId::parse).collect(),
             id_to_be: after('=').find_map(|id| ExternalVersionId::new(id.as_bytes())),
         }
@@ -81,12 +81,12 @@ impl VersionReplication {
 
     /// Whether `target` may have the version from this deployment.
     pub(crate) fn may_have_sent(&self, target: TargetId) -> bool {
-        !self.is_replica || self.owed.contains(&target) || self.arrived.contains(&target)
+        !self.is_replica || self.pending.contains(&target) || self.arrived.contains(&target)
     }
 
     /// The status that clients see.
     fn status(&self) -> Option<&'static str> {
-        match (self.is_replica, self.owed.is_empty()) {
+        match (self.is_replica, self.pending.is_empty()) {
             (true, _) => Some(REPLICA),
             (false, false) => Some(if self.has_failed { FAILED } else { "PENDING" }),
             (false, true) => (!self.arrived.is_empty()).then_some("COMPLETED"),
@@ -95,10 +95,10 @@ impl VersionReplication {
 
     /// The same metadata with this replication status.
     pub(crate) fn among(&self, metadata: Bytes) -> Bytes {
-        let owed = self.owed.iter().map(|target| format!("-{target}"));
+        let pending = self.pending.iter().map(|target| format!("-{target}"));
         let arrived = self.arrived.iter().map(|target| format!("+{target}"));
         let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
-        let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
+        let released = (self.is_released && !self.pending.is_empty()).then(|| RELEASED.to_owned());
         let Stamps {
             order_ns,
             tags_ms,
@@ -117,9 +117,9 @@ impl VersionReplication {
             .into_iter()
             .chain(stamps)
             .filter_map(|(sign, number)| Some(format!("{sign}{:x}", number?)));
-        let stamped = (!are_dropped && !self.owed.is_empty()).then(|| STAMPED.to_owned());
+        let stamped = (!are_dropped && !self.pending.is_empty()).then(|| STAMPED.to_owned());
         let late = self.is_late.then(|| LATE.to_owned());
-        let words = owed.chain(arrived).chain(released).chain(id).chain(numbers).chain(late);
+        let words = pending.chain(arrived).chain(released).chain(id).chain(numbers).chain(late);
         let words = words.chain(self.is_import_incomplete.then(|| IMPORTING.to_owned()));
         let words =
             words.chain(sent_as).chain(resynced).chain(stamped).collect::<Vec<_>>().join(" ");
@@ -129,7 +129,7 @@ impl VersionReplication {
 
     pub fn write(&self, fields: &mut Fields) {
         fields.metadata = self.among(fields.metadata.clone());
-        fields.extension.pending = match self.owed.is_empty() {
+        fields.extension.pending = match self.pending.is_empty() {
             true => fields.extension.pending.without(PendingFlags::REPLICATION),
             false => fields.extension.pending.with(PendingFlags::REPLICATION),
         };

@@ -250,7 +250,7 @@ pub fn fields_of(at: (&str, &[u8]), version: &Version, keys: &Keys) -> Result<Fi
     let replication = &version.replication;
     VersionReplication {
         is_replica: replication.is_replica,
-        owed: targets_of(&replication.pending),
+        pending: targets_of(&replication.pending),
         arrived: targets_of(&replication.completed),
         ..VersionReplication::default()
     }
@@ -272,7 +272,7 @@ pub fn pending_targets(key: &[u8], version: &Version, rules: Option<&Rules>) -> 
     let replication = &version.replication;
     let existing = ReplicatedChange::Existing { is_marker: version.is_marker };
     let mut wanted =
-        &rules.owed(existing, key, Some(&version.tags)) - &among(&replication.completed);
+        &rules.targets_for(existing, key, Some(&version.tags)) - &among(&replication.completed);
     wanted.retain(|target| {
         !replication.is_replica || rules.hand_on(*target, version.time_ns / NS_PER_MS)
     });

@@ -160,7 +160,7 @@ impl RoutedKey {
         let translate = |(index, (position, version)): (usize, (u64, &Version))| {
             let mut fields = records::fields_of((&bucket.name, key.name()), version, keys)?;
             let mut state = VersionReplication::of(fields.metadata.clone());
-            state.owed = records::pending_targets(key.name(), version, rules.as_deref());
+            state.pending = records::pending_targets(key.name(), version, rules.as_deref());
             state.is_import_incomplete = index + 1 < versions.len();
             let is_unversioned = versions.len() == 1
                 && version.id.is_none()

@@ -76,7 +76,7 @@ fn removes_tags_without_stamp(
 ) -> bool {
     let is_from_minio = update.stamps.sent_as.is_none();
     let were_received = state.stamps.tags_ms <= update.stamps.tags_ms.max(modified_ms);
-    let were_sent = state.owed.is_empty() && !state.arrived.is_empty();
+    let were_sent = state.pending.is_empty() && !state.arrived.is_empty();
     is_from_minio && update.tags.as_ref().is_some_and(Vec::is_empty) && (were_received || were_sent)
 }
 
@@ -277,7 +277,7 @@ impl Objects {
                 || seen.bypassed_until_ms > 0;
             if seen.covers(protection, state.stamps, now_ms) {
                 authority.check(protection, ObjectLockState::default(), now_ms)?;
-            } else if is_concurrent && rules.is_some() && state.owed.is_empty() {
+            } else if is_concurrent && rules.is_some() && state.pending.is_empty() {
                 mark_change_pending(fields, state, None, rules, key);
                 return Ok(());
             }

@@ -145,7 +145,7 @@ impl WritableKey {
         fields: &mut Fields,
     ) -> Result<()> {
         let mut state = VersionReplication::of(fields.metadata.clone());
-        if !state.owed.is_empty() && state.stamps.order_ns.is_none() {
+        if !state.pending.is_empty() && state.stamps.order_ns.is_none() {
             let head = read.head().expect("the key has a version");
             let versions = Descending::new(&self.registers(), self.place.set, key, head).await?;
             state.stamps.order_ns = Some(versions.position_of(version).time_ns);

@@ -127,8 +127,9 @@ impl PayloadIo {
         let (asked, content): (BTreeSet<DriveIndex>, BTreeSet<DriveIndex>) =
             drives.iter().partition(|drive| targets_for(**drive).next().is_some());
         let request = |&drive: &DriveIndex| {
-            let owed = targets_for(drive).map(|(payload, _)| payloads[payload].payload).collect();
-            (drive, Request::Holds { payloads: owed })
+            let expected =
+                targets_for(drive).map(|(payload, _)| payloads[payload].payload).collect();
+            (drive, Request::Holds { payloads: expected })
         };
         let mut missing = MissingShards { complete: content, shards: BTreeMap::new() };
         let mut replies = self.sets().mailbox().send(set, asked.iter().map(request).collect());

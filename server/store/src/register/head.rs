@@ -293,17 +293,17 @@ impl Registers {
     ) -> Result<KeyRead> {
         // After this deadline, slow drives get no second wait.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let (mut told, mut sent_epoch) = (DriveSet::EMPTY, None);
+        let (mut given_map, mut sent_epoch) = (DriveSet::EMPTY, None);
         for _ in 0..MAPS_MAX {
             let context = self.proposal_context(set, key).await?;
             let epoch = Some(context.epoch);
             if std::mem::replace(&mut sent_epoch, epoch) != epoch {
-                told = DriveSet::EMPTY;
+                given_map = DriveSet::EMPTY;
             }
             let mut lookup = lookup(context);
             let (outcome, outstanding) = self.sets().run(set, waiter, &mut lookup).await;
             // Do not penalise a drive that only receives the map a moment after the others.
-            self.sets().note_useless(set, lookup.failed() - (lookup.behind() - told));
+            self.sets().note_useless(set, lookup.failed() - (lookup.behind() - given_map));
             if let Some(certificate) = lookup.certificate() {
                 self.sets().certify_in_background(set, lookup.key().clone(), certificate);
             }
@@ -311,10 +311,10 @@ impl Registers {
                 Ok(_) => lookup.has_too_few_replies(),
                 Err(ended) => matches!(ended, ProposalError::Short(_)),
             };
-            let without_map = lookup.behind() - told;
+            let without_map = lookup.behind() - given_map;
             if falls_short && !without_map.is_empty() {
                 self.sets().send_map(set, without_map).await;
-                told |= without_map;
+                given_map |= without_map;
                 continue;
             }
             if falls_short && waiter != Waiter::Insistent && self.runtime().now() < patience {

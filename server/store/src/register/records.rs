@@ -157,7 +157,8 @@ fn rank_after(
         // Advance by a whole millisecond, because a target of release 0.1.0 compares only those.
         fields.modified_ms = fields.modified_ms.max(highest.map_or(0, Position::next_ms));
         // Store the position, so that a deleted version still in some core's index cannot raise it.
-        state.stamps.order_ns = (!state.owed.is_empty()).then_some(fields.modified_ms * NS_PER_MS);
+        state.stamps.order_ns =
+            (!state.pending.is_empty()).then_some(fields.modified_ms * NS_PER_MS);
     }
 }
 

@@ -38,8 +38,8 @@ pub(crate) type DriveKeyStates = BTreeMap<DriveIndex, Option<(Slot, bool)>>;
 
 /// The slot in which a key is at rest on all drives but the learner, as these say; `None` where it has to be
 /// settled.
-pub(crate) fn rest_of(told: &DriveKeyStates, learner: DriveIndex) -> Option<Slot> {
-    let mut others = told.iter().filter(|(drive, _)| **drive != learner).map(|(_, said)| *said);
+pub(crate) fn rest_of(reported: &DriveKeyStates, learner: DriveIndex) -> Option<Slot> {
+    let mut others = reported.iter().filter(|(drive, _)| **drive != learner).map(|(_, said)| *said);
     let (slot, is_settled) = others.next()??;
     (is_settled && others.all(|said| said == Some((slot, true)))).then_some(slot)
 }
@@ -83,7 +83,7 @@ impl Differences {
             }
             let (mut keys, last) = self.keys(repair).await?;
             let all = keys.len();
-            keys.retain(|_, told| self.is_different(told));
+            keys.retain(|_, reported| self.is_different(reported));
             self.is_dense = 2 * keys.len() > all;
             self.limit = if self.is_dense { RANGE_KEYS } else { SHORT_RANGE_KEYS };
             self.go_on_behind(last);
@@ -106,9 +106,9 @@ impl Differences {
         same && ends && is_all
     }
 
-    fn is_different(&self, told: &DriveKeyStates) -> bool {
-        let first = told.values().next().copied().flatten();
-        let same = told.values().all(|one| *one == first);
+    fn is_different(&self, reported: &DriveKeyStates) -> bool {
+        let first = reported.values().next().copied().flatten();
+        let same = reported.values().all(|one| *one == first);
         !same || (self.learner.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
     }
 
@@ -137,8 +137,8 @@ impl Differences {
                 end = Some(end.map_or(last.key.clone(), |end| end.min(last.key.clone())));
             }
             for ScanEntry { key, slot, settled, has_shards, .. } in entries {
-                let told = keys.entry(key).or_insert_with(|| unknown.clone());
-                told.insert(drive, Some((slot, settled && has_shards)));
+                let reported = keys.entry(key).or_insert_with(|| unknown.clone());
+                reported.insert(drive, Some((slot, settled && has_shards)));
             }
         }
         if let Some(end) = &end {
@@ -193,8 +193,8 @@ impl Repair {
                     self.runtime().clone().sleep(LOOK_AGAIN).await;
                 }
                 let mut lasting = Vec::new();
-                while let Some((key, told)) = keys.pop_first() {
-                    if self.current_key_states(set, &key, &told).await == told {
+                while let Some((key, reported)) = keys.pop_first() {
+                    if self.current_key_states(set, &key, &reported).await == reported {
                         lasting.push(key);
                     }
                 }
@@ -211,19 +211,19 @@ impl Repair {
         })
     }
 
-    /// The key's current state on the drives in `told`.
+    /// The key's current state on the drives in `reported`.
     async fn current_key_states(
         &self,
         set: SetIndex,
         key: &Key,
-        told: &DriveKeyStates,
+        reported: &DriveKeyStates,
     ) -> DriveKeyStates {
         let newest = |digest: Digest| {
             let slot = digest.slots.last()?;
             Some((slot.slot, slot.settled && slot.has_shards))
         };
         let digests = self.sets().digests(set, key).await.into_iter();
-        let same = digests.filter(|(drive, _)| told.contains_key(drive));
+        let same = digests.filter(|(drive, _)| reported.contains_key(drive));
         same.map(|(drive, digest)| (drive, newest(digest))).collect()
     }
 }
@@ -235,9 +235,10 @@ mod tests {
     #[test]
     fn a_key_is_at_rest_where_all_others_say_the_same() {
         let (slot, learner) = (Slot::first(1), DriveIndex(2));
-        let rest = |told: [Option<(Slot, bool)>; 4]| {
-            let told = told.into_iter().zip(0..).map(|(said, drive)| (DriveIndex(drive), said));
-            rest_of(&told.collect(), learner)
+        let rest = |reported: [Option<(Slot, bool)>; 4]| {
+            let reported =
+                reported.into_iter().zip(0..).map(|(said, drive)| (DriveIndex(drive), said));
+            rest_of(&reported.collect(), learner)
         };
         let settled = Some((slot, true));
         assert_eq!(rest([settled, settled, None, settled]), Some(slot));

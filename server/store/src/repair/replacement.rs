@@ -138,7 +138,8 @@ impl Repair {
         learner: DriveIndex,
         keys: BTreeMap<Key, DriveKeyStates>,
     ) -> Vec<Key> {
-        let handing = keys.into_iter().map(|(key, told)| self.copy_head(set, learner, key, told));
+        let handing =
+            keys.into_iter().map(|(key, reported)| self.copy_head(set, learner, key, reported));
         let concurrency = self.healing_concurrency(set);
         let handed = stream::iter(handing).buffer_unordered(concurrency.max(RECORDS_IN_FLIGHT));
         let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
@@ -166,9 +167,9 @@ impl Repair {
         set: SetIndex,
         learner: DriveIndex,
         key: Key,
-        told: DriveKeyStates,
+        reported: DriveKeyStates,
     ) -> KeyCopyState {
-        let Some(head) = self.record_at_rest(set, learner, &key, &told).await else {
+        let Some(head) = self.record_at_rest(set, learner, &key, &reported).await else {
             return KeyCopyState::Not(key);
         };
         if head.record.payloads().any(|layout| !layout.is_co_staged()) {
@@ -186,10 +187,10 @@ impl Repair {
         set: SetIndex,
         learner: DriveIndex,
         key: &Key,
-        told: &DriveKeyStates,
+        reported: &DriveKeyStates,
     ) -> Option<SettledHead> {
-        let slot = rest_of(told, learner)?;
-        let others = told.keys().copied().filter(|drive| *drive != learner);
+        let slot = rest_of(reported, learner)?;
+        let others = reported.keys().copied().filter(|drive| *drive != learner);
         let source = others.min_by_key(|drive| self.sets().mailbox().remote_node(set, *drive))?;
         let digest = Request::Digest { key: key.clone(), payload: false };
         let Some(Reply::Digest(digest)) = self.ask_one(set, source, digest).await else {

@@ -45,7 +45,8 @@ pub struct PendingRemoval {
     pub name: String,
     /// What the version is called at a target that does not take its name. Each arrival here has another.
     pub alias: String,
-    pub owed: Targets,
+    #[serde(rename = "owed")]
+    pub pending: Targets,
     pub asked_ms: u64,
     #[serde(default)]
     pub state: DeletedState,
@@ -73,13 +74,13 @@ impl PendingRemoval {
             // Only the retention that this site has seen was bypassed.
             stamps.bypass_ms = stamps.retention_ms + 1;
         }
-        let owed = match deleter {
+        let pending = match deleter {
             _ if replication_state.expiry_of.is_some() => Targets::new(),
             DeleteOrigin::Client | DeleteOrigin::Again(_) => {
                 let is_filtered =
                     record.kind() != Kind::Marker && replication_state.arrived.is_empty();
                 let tags = is_filtered.then(|| tags_of(record));
-                rules.owed(ReplicatedChange::Removal, key, tags.as_ref())
+                rules.targets_for(ReplicatedChange::Removal, key, tags.as_ref())
             }
             // What was sent from here may have reached a site after the removal did.
             DeleteOrigin::OtherStore(_) => {
@@ -89,7 +90,7 @@ impl PendingRemoval {
                         || rules.hand_on(*site, record.modified_ms())
                 };
                 rules
-                    .owed(ReplicatedChange::Removal, key, None)
+                    .targets_for(ReplicatedChange::Removal, key, None)
                     .into_iter()
                     .filter(is_sent)
                     .collect()
@@ -100,7 +101,7 @@ impl PendingRemoval {
             key: String::from_utf8_lossy(key).into_owned(),
             name: name.to_string(),
             alias: own_id(record.version()).as_str().to_owned(),
-            owed,
+            pending,
             asked_ms: now_ms,
             state: DeletedState {
                 stamps,
@@ -121,9 +122,9 @@ pub(crate) struct QueuedRemoval(Option<(SetIndex, Key, PendingRemoval)>);
 impl QueuedRemoval {
     /// Whether the task has all targets of the `needed` one, and has seen the same protection.
     pub(crate) fn suffices_for(&self, needed: &PendingRemoval) -> bool {
-        needed.owed.is_empty()
+        needed.pending.is_empty()
             || self.0.as_ref().is_some_and(|(.., queued)| {
-                needed.owed.is_subset(&queued.owed)
+                needed.pending.is_subset(&queued.pending)
                     && needed.state.stamps.protection() == queued.state.stamps.protection()
             })
     }
@@ -229,7 +230,7 @@ impl ReplicationQueue {
         }
         let due_ms = self.runtime().wall().0 + delay.as_millis() as u64;
         let name = format!("{}{:032x}", repeated_removals_at(due_ms), self.runtime().random_u128());
-        let repeated = PendingRemoval { owed: targets, is_repeated: true, ..removal.clone() };
+        let repeated = PendingRemoval { pending: targets, is_repeated: true, ..removal.clone() };
         self.set_task(set, task_key(bucket.incarnation, &name), Some(&repeated)).await
     }
 

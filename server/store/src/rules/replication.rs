@@ -127,7 +127,7 @@ impl Rules {
         holding.max_by_key(|rule| rule.priority)
     }
 
-    pub fn owed(&self, news: ReplicatedChange, key: &[u8], tags: Option<&Tags>) -> Targets {
+    pub fn targets_for(&self, news: ReplicatedChange, key: &[u8], tags: Option<&Tags>) -> Targets {
         let is_pending = |target: &TargetId| {
             self.deciding(*target, key, tags).is_some_and(|rule| rule.sends(news))
         };
@@ -183,14 +183,18 @@ mod tests {
             Rule { is_enabled: false, ..rule(1, 3, "kept/") },
             Rule { tags: tags.clone(), ..rule(2, 4, "") },
         ]);
-        let owed = |news, key: &str, tags: &Tags| -> Vec<u32> {
-            rules.owed(news, key.as_bytes(), Some(tags)).iter().map(|target| target.0).collect()
+        let targets_for = |news, key: &str, tags: &Tags| -> Vec<u32> {
+            rules
+                .targets_for(news, key.as_bytes(), Some(tags))
+                .iter()
+                .map(|target| target.0)
+                .collect()
         };
-        assert_eq!(owed(ReplicatedChange::Version, "kept/a", &Vec::new()), [1]);
-        assert_eq!(owed(ReplicatedChange::Version, "kept/a", &tags), [1, 2]);
-        assert_eq!(owed(ReplicatedChange::Marker, "kept/a", &tags), [2]);
-        assert_eq!(owed(ReplicatedChange::Marker, "other", &Vec::new()), [1]);
-        assert!(owed(ReplicatedChange::Removal, "other", &tags).is_empty());
+        assert_eq!(targets_for(ReplicatedChange::Version, "kept/a", &Vec::new()), [1]);
+        assert_eq!(targets_for(ReplicatedChange::Version, "kept/a", &tags), [1, 2]);
+        assert_eq!(targets_for(ReplicatedChange::Marker, "kept/a", &tags), [2]);
+        assert_eq!(targets_for(ReplicatedChange::Marker, "other", &Vec::new()), [1]);
+        assert!(targets_for(ReplicatedChange::Removal, "other", &tags).is_empty());
     }
 
     #[test]

@@ -77,7 +77,7 @@ reasons! {
     SettingRefused = 400 "XMinioConfigError" "The setting is not supported.",
     SecretMissing = 400 "XMinioAdminNoSecretKey" "No secret key was provided.",
     SitesRefused = 400 "XMinioSiteReplicationInvalidRequest" "Invalid site replication request",
-    SitesUntold = 400 "XMinioSiteReplicationPeerResp" "Site replication was removed from this deployment, but not all sites could be notified",
+    SitesNotNotified = 400 "XMinioSiteReplicationPeerResp" "Site replication was removed from this deployment, but not all sites could be notified",
     TargetUnusable = 400 "XMinioAdminConfigBadJSON" "The target cannot be used",
     TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The tier's bucket does not exist; create it first",
     TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier's credentials must allow putting, getting and deleting objects",

@@ -146,9 +146,9 @@ impl Crowd {
             (self.troubles.lock().expect("counting does not panic"), self.fenced());
         let fenced = fenced - self.replaced.load(Ordering::Relaxed);
         let wrong: u64 = troubles.values().sum();
-        let told = format!("{wrong} answers not 200 or wrong, {fenced} drives fenced");
-        ensure!(wrong == 0 && fenced == 0, "{told}: {troubles:?}");
-        Ok(told)
+        let summary = format!("{wrong} answers not 200 or wrong, {fenced} drives fenced");
+        ensure!(wrong == 0 && fenced == 0, "{summary}: {troubles:?}");
+        Ok(summary)
     }
 
     /// Calls `step` for every number, and prints the progress.
@@ -250,7 +250,7 @@ impl Crowd {
 
     /// Waits until drives have as few keys as they had, and says how fast that went. Fails after `limit`.
     pub(super) fn await_purge(&self, keys_before: f64, limit: Duration) -> Result<String> {
-        let (begun, mut told) = (Instant::now(), Instant::now());
+        let (begun, mut last_logged) = (Instant::now(), Instant::now());
         // The last look at which no key had gone: until then the purge has waited for its round.
         let (mut most, mut most_at) = (self.keys()? - keys_before, begun);
         loop {
@@ -265,8 +265,8 @@ impl Crowd {
             }
             let state = format!("{left} keys not purged after {seconds} s");
             ensure!(begun.elapsed() < limit, "{state}");
-            if told.elapsed() >= PROGRESS_EVERY {
-                told = Instant::now();
+            if last_logged.elapsed() >= PROGRESS_EVERY {
+                last_logged = Instant::now();
                 println!("  {state}");
             }
         }

@@ -111,9 +111,9 @@ fn memory(crowd: &Crowd) -> Result<String> {
     let budget =
         crowd.nodes.fleet.server(0).memory_budget().context("the server tells of no budget")?;
     let (now, peak) = (crowd.most(proc::resident_bytes)?, crowd.most(proc::peak_bytes)?);
-    let told = format!("{} MiB resident, at most {} of {}", now >> 20, peak >> 20, budget >> 20);
-    ensure!(peak <= budget + budget / 10, "{told}");
-    Ok(told)
+    let summary = format!("{} MiB resident, at most {} of {}", now >> 20, peak >> 20, budget >> 20);
+    ensure!(peak <= budget + budget / 10, "{summary}");
+    Ok(summary)
 }
 
 /// The listing is the faster of two, on a connection that is open.

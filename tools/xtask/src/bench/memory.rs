@@ -56,12 +56,12 @@ fn check(Deployment { fleet, target, .. }: &Deployment, minutes: u64) -> Result<
         || target.for_each(0..u64::MAX, CONNECTIONS, window, request),
     )?;
     let means: Vec<f64> = (0..minutes).map(|minute| mean(&samples, minute)).collect();
-    let told: Vec<String> = means.iter().map(|mean| format!("{:.0}", mean / MIB)).collect();
+    let formatted: Vec<String> = means.iter().map(|mean| format!("{:.0}", mean / MIB)).collect();
     let most = samples.iter().map(|(_, bytes)| *bytes).max().context("no samples")?;
     println!(
         "  {:.0} requests/s; resident in each minute, MiB: {}; at most {:.0}",
         measured.load.per_second(),
-        told.join(" "),
+        formatted.join(" "),
         most as f64 / MIB
     );
     let (second, last) = (means[1], *means.last().expect("at least three"));

@@ -99,9 +99,9 @@ fn stop_and_inspect(crowd: &mut Crowd, program: &Path) -> Result<f64> {
 
 /// The live bytes of a stopped drive.
 pub(super) fn inspect(program: &Path, drive: &Path) -> Result<u64> {
-    let told = command::output(Command::new(program).arg("inspect").arg(drive), INSPECT_LIMIT)?;
-    let told = String::from_utf8_lossy(&told);
-    live_bytes(&told).with_context(|| format!("no live bytes of segments in: {told}"))
+    let output = command::output(Command::new(program).arg("inspect").arg(drive), INSPECT_LIMIT)?;
+    let output = String::from_utf8_lossy(&output);
+    live_bytes(&output).with_context(|| format!("no live bytes of segments in: {output}"))
 }
 
 fn live_bytes(inspected: &str) -> Option<u64> {

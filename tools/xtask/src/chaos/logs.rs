@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_told_in_place_of_what_followed_from_it() {
+    fn a_panic_is_reported_instead_of_its_consequences() {
         let warnings: String = (1..=6).map(|n| format!("t WARN {n}\nt INFO fine\n")).collect();
         assert_eq!(complaints(&warnings), ["t WARN 3", "t WARN 4", "t WARN 5", "t WARN 6"]);
         let log = format!("thread 'core' panicked at a.rs:1:1:\nwhy\n{warnings}");

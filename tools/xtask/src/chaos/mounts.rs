@@ -88,8 +88,8 @@ impl Race<'_> {
             let server = self.start()?;
             for drive in drives {
                 let path = self.launch.drive(*drive);
-                let told = ["basalt replace", &path.to_string_lossy()];
-                server.await_line(0, &told, NOTICE_LIMIT)?;
+                let expected = ["basalt replace", &path.to_string_lossy()];
+                server.await_line(0, &expected, NOTICE_LIMIT)?;
             }
             thread::sleep(self.late);
             ensure!(!server.has_line(0, &["healing started"]), "a drive was replaced");

@@ -138,12 +138,13 @@ impl Mc<'_> {
     /// Every byte of a few objects is read, on every drive.
     fn heal(&self) -> Result<String> {
         let folder = format!("{}/copy", self.bucket);
-        let told = self.told(&["admin", "heal", "--recursive", "--scan", "deep", &folder])?;
-        let objects: Vec<&Value> = told.iter().filter(|item| item["type"] == "object").collect();
-        ensure!(objects.len() == 3, "{} of 3 objects: {told:?}", objects.len());
+        let output =
+            self.json_lines(&["admin", "heal", "--recursive", "--scan", "deep", &folder])?;
+        let objects: Vec<&Value> = output.iter().filter(|item| item["type"] == "object").collect();
+        ensure!(objects.len() == 3, "{} of 3 objects: {output:?}", objects.len());
         let drives = objects.iter().filter_map(|item| item["after"]["drives"].as_array()).flatten();
-        ensure!(drives.clone().count() > 0, "{told:?}");
-        ensure!(drives.into_iter().all(|drive| drive["state"] == "ok"), "{told:?}");
+        ensure!(drives.clone().count() > 0, "{output:?}");
+        ensure!(drives.into_iter().all(|drive| drive["state"] == "ok"), "{output:?}");
         Ok(String::new())
     }
 

@@ -65,8 +65,8 @@ impl Prometheus {
             let (_, encoded) = Request::new("GET", "", "").query(&[("query", &query)]).target();
             let answer = self.client.probe(&format!("/api/v1/query?{encoded}"));
             let answer = answer.map_err(std::io::Error::from).context("asking prometheus")?;
-            let told: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-            let Some(series) = told["data"]["result"].as_array() else {
+            let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+            let Some(series) = document["data"]["result"].as_array() else {
                 bail!("{query}: {}", String::from_utf8_lossy(&answer.body));
             };
             if series.iter().all(|one| one["value"][1] == "NaN") {

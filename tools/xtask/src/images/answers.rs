@@ -81,7 +81,7 @@ fn ask(client: &mut Client, read: &Read, header: (&str, &str)) -> Result<Value> 
     let lasting = answer.headers().filter(|(name, _)| !PASSING.contains(&&*name.to_lowercase()));
     let lasting: BTreeMap<String, &str> =
         lasting.map(|(name, value)| (name.to_lowercase(), value)).collect();
-    let mut told = json!({
+    let mut recorded = json!({
         "path": path,
         "query": query,
         "with": { header.0: header.1 },
@@ -90,11 +90,11 @@ fn ask(client: &mut Client, read: &Read, header: (&str, &str)) -> Result<Value> 
     });
     // A refusal names its request.
     if answer.status < 300 {
-        told["sha256"] = sha256_hex(&answer.body).into();
+        recorded["sha256"] = sha256_hex(&answer.body).into();
         let text = std::str::from_utf8(&answer.body).unwrap_or_default();
         if text.starts_with('<') && text.len() <= TEXT_BYTES_MAX {
-            told["body"] = text.into();
+            recorded["body"] = text.into();
         }
     }
-    Ok(told)
+    Ok(recorded)
 }

@@ -130,14 +130,14 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let group = find(context, name).await?;
     let members = members_of(context, name).await?;
     members.iter().try_for_each(|member| context.memory.add_entry(member.len()))?;
-    let told = json!({
+    let info = json!({
         "name": name,
         "status": status_text(group.enabled),
         "members": members,
         "policy": group.policies.join(","),
         "updatedAt": iso(group.updated_ms),
     });
-    Ok(told.to_string())
+    Ok(info.to_string())
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {

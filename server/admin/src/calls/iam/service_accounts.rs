@@ -1,5 +1,5 @@
 //! Further access keys of a user or of root, which MinIO calls service accounts. [`list`] says what there is,
-//! [`ldap`] and [`openid`] are about those of guests, [`temporary`] about those that end by themselves.
+//! [`ldap`] and [`openid`] are about those of federated users, [`temporary`] about those that end by themselves.
 //!
 //! Users may create, view and remove their own unless a policy denies it. A service account never
 //! has more permissions than its parent or its creator. Only root creates service accounts for
@@ -168,8 +168,10 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let wanted: AddServiceAccountRequest = parse(body)?;
     let parent = wanted.user(context.asking);
     // A federated caller can own keys too. Other federated users are unknown here.
-    let guest = context.asking.guest.filter(|guest| guest.name == parent);
-    make(context, &wanted, parent, ldap::refresh_ldap_user(context, guest).await?.as_ref()).await
+    let federated_user =
+        context.asking.federated_user.filter(|federated_user| federated_user.name == parent);
+    make(context, &wanted, parent, ldap::refresh_ldap_user(context, federated_user).await?.as_ref())
+        .await
 }
 
 /// Creates a service account for a stored or federated user.
@@ -177,7 +179,7 @@ async fn make(
     context: &Context<'_>,
     wanted: &AddServiceAccountRequest,
     parent: &str,
-    guest: Option<&FederatedUser>,
+    federated_user: Option<&FederatedUser>,
 ) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let own = identities.read::<AccessKey>(asking.access_key).await?;
@@ -185,7 +187,7 @@ async fn make(
     let wanted_end = expires(wanted.expiration.as_deref(), context.now_ms)?;
     let expires_ms = wanted_end.into_iter().chain(own_end).min();
     asking.check_for(parent, Action::CreateServiceAccount, lasting(expires_ms, context.now_ms))?;
-    let is_roots = guest.is_none() && identities.is_root(parent);
+    let is_roots = federated_user.is_none() && identities.is_root(parent);
     let mut policy = match wanted.policy.clone() {
         Some(document) => policy(document)?,
         None => None,
@@ -197,7 +199,7 @@ async fn make(
         }
         _ => check_no_escalation(asking, parent, is_roots)?,
     }
-    let is_user = !is_roots && guest.is_none();
+    let is_user = !is_roots && federated_user.is_none();
     if is_user && identities.read::<User>(parent).await?.is_none() {
         return Err(no_such_parent(parent).into());
     }
@@ -223,7 +225,7 @@ async fn make(
         name: wanted.name.clone(),
         description: description.to_owned(),
         created_ms: context.now_ms,
-        guest: guest.cloned(),
+        federated_user: federated_user.cloned(),
     };
     let put = |before: Option<AccessKey>| match before {
         None => Ok(Some(key.clone())),
@@ -268,7 +270,7 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
         text => Some(status(text)?),
     };
     if enabled == Some(true) {
-        ldap::refresh_ldap_user(context, context.asking.guest).await?;
+        ldap::refresh_ldap_user(context, context.asking.federated_user).await?;
     }
     let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
     let own_end = own.and_then(|key| key.expires_ms);

@@ -166,17 +166,17 @@ pub(super) fn no_such_user() -> AdminError {
 }
 
 fn user_info(user: &User) -> Value {
-    let mut told = json!({
+    let mut info = json!({
         "status": status_text(user.enabled),
         "updatedAt": iso(user.updated_ms),
     });
     if !user.policies.is_empty() {
-        told["policyName"] = user.policies.join(",").into();
+        info["policyName"] = user.policies.join(",").into();
     }
     if !user.groups.is_empty() {
-        told["memberOf"] = user.groups.clone().into();
+        info["memberOf"] = user.groups.clone().into();
     }
-    told
+    info
 }
 
 #[cfg(test)]
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_told_as_clients_read_them() {
+    fn user_info_has_the_format_clients_expect() {
         let user = put(None, "longenough", "enabled", 0, 7).expect("a user");
         let at = "1970-01-01T00:00:00.000Z";
         assert_eq!(user_info(&user), json!({"status": "enabled", "updatedAt": at}));

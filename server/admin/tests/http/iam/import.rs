@@ -8,8 +8,8 @@ use super::*;
 
 fn moved(from: &World, root: Signer) -> (World, Value) {
     let (new, archive) = (filled(), answer(from, root, ("GET", "export-iam"), b"").body);
-    let told = send(&new, ROOT, ("PUT", "import-iam-v2"), &archive).document;
-    (new, told)
+    let report = send(&new, ROOT, ("PUT", "import-iam-v2"), &archive).document;
+    (new, report)
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn keys_of_a_user_with_the_name_of_the_new_root_do_not_become_roots() {
         World::set_up(1, false, |settings| settings.credentials = Credentials::new(BEN.0, BEN.1));
     add_user(&old, BEN, (ACCESS, "of-a-mere-user")).is_done();
     add_key(&old, BEN, ANN, &json!({"targetUser": ACCESS})).is_done();
-    let (new, told) = moved(&old, BEN);
-    assert!(told["failed"]["serviceAccounts"][0].is_object(), "{told}");
+    let (new, report) = moved(&old, BEN);
+    assert!(report["failed"]["serviceAccounts"][0].is_object(), "{report}");
     is(read(&new, ANN), NOBODY);
 }
 
@@ -93,9 +93,9 @@ fn a_principal_is_passed_over_where_it_names_nobody_in_particular() {
     };
     for anybody in [json!("*"), json!(""), json!({"AWS": ["*"]})] {
         put(anybody).is_done();
-        let told = ask(&world, ROOT, "GET", "info-canned-policy?name=all").document;
+        let info = ask(&world, ROOT, "GET", "info-canned-policy?name=all").document;
         assert_eq!(
-            told["Statement"],
+            info["Statement"],
             json!([{"Effect": "Allow", "Action": ["s3:*"], "Resource": ["*"]}])
         );
     }
@@ -141,9 +141,9 @@ fn nobody_may_do_more_for_what_was_not_taken() {
             ("user_mappings", json!({"ann": {"policy": own}})),
             ("group_mappings", json!({group: {"policy": of_group}})),
         ];
-        let told = import(&world, &documents);
-        assert_eq!(read(&world, ANN).1, expected.1, "{own}, and {of_group} of {group}: {told}");
-        assert_eq!(told["failed"]["users"].is_array(), group == "a/team", "{told}");
+        let report = import(&world, &documents);
+        assert_eq!(read(&world, ANN).1, expected.1, "{own}, and {of_group} of {group}: {report}");
+        assert_eq!(report["failed"]["users"].is_array(), group == "a/team", "{report}");
         if own == "denies" {
             add_policy(
                 &world,

@@ -82,22 +82,22 @@ fn nobody_comes_back_by_changing_its_own_secret() {
 }
 
 #[test]
-fn who_may_not_look_on_any_more_is_told_nothing_more() {
+fn a_stream_stops_when_its_permission_is_revoked() {
     for path in ["trace?s3=true", "metrics?types=1"] {
         let world = filled();
         add_user(&world, ROOT, ANN).is_done();
         attach(&world, ROOT, ("user", "ann"), "diagnostics").is_done();
         let pipe = world.connect();
         pipe.send(&request(ANN, ("GET", path), b"").wire(b""));
-        let is_told = || {
+        let is_shown = || {
             drop(pipe.receive());
             world.simulation.run_for(Duration::from_secs(1));
             is(read(&world, ROOT), FOUND);
             world.simulation.run_for(Duration::from_secs(2));
             pipe.receive().contains('{')
         };
-        assert!(is_told(), "{path}");
+        assert!(is_shown(), "{path}");
         send(&world, ROOT, DISABLE, b"").is_done();
-        assert!(!is_told(), "{path}");
+        assert!(!is_shown(), "{path}");
     }
 }

@@ -173,14 +173,14 @@ fn pools_in_another_order_are_refused() {
 
 /// As when more nodes are named in an argument that was there, in place of one more argument.
 #[test]
-fn sets_are_not_added_by_drives_that_get_other_seats() {
+fn sets_are_not_added_if_drives_would_change_position() {
     let mut spread = formed(0, (1, 1));
     let moved = std::mem::replace(&mut spread[2], LocationContents::Blank);
     let found = (SetIndex(0), DriveIndex(2));
-    for seat in [(SetIndex(0), DriveIndex(3)), (SetIndex(1), DriveIndex(0))] {
+    for expected in [(SetIndex(0), DriveIndex(3)), (SetIndex(1), DriveIndex(0))] {
         let mut all = [spread.clone(), blank()];
-        all[usize::from(seat.0.0)][usize::from(seat.1.0)] = moved.clone();
-        assert_eq!(refused(&all), LayoutMismatch::OtherSeat { seat, found });
+        all[usize::from(expected.0.0)][usize::from(expected.1.0)] = moved.clone();
+        assert_eq!(refused(&all), LayoutMismatch::WrongPosition { expected, found });
     }
 }
 

@@ -39,14 +39,15 @@ fn bodies() -> Vec<Vec<u8>> {
         (2, DriveIndex(1), Reply::Small(shard)),
         (3, DriveIndex(2), Reply::Holds(vec![true, false])),
     ];
-    let seat = |state| PositionReport { set: SetIndex(0), position: DriveIndex(0), state };
-    let seats = vec![seat(PositionState::Blank), seat(PositionState::Unusable("no".to_owned()))];
+    let report = |state| PositionReport { set: SetIndex(0), position: DriveIndex(0), state };
+    let reports =
+        vec![report(PositionState::Blank), report(PositionState::Unusable("no".to_owned()))];
     let mark = Call::Mark { ticket: 3, deployment: DeploymentId(4), first: SetIndex(0) };
     let packed = [
         pack_requests(VERSION, 7, SetIndex(0), requests),
         pack_answers(answers),
         pack_call(1, &mark),
-        pack_call_answer(1, &CallAnswer::Seats(seats)),
+        pack_call_answer(1, &CallAnswer::PositionReports(reports)),
     ];
     packed.into_iter().map(|packed| packed.body.to_vec()).collect()
 }

@@ -59,7 +59,7 @@ fn this_node_is_found_by_address_and_port() {
 }
 
 #[test]
-fn nodes_of_one_port_are_told_apart_by_the_address_that_is_listened_on() {
+fn nodes_on_one_port_are_distinguished_by_listen_address() {
     let nodes = ["http://10.0.0.1/a", "http://10.0.0.2/b"];
     assert_eq!(this(&nodes, listening("10.0.0.2:9000")), Ok(1));
     let peers = Some("10.0.0.2:9010".parse().unwrap());

@@ -87,7 +87,7 @@ fn people_of_a_directory_may_what_they_and_their_groups_may() {
         .is(404, "XMinioAdminNoSuchGroup");
     ask(&world, ROOT, "DELETE", "remove-canned-policy?name=writeonly")
         .is(400, "XMinioIAMPolicyInUse");
-    let told = ask(
+    let response = ask(
         &world,
         ROOT,
         "GET",
@@ -95,7 +95,7 @@ fn people_of_a_directory_may_what_they_and_their_groups_may() {
     )
     .document;
     let expected = json!([{"user": "uid=ann,ou=people,dc=test", "policies": ["writeonly"]}]);
-    assert_eq!(told["userMappings"], expected);
+    assert_eq!(response["userMappings"], expected);
     // Whoever left the directory is named by its whole name still.
     world.directory.set(Vec::new());
     let body = json!({"policies": ["writeonly"], "user": "uid=ann,ou=people,dc=test"});
@@ -195,19 +195,19 @@ fn people_of_a_directory_have_access_keys() {
     assert_eq!(ann.administer(&world, "PUT", OF_DIRECTORY.1, &key("key-2", "")).status, 200);
     assert_eq!(may("key-2"), [200, 403]);
     let dn = "uid=ann,ou=people,dc=test";
-    let told = ask(&world, ROOT, "GET", "info-service-account?accessKey=key-2").document;
-    assert_eq!((&told["parentUser"], &told["impliedPolicy"]), (&dn.into(), &true.into()));
-    let names = |told: &Value| {
-        let keys = told["serviceAccounts"].as_array().into_iter().flatten();
+    let response = ask(&world, ROOT, "GET", "info-service-account?accessKey=key-2").document;
+    assert_eq!((&response["parentUser"], &response["impliedPolicy"]), (&dn.into(), &true.into()));
+    let names = |response: &Value| {
+        let keys = response["serviceAccounts"].as_array().into_iter().flatten();
         keys.map(|key| key["accessKey"].as_str().expect("a name").to_owned()).collect::<Vec<_>>()
     };
     for asked in ["all=true", "userDNs=ann", "userDNs=uid%3Dann%2Cou%3Dpeople%2Cdc%3Dtest"] {
         let path = format!("idp/ldap/list-access-keys-bulk?{asked}&listType=all");
-        let told = ask(&world, ROOT, "GET", &path).document;
-        assert_eq!(names(&told[dn]), ["key-1", "key-2"], "{asked}: {told}");
+        let response = ask(&world, ROOT, "GET", &path).document;
+        assert_eq!(names(&response[dn]), ["key-1", "key-2"], "{asked}: {response}");
     }
-    let told = ask(&world, ROOT, "GET", "idp/ldap/list-access-keys?userDN=ann").document;
-    assert_eq!(names(&told), ["key-1", "key-2"]);
+    let response = ask(&world, ROOT, "GET", "idp/ldap/list-access-keys?userDN=ann").document;
+    assert_eq!(names(&response), ["key-1", "key-2"]);
     let own = "idp/ldap/list-access-keys-bulk?listType=all";
     assert_eq!(ann.administer(&world, "GET", own, &Value::Null).status, 200);
     ask(&world, ROOT, "DELETE", "delete-service-account?accessKey=key-1").is_done();
@@ -341,8 +341,8 @@ fn access_keys_follow_the_directory_while_it_answers() {
     assert_eq!(later(), "InvalidAccessKeyId");
     world.directory.set(vec![ann(her), staff]);
     assert_eq!(later(), "InvalidAccessKeyId", "whoever gets her name does not get her keys");
-    let told = ask(&world, ROOT, "GET", "info-service-account?accessKey=key").document;
-    assert_eq!(told["accountStatus"], "off");
+    let response = ask(&world, ROOT, "GET", "info-service-account?accessKey=key").document;
+    assert_eq!(response["accountStatus"], "off");
 }
 
 #[test]
@@ -367,8 +367,8 @@ fn access_keys_move_with_their_directory() {
     let archive = answer(&with_key(), ROOT, ("GET", "export-iam"), b"").body;
     let (new, _) = begin();
     let import = || send(&new, ROOT, ("PUT", "import-iam-v2"), &archive).document;
-    let told = import();
-    assert!(told["failed"]["serviceAccounts"].to_string().contains("import again"), "{told}");
+    let report = import();
+    assert!(report["failed"]["serviceAccounts"].to_string().contains("import again"), "{report}");
     with_directory(&new);
     new.directory.set(Vec::new());
     assert!(import()["failed"]["serviceAccounts"].to_string().contains("does not exist"));

@@ -156,9 +156,9 @@ impl Issuers {
             .headers
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
         let answer = (self.runner)(outbound_request).await.map_err(|error| error.to_string())?;
-        let told: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        match (answer.status, told["error"].as_str()) {
-            (StatusCode::OK, None) => Ok(Some(told)),
+        let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        match (answer.status, document["error"].as_str()) {
+            (StatusCode::OK, None) => Ok(Some(document)),
             (_, Some("invalid_grant" | "invalid_request")) => Ok(None),
             (status, _) => Err(format!(
                 "{}: the authorization code exchange returned {status}; check client_id and \

@@ -103,7 +103,7 @@ fn no_parameter_makes_another_request_of_it() {
 }
 
 #[test]
-fn who_leaves_a_subresource_out_is_told_what_to_do() {
+fn an_unsigned_subresource_gets_an_error_with_a_remedy() {
     let names = "attributes encryption intelligent-tiering legal-hold object-lock ownershipControls policyStatus \
                  publicAccessBlock retention metadataTable";
     for name in names.split(' ') {

@@ -107,9 +107,9 @@ impl ReplicationConfig {
             && let Ok(awaited) = self.target_summary(request.bucket()).await
             && !awaited.targets.is_empty()
             && let Ok(Some(version)) = replication.pending_version(&awaited.bucket, request.key(), name).await
-            && !version.owed.is_disjoint(&awaited.targets)
+            && !version.pending.is_disjoint(&awaited.targets)
             // The failure may be that of an asynchronous target.
-            && !(version.has_failed && version.owed.is_subset(&awaited.targets))
+            && !(version.has_failed && version.pending.is_subset(&awaited.targets))
         {
             runtime.sleep(POLL_MIN.max(runtime.now().since(began) / 16)).await;
         }

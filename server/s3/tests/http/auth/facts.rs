@@ -168,7 +168,7 @@ fn conditions_see_the_request() {
 }
 
 #[test]
-fn versions_of_signatures_are_told_apart() {
+fn signature_versions_are_distinguished() {
     let world = world();
     put(&world, "/bucket/key");
     let get = || TestRequest::new("GET", "/bucket/key", "").by(ALICE);

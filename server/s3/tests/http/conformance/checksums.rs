@@ -60,8 +60,8 @@ fn every_algorithm_is_verified_and_kept() {
             assert_eq!(world.ask(method, "/bucket/key", &[], b"").header(name), "", "{method}");
         }
         let wanted = [("x-amz-object-attributes", "Checksum")];
-        let told = world.ask("GET", "/bucket/key?attributes", &wanted, b"");
-        assert_eq!(told.element(element_name(algorithm)), right);
+        let response = world.ask("GET", "/bucket/key?attributes", &wanted, b"");
+        assert_eq!(response.element(element_name(algorithm)), right);
         let listed = world.ask("GET", "/bucket?list-type=2", &[], b"");
         assert_eq!(listed.element("ChecksumAlgorithm"), algorithm.name());
     }

@@ -164,7 +164,7 @@ fn s3s_own_text_stands_beside_what_was_wrong() {
 
 /// Both sides can be compared, and nothing is told that the client did not send.
 #[test]
-fn a_refused_signature_is_told_with_what_was_signed_here() {
+fn a_signature_error_includes_what_the_server_signed() {
     let world = world();
     let text = |answer: &Response, name: &str| answer.element(name).replace("&#xA;", "\n");
     let bytes = |text: &str| -> String {
@@ -204,7 +204,7 @@ fn a_refused_signature_is_told_with_what_was_signed_here() {
 }
 
 #[test]
-fn a_refused_time_is_told_with_the_server_s() {
+fn a_time_error_includes_the_server_time() {
     let world = world();
     let mut request = TestRequest::new("GET", "/bucket/key", &sha256_hex(b""));
     request.scope.timestamp = "20130523T000000Z".to_owned();

@@ -94,7 +94,7 @@ fn every_answer_says_which_request_it_is_of() {
 }
 
 #[test]
-fn a_region_is_told_to_who_signs_for_another() {
+fn signing_for_the_wrong_region_returns_the_right_one() {
     let world = World::with(1, Some("eu-1"), false);
     let ask = |method, target: &str, region: &str| {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -282,15 +282,15 @@ fn a_bucket_is_where_it_was_created() {
         assert_eq!(answer.header("x-amz-bucket-arn"), format!("arn:aws:s3:::{name}"), "{answer:?}");
     };
     let named = ["us-east-1", "eu-west-1"].map(|region| (region, region));
-    for ((region, told), name) in
+    for ((region, reported), name) in
         named.into_iter().chain([("a b", "")]).zip(["one", "two", "three"])
     {
         create(name, region);
         let location = world.ask("GET", &format!("/{name}?location"), &[], b"");
-        let end = format!(">{told}</LocationConstraint>");
+        let end = format!(">{reported}</LocationConstraint>");
         assert!(location.text().ends_with(&end), "{region}: {}", location.text());
         let head = world.ask("HEAD", &format!("/{name}"), &[], b"");
-        let expected = if told.is_empty() { "us-east-1" } else { told };
+        let expected = if reported.is_empty() { "us-east-1" } else { reported };
         assert_eq!(head.header("x-amz-bucket-region"), expected);
     }
 }

@@ -175,9 +175,9 @@ fn pages_have_up_to_a_thousand_entries() {
     let world = world();
     for query in ["max-keys", "list-type=2&max-keys", "versions&max-keys", "uploads&max-uploads"] {
         let name = if query.starts_with("uploads") { "MaxUploads" } else { "MaxKeys" };
-        for (asked, told) in [("0", "0"), ("1", "1"), ("1000", "1000"), ("1001", "1000")] {
+        for (asked, reported) in [("0", "0"), ("1", "1"), ("1000", "1000"), ("1001", "1000")] {
             let page = world.ask("GET", &format!("/bucket?{query}={asked}"), &[], b"");
-            assert_eq!((page.status, page.element(name)), (200, told), "{query}={asked}");
+            assert_eq!((page.status, page.element(name)), (200, reported), "{query}={asked}");
             assert_eq!(page.element("IsTruncated"), "false");
         }
         for wrong in ["-1", "many", "1.5", "4294967296000000000000"] {

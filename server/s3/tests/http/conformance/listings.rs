@@ -141,11 +141,11 @@ fn names_are_encoded_where_it_is_asked_for() {
     assert_eq!(page.element("EncodingType"), "url");
     assert_eq!((page.element("Prefix"), page.element("Marker")), ("a ", "a%20a"));
     assert_eq!(shown(&page).1, ["a%20b/"]);
-    for (form, prefix, told) in
+    for (form, prefix, expected) in
         [("", "x%0A", "x&#xA;"), ("", "a%2B", "a%2B"), ("list-type=2&", "a%20", "a%20")]
     {
         let target = format!("/bucket?{form}encoding-type=url&prefix={prefix}");
-        assert_eq!(world.ask("GET", &target, &[], b"").element("Prefix"), told, "{target}");
+        assert_eq!(world.ask("GET", &target, &[], b"").element("Prefix"), expected, "{target}");
     }
     let page = world.ask("GET", "/bucket?prefix=x", &[], b"");
     assert_eq!(page.element("Key"), "x&#xA;y", "a raw line end would not survive XML");

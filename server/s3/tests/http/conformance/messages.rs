@@ -10,7 +10,7 @@ fn says(answer: &Response, status: u16, code: &str, message: &str) {
 }
 
 #[test]
-fn a_request_that_is_wrong_is_told_so_in_s3s_words() {
+fn invalid_requests_get_s3_error_messages() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let crc = crc32(b"data");
@@ -111,7 +111,7 @@ fn a_request_that_is_wrong_is_told_so_in_s3s_words() {
 }
 
 #[test]
-fn a_completion_that_claims_what_is_not_so_is_told_what_is() {
+fn a_completion_with_wrong_values_gets_the_actual_ones_in_the_error() {
     let world = world();
     let whole = [("x-amz-checksum-algorithm", "CRC32"), ("x-amz-checksum-type", "FULL_OBJECT")];
     let id = begin(&world, "key", &whole);
@@ -163,7 +163,7 @@ fn put_chunks(world: &World, trailer: &str, body: &[u8]) -> Response {
 }
 
 #[test]
-fn a_body_that_is_not_what_was_announced_is_told_how() {
+fn a_body_that_differs_from_its_headers_gets_a_specific_error() {
     let world = world();
     let (ended, length) = (
         "The request body terminated unexpectedly",
@@ -188,7 +188,7 @@ fn a_body_that_is_not_what_was_announced_is_told_how() {
 }
 
 #[test]
-fn an_authorization_that_is_none_is_told_what_it_lacks() {
+fn a_malformed_authorization_error_names_the_missing_part() {
     let world = world();
     let ask = |authorization: &str| {
         let request = TestRequest::new("GET", "/bucket", &sha256_hex(b""));
@@ -209,7 +209,7 @@ fn an_authorization_that_is_none_is_told_what_it_lacks() {
 }
 
 #[test]
-fn a_preflight_that_nobody_can_answer_is_told_why() {
+fn a_refused_preflight_gets_the_reason() {
     let world = world();
     let ask = |origin: &str, method: &str, headers: &str| {
         let request = TestRequest::new("OPTIONS", "/bucket/key", "").with("origin", origin);
@@ -231,7 +231,7 @@ fn a_preflight_that_nobody_can_answer_is_told_why() {
 }
 
 #[test]
-fn flaws_of_a_policy_are_told_by_their_kind() {
+fn policy_errors_are_reported_by_kind() {
     let world = world();
     let good = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
         "Resource": "arn:aws:s3:::bucket/*", "Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}}"#;

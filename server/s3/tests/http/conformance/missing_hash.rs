@@ -50,7 +50,7 @@ fn objects_parts_and_documents_are_taken() {
 }
 
 #[test]
-fn nothing_is_stored_or_told_before_the_signature_is_verified() {
+fn nothing_is_stored_or_revealed_before_the_signature_is_verified() {
     let (world, data) = (world(), bytes(ROOM));
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let before = payloads(&world);

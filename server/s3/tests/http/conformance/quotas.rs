@@ -39,8 +39,8 @@ fn a_bucket_takes_what_its_quota_leaves() {
     assert_eq!(set(13), 200);
     assert_eq!(complete(&world, "parts", &upload, &parts).status, 200);
 
-    let told = ask(&world, ROOT, "GET", "accountinfo").document;
-    let bucket = &told["Buckets"][0];
+    let account_info = ask(&world, ROOT, "GET", "accountinfo").document;
+    let bucket = &account_info["Buckets"][0];
     assert_eq!((&bucket["size"], &bucket["objects"]), (&json!(13 * MIB), &json!(3)));
     assert_eq!(bucket["details"]["quota"]["size"], 13 * MIB);
     assert_eq!(set(0), 200);

@@ -33,15 +33,15 @@ fn a_range_selects_what_http_says() {
         ("bytes= -1", 200, "0123456789", ""),
         ("bytes=0 -1", 200, "0123456789", ""),
     ];
-    for (range, status, body, told) in cases {
+    for (range, status, body, content_range) in cases {
         let get = world.ask("GET", "/bucket/ten", &[("range", range)], b"");
-        assert_eq!((get.status, get.header("content-range")), (status, told), "{range}");
+        assert_eq!((get.status, get.header("content-range")), (status, content_range), "{range}");
         match status {
             416 => refused(&get, 416, "InvalidRange"),
             _ => assert_eq!(get.text(), body, "{range}"),
         }
         let head = world.ask("HEAD", "/bucket/ten", &[("range", range)], b"");
-        assert_eq!((head.status, head.header("content-range")), (status, told), "{range}");
+        assert_eq!((head.status, head.header("content-range")), (status, content_range), "{range}");
         if status != 416 {
             assert_eq!(head.header("content-length"), body.len().to_string(), "{range}");
             assert_eq!(head.header("etag"), etag(b"0123456789"));

@@ -59,7 +59,7 @@ fn left(world: &World) -> usize {
 }
 
 /// What of an answer tells of the object, and not of the moment.
-fn told(answer: &Response) -> HeaderMap {
+fn comparable_headers(answer: &Response) -> HeaderMap {
     let mut headers = answer.headers.clone();
     headers.remove("x-amz-request-id");
     headers
@@ -79,7 +79,11 @@ fn an_object_of_unknown_length_is_like_any_other() {
             let wanted = ("x-amz-object-attributes", "ETag,Checksum,ObjectParts,ObjectSize");
             let open = world.ask("GET", target, &[mode, wanted], b"");
             let other = world.ask("GET", &target.replace("open", "told"), &[mode, wanted], b"");
-            assert_eq!((open.status, told(&open)), (other.status, told(&other)), "{target}");
+            assert_eq!(
+                (open.status, comparable_headers(&open)),
+                (other.status, comparable_headers(&other)),
+                "{target}"
+            );
             assert!(open.body == other.body, "{length} {target}");
         }
         assert_eq!(uploads(&world), 0);

@@ -251,7 +251,7 @@ fn a_target_keeps_a_legal_hold_of_its_own() {
 }
 
 #[test]
-fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
+fn a_change_made_while_a_version_is_sent_stays_pending() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
     replicate(here, 1, "");
@@ -266,7 +266,7 @@ fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
             .await?;
         store
             .replication()
-            .record_replication((&bucket, &key), &debt, (&debt.owed, &Default::default()), false)
+            .record_replication((&bucket, &key), &debt, (&debt.pending, &Default::default()), false)
             .await?;
         store.replication().pending_versions(&bucket, &key).await
     });
@@ -274,7 +274,7 @@ fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
 }
 
 #[test]
-fn lifecycle_rules_leave_what_is_owed() {
+fn lifecycle_rules_skip_versions_pending_replication() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     let rules = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><NoncurrentVersionExpiration>\
@@ -313,7 +313,7 @@ fn lifecycle_rules_leave_what_is_owed() {
 }
 
 #[test]
-fn a_version_that_is_brought_back_stays_though_its_removal_is_still_owed_to_a_third() {
+fn a_restored_version_stays_though_its_removal_is_pending_for_a_third_site() {
     let sites = Sites::new(3);
     let (source, here) = (&sites.worlds[0], &sites.worlds[1]);
     refused(&set_rules(here, &rule(here, 2, "<ID>site-repl-own</ID>")), 400, "InvalidRequest");
@@ -357,7 +357,7 @@ fn rules_that_count_send_what_exists_wherever_their_request_was_cut_off() {
 }
 
 #[test]
-fn what_is_owed_waits_under_a_disabled_rule_and_ends_with_it() {
+fn pending_replication_waits_under_a_disabled_rule_and_ends_with_it() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
     let rules = rule(here, 1, "");
@@ -439,8 +439,8 @@ fn a_target_with_path_off_is_addressed_and_signed_in_virtual_host_style() {
         assert_eq!(errand.to.host(), Some("bucket.1.test"));
         deliver(&hosting, errand)
     });
-    let told = set_target(here, 1, &json!({"path": "off"}));
-    let arn = told.document.as_str().unwrap_or_else(|| panic!("{told:?}"));
+    let response = set_target(here, 1, &json!({"path": "off"}));
+    let arn = response.document.as_str().unwrap_or_else(|| panic!("{response:?}"));
     let rule = format!(
         "<Rule><Status>Enabled</Status><Destination><Bucket>{arn}</Bucket></Destination></Rule>"
     );
@@ -459,12 +459,14 @@ fn a_target_with_path_off_is_addressed_and_signed_in_virtual_host_style() {
 
 #[test]
 fn the_region_of_a_target_is_learned() {
-    let told = |location: &str| {
+    let location_reply = |location: &str| {
         response(200, &[], &format!("<LocationConstraint>{location}</LocationConstraint>"))
     };
-    for (location, region) in
-        [(told("EU"), "eu-west-1"), (told("EU"), "EU"), (response(403, &[], ""), "ap-south-1")]
-    {
+    for (location, region) in [
+        (location_reply("EU"), "eu-west-1"),
+        (location_reply("EU"), "EU"),
+        (response(403, &[], ""), "ap-south-1"),
+    ] {
         let here = versioned(1);
         here.connect_to(move |errand| {
             let signature = errand.headers["authorization"].to_str().unwrap();

@@ -70,8 +70,8 @@ fn the_next_user_of_a_name_inherits_nothing_from_another_site() {
     });
     assert_eq!([next, ANN, KEY].map(|who| sites.let_in(who)), [[true; 2], [false; 2], [false; 2]]);
     for site in 0..2 {
-        let told = sites.call(site, "GET", "user-info?accessKey=ann");
-        assert_eq!(told.document["policyName"], "readwrite");
+        let response = sites.call(site, "GET", "user-info?accessKey=ann");
+        assert_eq!(response.document["policyName"], "readwrite");
     }
 }
 
@@ -140,8 +140,8 @@ fn a_removed_site_is_shut_out_also_where_the_removal_was_not_heard() {
     let lists = |at: usize| sites.worlds[at].ask_as(keys[at], "GET", "/bucket", &[], b"").status;
     assert_eq!([lists(0), lists(1)], [200; 2]);
     sites.cut_off.replace([1, 2].into());
-    let told = sites.remove(0, &json!({"sites": ["s2"]}));
-    assert!(told.document["errorDetail"].to_string().contains("s1"), "{told:?}");
+    let response = sites.remove(0, &json!({"sites": ["s2"]}));
+    assert!(response.document["errorDetail"].to_string().contains("s1"), "{response:?}");
     assert_eq!(lists(0), 403);
     sites.cut_off.replace([2].into());
     sites.settle();
@@ -152,8 +152,8 @@ fn a_removed_site_is_shut_out_also_where_the_removal_was_not_heard() {
     assert_eq!((lists(1), sites.let_in(ANN)), (403, vec![false, false, true]));
     assert_eq!(sites.s3(1, "GET", "/bucket/key", b"").status, 404);
     assert_eq!(sites.names(1), ["s0".to_owned(), "s1".to_owned()].into());
-    let told = sites.add(0, &[0, 1, 2]);
-    assert!(told.document["Message"].to_string().contains("removed while"), "{told:?}");
+    let response = sites.add(0, &[0, 1, 2]);
+    assert!(response.document["Message"].to_string().contains("removed while"), "{response:?}");
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn await_arrival(sites: &Sites, site: usize, version: &Version) {
 }
 
 #[test]
-fn a_version_is_taken_only_where_its_removal_would_be_told() {
+fn a_version_is_accepted_only_where_its_removal_would_be_replicated() {
     let sites = Sites::joined(2);
     sites.is_stopped[1].set(true);
     for site in 0..2 {

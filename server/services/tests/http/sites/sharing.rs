@@ -82,7 +82,7 @@ fn identities_come_and_go_from_whichever_site_and_then_only_summaries_travel() {
     let before = revisions();
     sites.heard.take();
     sites.settle();
-    let lengths = sites.heard.take().into_iter().map(|(asked, told)| (asked.len(), told.len()));
+    let lengths = sites.heard.take().into_iter().map(|(asked, reply)| (asked.len(), reply.len()));
     assert_eq!(lengths.collect::<std::collections::BTreeSet<_>>().len(), 1);
     assert_eq!(revisions(), before);
 }

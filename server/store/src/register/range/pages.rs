@@ -132,11 +132,11 @@ impl Range {
         let mut pages = Vec::with_capacity(needed);
         let mut lacking = registers.sets().voting_drives(self.set);
         let (mut untried, mut insists) = (lacking, false);
-        let (mut behind, mut told) = (DriveSet::EMPTY, DriveSet::EMPTY);
+        let (mut behind, mut given_map) = (DriveSet::EMPTY, DriveSet::EMPTY);
         while pages.len() < needed {
             if untried.is_empty() && !behind.is_empty() {
                 registers.sets().send_map(self.set, behind).await;
-                (untried, told, behind) = (behind, told | behind, DriveSet::EMPTY);
+                (untried, given_map, behind) = (behind, given_map | behind, DriveSet::EMPTY);
             }
             if untried.is_empty() && !insists {
                 // The listing needs the drives that failed, so wait for them: they may return
@@ -170,7 +170,7 @@ impl Range {
                 }
                 // A drive with an older map may no longer be the voting member at its position.
                 if epoch < ours {
-                    if !told.contains(drive) {
+                    if !given_map.contains(drive) {
                         behind.insert(drive);
                     }
                     continue;

@@ -70,8 +70,8 @@ fn a_chain_is_put_in_order() {
         assert_eq!(pair.0.cert, ders(&expected));
     }
     let without_own = load(&format!("{middle}{root}"), &own_key.serialize_pem());
-    let told = without_own.expect_err("none is of the key");
-    assert!(told.starts_with("public.crt: none of its certificates matches the key"), "{told}");
+    let error = without_own.expect_err("none is of the key");
+    assert!(error.starts_with("public.crt: none of its certificates matches the key"), "{error}");
 }
 
 #[test]
@@ -91,8 +91,11 @@ fn what_cannot_be_used_says_why_and_what_to_do() {
         ("nothing", &key, "public.crt", "no certificate", "PEM"),
         (&own, its_key, "public.crt", "matches the key in private.key", "made for this key"),
     ] {
-        let told = load(certificate, key).expect_err("it cannot be used");
+        let error = load(certificate, key).expect_err("it cannot be used");
         let parts = [file, cause, remedy];
-        assert!(told.starts_with(file) && parts.iter().all(|part| told.contains(part)), "{told}");
+        assert!(
+            error.starts_with(file) && parts.iter().all(|part| error.contains(part)),
+            "{error}"
+        );
     }
 }

@@ -28,18 +28,18 @@ async fn main() -> Result<()> {
     };
     let store = open(endpoint, bucket)?;
     let large = if form == "short" { 17 * MIB } else { 100 * MIB };
-    told("objects of many sizes", sizes(&store).await);
-    told("ranges", ranges(&store).await);
-    told("an upload in parts", parts(&store, large + 5).await);
-    told("an upload given up", given_up(&store).await);
-    told("a put that only creates", creates(&store).await);
-    told("a put that only updates what was seen", updates(&store).await);
-    told("of many first writers one wins", race(&store).await);
-    told("conditional get", conditional_get(&store).await);
-    told("copy and rename", copies(&store).await);
-    told("attributes", attributes(&store).await);
-    told("listing with and without a delimiter", listing(&store).await);
-    told("removal of many", removal(&store).await);
+    report("objects of many sizes", sizes(&store).await);
+    report("ranges", ranges(&store).await);
+    report("an upload in parts", parts(&store, large + 5).await);
+    report("an upload given up", given_up(&store).await);
+    report("a put that only creates", creates(&store).await);
+    report("a put that only updates what was seen", updates(&store).await);
+    report("of many first writers one wins", race(&store).await);
+    report("conditional get", conditional_get(&store).await);
+    report("copy and rename", copies(&store).await);
+    report("attributes", attributes(&store).await);
+    report("listing with and without a delimiter", listing(&store).await);
+    report("removal of many", removal(&store).await);
     println!("done");
     Ok(())
 }
@@ -62,7 +62,7 @@ fn open(endpoint: &str, bucket: &str) -> Result<AmazonS3> {
     Ok(store.build()?)
 }
 
-fn told(name: &str, outcome: Result<()>) {
+fn report(name: &str, outcome: Result<()>) {
     match outcome {
         Ok(()) => println!("PASS {name}"),
         Err(error) => println!("FAIL {name}: {}", format!("{error:#}").replace('\n', " ")),

@@ -39,7 +39,7 @@ impl Mc<'_> {
     }
 
     /// The documents that `--json` prints, one a line.
-    pub(super) fn told(&self, arguments: &[&str]) -> Result<Vec<Value>> {
+    pub(super) fn json_lines(&self, arguments: &[&str]) -> Result<Vec<Value>> {
         let said = self.run(&[arguments, &["--json"]].concat())?;
         let documents = serde_json::Deserializer::from_slice(&said).into_iter();
         documents.collect::<Result<_, _>>().context("it is no JSON")
@@ -75,7 +75,7 @@ impl Subject<'_> {
         let (mc, name) = (self.mc, self.name.as_str());
         ensure!(mc.refusal(&["admin", "user", "info", "site", name])?.contains("not exist"));
         mc.run(&["admin", "user", "add", "site", name, SECRET])?;
-        let listed = mc.told(&["admin", "user", "ls", "site"])?;
+        let listed = mc.json_lines(&["admin", "user", "ls", "site"])?;
         ensure!(listed.iter().any(|user| user["accessKey"] == name), "it is not listed");
         self.sign_in(SECRET)?;
         self.sees_nothing()?;
@@ -85,8 +85,8 @@ impl Subject<'_> {
         self.sees_nothing()?;
         mc.run(&["admin", "user", "enable", "site", name])?;
         self.sees()?;
-        let told = mc.told(&["admin", "user", "info", "site", name])?;
-        ensure!(told[0]["policyName"] == "readwrite", "{told:?}");
+        let output = mc.json_lines(&["admin", "user", "info", "site", name])?;
+        ensure!(output[0]["policyName"] == "readwrite", "{output:?}");
         mc.run(&["admin", "policy", "detach", "site", "readwrite", "--user", name])?;
         self.sees_nothing()?;
         Ok(String::new())
@@ -99,16 +99,16 @@ impl Subject<'_> {
         let refused = mc.refusal(&["admin", "policy", "info", "site", &policy])?;
         ensure!(refused.contains("not exist"), "{refused}");
         mc.run(&["admin", "policy", "create", "site", &policy, &file])?;
-        let told = mc.told(&["admin", "policy", "info", "site", &policy])?;
-        ensure!(told[0]["policyInfo"]["PolicyName"] == policy.as_str(), "{told:?}");
+        let output = mc.json_lines(&["admin", "policy", "info", "site", &policy])?;
+        ensure!(output[0]["policyInfo"]["PolicyName"] == policy.as_str(), "{output:?}");
         mc.run(&["admin", "policy", "attach", "site", &policy, "--user", name])?;
         // Once more is no failure: scripts run again.
         mc.run(&["admin", "policy", "attach", "site", &policy, "--user", name])?;
         self.sees()?;
         let entities = ["admin", "policy", "entities", "site", "--policy", &policy];
-        let told = mc.told(&[&entities[..], &["--policy", "consoleAdmin"]].concat())?;
-        let users = &told[0]["result"]["policyMappings"][0]["users"];
-        ensure!(*users == json!([name]), "{told:?}");
+        let output = mc.json_lines(&[&entities[..], &["--policy", "consoleAdmin"]].concat())?;
+        let users = &output[0]["result"]["policyMappings"][0]["users"];
+        ensure!(*users == json!([name]), "{output:?}");
         let refused = mc.refusal(&["admin", "policy", "rm", "site", &policy])?;
         ensure!(refused.contains("in use"), "{refused}");
         mc.run(&["admin", "policy", "detach", "site", &policy, "--user", name])?;
@@ -122,8 +122,8 @@ impl Subject<'_> {
         mc.run(&["admin", "group", "add", "site", group, name])?;
         mc.run(&["admin", "policy", "attach", "site", "readwrite", "--group", group])?;
         self.sees()?;
-        let told = mc.told(&["admin", "group", "info", "site", group])?;
-        ensure!(told[0]["members"] == json!([name]), "{told:?}");
+        let output = mc.json_lines(&["admin", "group", "info", "site", group])?;
+        ensure!(output[0]["members"] == json!([name]), "{output:?}");
         mc.run(&["admin", "group", "disable", "site", group])?;
         self.sees_nothing()?;
         mc.run(&["admin", "group", "enable", "site", group])?;
@@ -138,13 +138,13 @@ impl Subject<'_> {
     fn make_keys(&self) -> Result<String> {
         let (mc, name) = (self.mc, self.name.as_str());
         mc.run(&["admin", "policy", "attach", "site", "readwrite", "--user", name])?;
-        let made = mc.told(&["admin", "accesskey", "create", self.alias])?;
+        let made = mc.json_lines(&["admin", "accesskey", "create", self.alias])?;
         let text = |member: &str| made[0][member].as_str().context("no key").map(str::to_owned);
         let (key, secret) = (text("accessKey")?, text("secretKey")?);
         let own = Subject { mc, name: key.clone(), alias: "key" };
         own.sign_in(&secret)?;
         own.sees()?;
-        let listed = mc.told(&["admin", "accesskey", "ls", "site", name])?;
+        let listed = mc.json_lines(&["admin", "accesskey", "ls", "site", name])?;
         ensure!(listed[0]["svcaccs"][0]["accessKey"] == key.as_str(), "{listed:?}");
         let file = mc.policy_file("reads.json", &["s3:GetObject"])?;
         mc.run(&["admin", "accesskey", "edit", "site", &key, "--policy", &file])?;
@@ -165,9 +165,9 @@ impl Subject<'_> {
         let own = Subject { mc, name: key.clone(), alias: "svc" };
         own.sign_in(SECRET)?;
         own.sees()?;
-        let told = mc.told(&["admin", "user", "svcacct", "info", "site", &key])?;
-        ensure!(told[0]["parentUser"] == name && told[0]["policy"].is_object(), "{told:?}");
-        let listed = mc.told(&["admin", "user", "svcacct", "ls", "site", name])?;
+        let output = mc.json_lines(&["admin", "user", "svcacct", "info", "site", &key])?;
+        ensure!(output[0]["parentUser"] == name && output[0]["policy"].is_object(), "{output:?}");
+        let listed = mc.json_lines(&["admin", "user", "svcacct", "ls", "site", name])?;
         ensure!(listed.iter().any(|one| one["accessKey"] == key.as_str()), "{listed:?}");
         mc.run(&["admin", "user", "svcacct", "disable", "site", &key])?;
         own.sees_nothing()?;
@@ -197,9 +197,10 @@ impl Subject<'_> {
         mc.run(&[&cluster[..], &["export", "site", "--output", "identities.zip"]].concat())?;
         mc.run(&["admin", "user", "rm", "site", name])?;
         self.sees_nothing()?;
-        let told = mc.told(&[&cluster[..], &["import", "site", "identities.zip"]].concat())?;
-        let added = told[0]["added"]["users"].as_array().context("no users were taken")?;
-        ensure!(added.iter().any(|user| user == name), "{told:?}");
+        let output =
+            mc.json_lines(&[&cluster[..], &["import", "site", "identities.zip"]].concat())?;
+        let added = output[0]["added"]["users"].as_array().context("no users were taken")?;
+        ensure!(added.iter().any(|user| user == name), "{output:?}");
         self.sees()?;
         Ok(String::new())
     }

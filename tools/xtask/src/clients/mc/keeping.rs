@@ -23,8 +23,8 @@ pub(super) fn encrypt(mc: &Mc<'_>) -> Result<String> {
     mc.line("encrypt clear one/safe")?;
     mc.line("cp --enc-kms two/safe=of-the-site secret two/safe/by-name")?;
     mc.refusal(&["encrypt", "set", "sse-kms", "another", "three/safe"])?;
-    for (key, told) in [("by-default", "SSE-S3"), ("by-name", "SSE-KMS")] {
-        mc.says(&format!("stat three/safe/{key}"), told)?;
+    for (key, expected) in [("by-default", "SSE-S3"), ("by-name", "SSE-KMS")] {
+        mc.says(&format!("stat three/safe/{key}"), expected)?;
         ensure!(mc.line(&format!("cat one/safe/{key}"))? == secret, "{key} has other bytes");
     }
     mc.line("rb --force two/safe")?;

@@ -63,10 +63,10 @@ impl Nodes<'_> {
         self.sign_in(&ROOT, &keys.access, &keys.secret)?;
         self.mc.run(&["mb", &self.mc.bucket])?;
         for alias in ROOT {
-            let told = self.mc.told(&["admin", "info", alias])?;
-            let servers = told[0]["info"]["servers"].as_array().context("no servers")?;
+            let info = self.mc.json_lines(&["admin", "info", alias])?;
+            let servers = info[0]["info"]["servers"].as_array().context("no servers")?;
             let online = servers.iter().filter(|server| server["state"] == "online").count();
-            ensure!(online == ROOT.len(), "{alias} tells of {online} nodes: {told:?}");
+            ensure!(online == ROOT.len(), "{alias} tells of {online} nodes: {info:?}");
         }
         Ok(String::new())
     }

@@ -27,7 +27,7 @@ fn configure(mc: &Mc<'_>) -> Result<String> {
     mc.line(&format!("admin config set site api {SET}"))?;
     let file = mc.job.path("settings");
     fs::write(&file, mc.line("admin config export site")?)?;
-    let history = mc.told(&["admin", "config", "history", "site", "--count", "1"])?;
+    let history = mc.json_lines(&["admin", "config", "history", "site", "--count", "1"])?;
     let id = history[0]["entries"][0]["restoreId"].as_str();
     let id = id.with_context(|| format!("no history: {history:?}"))?;
 

@@ -61,8 +61,8 @@ pub(super) fn wait_for(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<(
 fn wait_for_same(mc: &Mc<'_>, count: usize) -> Result<String> {
     let versions = |bucket| -> Result<Vec<[Value; 5]>> {
         let facts = ["key", "versionId", "lastModified", "etag", "isDeleteMarker"];
-        let told = mc.told(&["ls", "--versions", bucket])?;
-        Ok(told.iter().map(|version| facts.map(|fact| version[fact].clone())).collect())
+        let listed = mc.json_lines(&["ls", "--versions", bucket])?;
+        Ok(listed.iter().map(|version| facts.map(|fact| version[fact].clone())).collect())
     };
     wait_for(&format!("both have the same {count} versions"), || {
         let here = versions(HERE)?;
@@ -135,7 +135,7 @@ fn outlast(
 }
 
 fn manage(mc: &Mc<'_>) -> Result<String> {
-    let status = mc.told(&["replicate", "status", HERE])?;
+    let status = mc.json_lines(&["replicate", "status", HERE])?;
     let status = status.first().context("nothing is told")?;
     ensure!(
         status["replicationstats"]["currStats"]["replicationCount"].as_u64() >= Some(2),

@@ -56,7 +56,7 @@ fn share(mc: &Mc<'_>, near: &Launch) -> Result<String> {
 fn part(mc: &Mc<'_>) -> Result<String> {
     mc.says("admin replicate status near", "Bucket replication status")?;
     mc.line("admin replicate rm near --all --force")?;
-    let told = mc.line("admin replicate info far")?;
-    ensure!(told.contains("not enabled"), "{told}");
+    let output = mc.line("admin replicate info far")?;
+    ensure!(output.contains("not enabled"), "{output}");
     Ok(String::new())
 }

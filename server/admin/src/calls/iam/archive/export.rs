@@ -155,11 +155,11 @@ impl Export {
             if is_roots && hides_root {
                 continue;
             }
-            let (groups, claims) = match key.guest {
+            let (groups, claims) = match key.federated_user {
                 None => (None, None),
                 // The archive has no place for the provider, with which such a key ends.
                 Some(FederatedUser { source: Source::OpenId { .. }, .. }) => continue,
-                Some(guest) if providers.checked_standing(&guest)?.is_none() => {
+                Some(federated_user) if providers.checked_standing(&federated_user)?.is_none() => {
                     without_directory += 1;
                     continue;
                 }

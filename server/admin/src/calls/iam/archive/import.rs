@@ -296,7 +296,10 @@ async fn put_person(context: &Context<'_>, name: &str, person: &ImportedUser<'_>
 }
 
 /// Whose the key is, where a directory knows that one.
-async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<FederatedUser>> {
+async fn federated_user_of(
+    context: &Context<'_>,
+    entry: &KeyEntry,
+) -> Result<Option<FederatedUser>> {
     let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
         return Ok(None);
     };
@@ -314,9 +317,12 @@ async fn put_key(
     expires_ms: Result<Option<u64>, AdminError>,
 ) -> Result<()> {
     let identities = context.identities;
-    let guest = guest_of(context, entry).await?;
-    let parent = guest.as_ref().map_or(&entry.parent, |guest| &guest.name).clone();
-    let is_roots = guest.is_none() && identities.is_root(&parent);
+    let federated_user = federated_user_of(context, entry).await?;
+    let parent = federated_user
+        .as_ref()
+        .map_or(&entry.parent, |federated_user| &federated_user.name)
+        .clone();
+    let is_roots = federated_user.is_none() && identities.is_root(&parent);
     check_no_escalation(context.asking, &parent, is_roots)?;
     check_access_key(name)?;
     check_secret(&entry.secret_key)?;
@@ -325,7 +331,9 @@ async fn put_key(
     }
     let has_parent = async || {
         Ok::<_, Error>(
-            is_roots || guest.is_some() || identities.read::<User>(&entry.parent).await?.is_some(),
+            is_roots
+                || federated_user.is_some()
+                || identities.read::<User>(&entry.parent).await?.is_some(),
         )
     };
     if !has_parent().await? {
@@ -341,7 +349,7 @@ async fn put_key(
         name: entry.name.clone(),
         description: entry.description.clone(),
         created_ms: context.now_ms,
-        guest: guest.clone(),
+        federated_user: federated_user.clone(),
     };
     let put = |before: Option<AccessKey>| match before {
         Some(before) if before.parent != key.parent => Err(Reason::AccessKeyTaken.into()),

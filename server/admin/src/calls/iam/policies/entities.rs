@@ -71,8 +71,8 @@ pub(crate) fn report_on(
     users: &[(String, User)],
     groups: &[(String, Group)],
 ) -> String {
-    let told = EntitiesResponse { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
-    serde_json::to_string(&told).expect("texts")
+    let response = EntitiesResponse { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
+    serde_json::to_string(&response).expect("texts")
 }
 
 /// Without any name, the query covers all policies.
@@ -96,14 +96,14 @@ fn of(
         has_any.then(|| UserMapping { user: name.clone(), policies, member_of_mappings })
     };
     let mut policies: BTreeMap<&str, PolicyMapping> = BTreeMap::new();
-    let is_told = |policy: &&String| asks_all || of_policies.contains(policy.as_str());
+    let is_shown = |policy: &&String| asks_all || of_policies.contains(policy.as_str());
     for (name, user) in users {
-        for policy in user.policies.iter().filter(is_told) {
+        for policy in user.policies.iter().filter(is_shown) {
             policies.entry(policy).or_default().users.push(name.clone());
         }
     }
     for (name, group) in groups {
-        for policy in group.policies.iter().filter(is_told) {
+        for policy in group.policies.iter().filter(is_shown) {
             policies.entry(policy).or_default().groups.push(name.clone());
         }
     }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn each_side_is_told_of_the_other() {
+    fn mappings_are_listed_in_both_directions() {
         let user = |name: &str, policies, groups| {
             let (policies, groups) = (texts(policies), texts(groups));
             (name.to_owned(), User { policies, groups, ..User::default() })
@@ -153,14 +153,15 @@ mod tests {
             serde_json::to_value(of(&Parameters::new(asked), &users, &groups)).expect("JSON")
         };
         let team = serde_json::json!([{"group": "team", "policies": ["p"]}]);
-        let told = ask(&[("user", "alice"), ("user", "bob"), ("user", "carol"), ("group", "team")]);
+        let response =
+            ask(&[("user", "alice"), ("user", "bob"), ("user", "carol"), ("group", "team")]);
         let alice = serde_json::json!(
             {"user": "alice", "policies": ["p", "q"], "memberOfMappings": team}
         );
         let bob = serde_json::json!({"user": "bob", "policies": [], "memberOfMappings": team});
-        assert_eq!(told["userMappings"], serde_json::json!([alice, bob]));
-        assert_eq!(told["groupMappings"], team);
-        assert_eq!(told["policyMappings"], serde_json::Value::Null);
+        assert_eq!(response["userMappings"], serde_json::json!([alice, bob]));
+        assert_eq!(response["groupMappings"], team);
+        assert_eq!(response["policyMappings"], serde_json::Value::Null);
         let p = serde_json::json!({"policy": "p", "users": ["alice"], "groups": ["team"]});
         let q = serde_json::json!({"policy": "q", "users": ["alice"], "groups": []});
         assert_eq!(ask(&[("policy", "p")])["policyMappings"], serde_json::json!([p]));

@@ -260,8 +260,9 @@ fn changes_document(
     policies_detached: Vec<String>,
     now_ms: u64,
 ) -> String {
-    let told = AttachmentResponse { policies_attached, policies_detached, updated_at: iso(now_ms) };
-    serde_json::to_string(&told).expect("texts")
+    let response =
+        AttachmentResponse { policies_attached, policies_detached, updated_at: iso(now_ms) };
+    serde_json::to_string(&response).expect("texts")
 }
 
 #[cfg(test)]
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_is_told() {
+    fn only_changes_are_reported() {
         let mut held = names("a b");
         assert_eq!(attached(&mut held, &names("b c c")), Ok(names("c")));
         assert_eq!(held, names("a b c"));

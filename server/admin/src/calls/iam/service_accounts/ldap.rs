@@ -20,10 +20,10 @@ use crate::calls::listing::JsonItems;
 /// The caller, if it is an LDAP user and `name` is empty or its access key, distinguished name or
 /// login name. A stored user of the same name is a different identity.
 fn itself<'a>(asking: &'a AdminCaller<'_>, name: &str) -> Option<&'a FederatedUser> {
-    let guest = asking.guest?;
-    let Source::Ldap { user, .. } = &guest.source else { return None };
-    let names = ["", asking.access_key, &guest.name, user];
-    names.contains(&name).then_some(guest)
+    let federated_user = asking.federated_user?;
+    let Source::Ldap { user, .. } = &federated_user.source else { return None };
+    let names = ["", asking.access_key, &federated_user.name, user];
+    names.contains(&name).then_some(federated_user)
 }
 
 fn directory(providers: &Providers) -> Result<&Directory, AdminError> {
@@ -55,9 +55,9 @@ pub(crate) async fn still_known(
 /// has left the directory or a group.
 pub(super) async fn refresh_ldap_user(
     context: &Context<'_>,
-    guest: Option<&FederatedUser>,
+    federated_user: Option<&FederatedUser>,
 ) -> Result<Option<FederatedUser>> {
-    match guest {
+    match federated_user {
         Some(FederatedUser { name, source: Source::Ldap { user, .. }, .. }) => {
             still_known(context, name, user).await.map(Some)
         }
@@ -70,9 +70,9 @@ pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let (asking, name) = (context.asking, wanted.target_user.as_str());
     let providers = context.identities.providers().await?;
     let directory = directory(&providers)?;
-    if let Some(guest) = itself(asking, name) {
-        let now = refresh_ldap_user(context, Some(guest)).await?;
-        return make(context, &wanted, &guest.name, now.as_ref()).await;
+    if let Some(federated_user) = itself(asking, name) {
+        let now = refresh_ldap_user(context, Some(federated_user)).await?;
+        return make(context, &wanted, &federated_user.name, now.as_ref()).await;
     }
     asking.check(&[Action::CreateServiceAccount])?;
     if Dn::parse(name).is_some() {
@@ -83,21 +83,21 @@ pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
         return Err(unknown().into());
     }
     let found = context.directories.known(directory, name).await.map_err(unanswered)?;
-    let guest = found.ok_or_else(unknown)?;
-    if context.identities.federated_policies(&guest).await?.is_empty() {
-        let (who, groups) = (&guest.name, guest.groups().join("`,`"));
+    let federated_user = found.ok_or_else(unknown)?;
+    if context.identities.federated_policies(&federated_user).await?.is_empty() {
+        let (who, groups) = (&federated_user.name, federated_user.groups().join("`,`"));
         let what = format!("No policy set for user `{who}` or any of their groups: `{groups}`");
         return Err(AdminError::because(Reason::NoSuchUser, what).into());
     }
-    make(context, &wanted, &guest.name, Some(&guest)).await
+    make(context, &wanted, &federated_user.name, Some(&federated_user)).await
 }
 
 /// The distinguished name of the user whose keys are requested, if the caller may see them.
 async fn named(context: &Context<'_>, directory: &Directory, name: &str) -> Result<Option<String>> {
     let asking = context.asking;
-    if let Some(guest) = itself(asking, name) {
-        asking.check_about(&guest.name, Action::ListServiceAccounts)?;
-        return Ok(Some(guest.name.clone()));
+    if let Some(federated_user) = itself(asking, name) {
+        asking.check_about(&federated_user.name, Action::ListServiceAccounts)?;
+        return Ok(Some(federated_user.name.clone()));
     }
     asking.check(&[Action::ListServiceAccounts])?;
     if name.is_empty() {
@@ -121,8 +121,10 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
             let entries = identities.records::<DirectoryEntry>().await?;
             people.extend(entries.names(|entry| !entry.is_group).await?);
             let is_of_directory = |key: &AccessKey| {
-                let guest = key.guest.as_ref();
-                guest.is_some_and(|guest| matches!(guest.source, Source::Ldap { .. }))
+                let federated_user = key.federated_user.as_ref();
+                federated_user.is_some_and(|federated_user| {
+                    matches!(federated_user.source, Source::Ldap { .. })
+                })
             };
             let mut keys = identities.records().await?;
             while let Some((_, key)) = keys.next().await? {

@@ -41,11 +41,11 @@ pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
         return Err(AdminError::because(Reason::NoSuchAccessKey, what).into());
     };
     asking.check_about(&key.parent, Action::ListServiceAccounts)?;
-    let mut told = whole(context, &key).await?;
-    told["accessKey"] = name.into();
-    told["userType"] = kind.into();
-    told["userProvider"] = "builtin".into();
-    Ok(told.to_string())
+    let mut info = whole(context, &key).await?;
+    info["accessKey"] = name.into();
+    info["userType"] = kind.into();
+    info["userProvider"] = "builtin".into();
+    Ok(info.to_string())
 }
 
 /// `mc admin user sts info`.
@@ -82,36 +82,36 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let named: Vec<&str> = context.parameters.all("users").collect();
     let asks_all = context.parameters.one("all") == "true";
-    let mut told = BTreeSet::new();
+    let mut listed_users = BTreeSet::new();
     match (asks_all, &named[..]) {
         (true, []) => {
             asking.check_for_all(&[Action::ListUsers])?;
             asking.check_for_all(&[Action::ListServiceAccounts])?;
-            told.extend(identities.records::<User>().await?.names(|_| true).await?);
-            told.insert(identities.root().to_owned());
+            listed_users.extend(identities.records::<User>().await?.names(|_| true).await?);
+            listed_users.insert(identities.root().to_owned());
         }
         (true, _) => {
             return Err(conflicting_user_filters().into());
         }
         (false, []) => {
             asking.check_about(asking.user, Action::ListServiceAccounts)?;
-            told.insert(asking.user.to_owned());
+            listed_users.insert(asking.user.to_owned());
         }
         (false, named) => {
             for name in named {
                 let user = if *name == asking.access_key { asking.user } else { name };
                 asking.check_about(user, Action::ListServiceAccounts)?;
-                let is_itself = asking.guest.is_some() && user == asking.user;
+                let is_itself = asking.federated_user.is_some() && user == asking.user;
                 if is_itself
                     || identities.is_root(user)
                     || identities.read::<User>(user).await?.is_some()
                 {
-                    told.insert(user.to_owned());
+                    listed_users.insert(user.to_owned());
                 }
             }
         }
     }
-    keys_of(context, told).await
+    keys_of(context, listed_users).await
 }
 
 pub(super) fn conflicting_user_filters() -> AdminError {
@@ -129,30 +129,30 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
     };
     let (identities, memory) = (context.identities, context.memory);
     users.iter().try_for_each(|user| memory.add_entry(user.len()))?;
-    let mut told: BTreeMap<String, [JsonItems; 2]> =
+    let mut by_user: BTreeMap<String, [JsonItems; 2]> =
         users.into_iter().map(|user| (user, Default::default())).collect();
     if with_keys {
         let mut records = identities.records::<AccessKey>().await?;
-        if told.len() <= 2 {
-            records = records.containing(&told.keys().map(String::as_str).collect::<Vec<_>>());
+        if by_user.len() <= 2 {
+            records = records.containing(&by_user.keys().map(String::as_str).collect::<Vec<_>>());
         }
         while let Some((name, key)) = records.next().await? {
-            if let Some([keys, _]) = told.get_mut(&key.parent) {
+            if let Some([keys, _]) = by_user.get_mut(&key.parent) {
                 keys.push(&short(&name, &key), memory)?;
             }
         }
     }
     if with_temporary {
-        let holder = told.keys().next().filter(|_| told.len() == 1).cloned();
+        let holder = by_user.keys().next().filter(|_| by_user.len() == 1).cloned();
         let filter = SessionFilter { holder, access_key: None };
         for (name, key) in temporary::keys(context, &filter).await? {
-            if let Some([_, keys]) = told.get_mut(&key.parent) {
+            if let Some([_, keys]) = by_user.get_mut(&key.parent) {
                 keys.push(&short(&name, &key), memory)?;
             }
         }
     }
     let mut all = JsonItems::default();
-    for (user, keys) in told {
+    for (user, keys) in by_user {
         if with_empty || !keys.iter().all(JsonItems::is_empty) {
             let (user, [keys, temporary]) =
                 (listing::json(&user), keys.map(JsonItems::into_list_or_null));
@@ -163,42 +163,42 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
 }
 
 pub(super) fn short(name: &str, key: &AccessKey) -> Value {
-    let mut told = common(key);
-    told["accessKey"] = name.into();
-    told["expiration"] = iso(key.expires_ms.unwrap_or(0)).into();
-    told
+    let mut info = common(key);
+    info["accessKey"] = name.into();
+    info["expiration"] = iso(key.expires_ms.unwrap_or(0)).into();
+    info
 }
 
 async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<Value> {
-    let mut told = common(key);
-    let policy = match (&key.policy, &key.guest) {
+    let mut info = common(key);
+    let policy = match (&key.policy, &key.federated_user) {
         (Some(document), _) => read(document),
-        (None, Some(guest)) => of_federated_user(context, guest).await?,
+        (None, Some(federated_user)) => of_federated_user(context, federated_user).await?,
         (None, None) => of_parent(context, &key.parent).await?,
     };
-    told["policy"] = match key.policy.is_none() && policy == combined([]) {
+    info["policy"] = match key.policy.is_none() && policy == combined([]) {
         // MinIO's document for no policy. Tools compare it with the one they would set.
         true => NO_POLICY.into(),
         false => indented(&policy).into(),
     };
     if let Some(expires_ms) = key.expires_ms {
-        told["expiration"] = iso(expires_ms).into();
+        info["expiration"] = iso(expires_ms).into();
     }
-    Ok(told)
+    Ok(info)
 }
 
 fn common(key: &AccessKey) -> Value {
-    let mut told = json!({
+    let mut info = json!({
         "parentUser": key.parent,
         "accountStatus": if key.enabled { "on" } else { "off" },
         "impliedPolicy": key.policy.is_none(),
     });
     for (name, text) in [("name", &key.name), ("description", &key.description)] {
         if !text.is_empty() {
-            told[name] = text.as_str().into();
+            info[name] = text.as_str().into();
         }
     }
-    told
+    info
 }
 
 /// The policy that applies to a key without its own.
@@ -223,9 +223,9 @@ pub(crate) async fn of_parent(context: &Context<'_>, parent: &str) -> Result<Jso
 /// As [`of_parent`]; of a provider that is gone, nothing.
 pub(crate) async fn of_federated_user(
     context: &Context<'_>,
-    guest: &FederatedUser,
+    federated_user: &FederatedUser,
 ) -> Result<Json> {
-    let names = context.identities.federated_policy_names(guest).await?;
+    let names = context.identities.federated_policy_names(federated_user).await?;
     together(context, names.unwrap_or_default()).await
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
         true => name == asking.user,
         false => asks_all || named.contains(&name) || named.contains(&subject),
     };
-    let mut told = JsonItems::default();
+    let mut listed = JsonItems::default();
     for provider in &context.identities.providers().await?.openid {
         let name = called(&provider.name);
         if parameters.one("allConfigs") != "true" && name != called(parameters.one("configName")) {
@@ -44,12 +44,12 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
             _ => people_of(context, &provider.fingerprint(), is_meant).await?,
         };
         let (name, people) = (json(&name), people.into_list());
-        told.push_text(&format!(r#"{{"configName":{name},"users":{people}}}"#));
+        listed.push_text(&format!(r#"{{"configName":{name},"users":{people}}}"#));
     }
-    if told.is_empty() {
+    if listed.is_empty() {
         return Err(Reason::NoSuchTarget.into());
     }
-    Ok(told.into_list())
+    Ok(listed.into_list())
 }
 
 /// The users of one provider that `is_meant` selects by name and subject, each with its keys.
@@ -61,14 +61,14 @@ async fn people_of(
     let mut people: BTreeMap<(String, String), JsonItems> = BTreeMap::new();
     let mut records = context.identities.records::<AccessKey>().await?;
     while let Some((access_key, key)) = records.next().await? {
-        if let Some(guest) = &key.guest
-            && let Source::OpenId { provider, subject, .. } = &guest.source
+        if let Some(federated_user) = &key.federated_user
+            && let Source::OpenId { provider, subject, .. } = &federated_user.source
             && provider == fingerprint
-            && is_meant(&guest.name, subject)
+            && is_meant(&federated_user.name, subject)
         {
-            let keys = people.entry((guest.name.clone(), subject.clone())).or_default();
+            let keys = people.entry((federated_user.name.clone(), subject.clone())).or_default();
             if keys.is_empty() {
-                context.memory.add_entry(guest.name.len() + subject.len())?;
+                context.memory.add_entry(federated_user.name.len() + subject.len())?;
             }
             keys.push(&short(&access_key, &key), context.memory)?;
         }

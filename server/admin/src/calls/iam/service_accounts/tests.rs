@@ -44,7 +44,7 @@ fn an_empty_policy_is_none_and_a_strange_one_refused() {
 }
 
 #[test]
-fn what_is_not_spoken_of_is_told_from_what_is_taken_away() {
+fn an_omitted_field_is_distinguished_from_a_cleared_one() {
     let read = |body: &str| {
         parse::<UpdateServiceAccountRequest>(body.as_bytes()).expect("JSON").new_policy
     };
@@ -57,8 +57,14 @@ fn what_is_not_spoken_of_is_told_from_what_is_taken_away() {
 fn nobody_gets_more_by_a_key_than_it_has() {
     let verdict = &|_, _| Verdict::Allowed;
     let reach = |user: &str, is_root, is_bound, parent: &str| {
-        let asking =
-            AdminCaller { access_key: "key", user, guest: None, is_root, is_bound, verdict };
+        let asking = AdminCaller {
+            access_key: "key",
+            user,
+            federated_user: None,
+            is_root,
+            is_bound,
+            verdict,
+        };
         check_no_escalation(&asking, parent, parent == "root").is_ok()
     };
     assert!(reach("root", true, false, "root"));
