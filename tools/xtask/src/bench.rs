@@ -54,7 +54,7 @@ pub(crate) struct Options {
     #[arg(long)]
     short: bool,
     /// Write the chart and tables into docs/reference/performance.md
-    #[arg(long, requires = "beside", conflicts_with_all = ["short", "server", "drives", "work"])]
+    #[arg(long, requires = "beside", conflicts_with_all = ["short", "drives"])]
     record: bool,
     /// 4 directories (2+2) or 16 (12+4) [default: 16; with --memory and --rebuild: both]
     #[arg(long, value_name = "4|16")]

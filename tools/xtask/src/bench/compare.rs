@@ -78,7 +78,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             "{name} is compared only by size: leave out --scenarios and --work"
         );
     }
-    let versions = programs[1..].iter().map(Program::version).collect::<Result<Vec<_>>>()?;
+    let versions = programs.iter().map(Program::version).collect::<Result<Vec<_>>>()?;
     let names = programs.iter().map(|program| program.name.clone()).collect();
     let comparison = Comparison { options, folder, programs, rounds, window };
     let (mut turns, mut verdict) = (Vec::new(), Verdict::default());

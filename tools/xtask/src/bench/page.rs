@@ -1,56 +1,19 @@
-//! Writes generated tables into the performance page, with the build and machine that they are from.
+//! Writes generated tables into the performance page.
 //!
 //! The tables are between two markers; the text around them is not generated.
 
+use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
-use std::{fmt, fs};
 
 use anyhow::{Context, Result};
-use time::OffsetDateTime;
 
-use crate::command::{self, repository};
-use crate::proc;
+use crate::command::repository;
 
 pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
 pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
 pub(super) const SCENARIOS: &str =
     "<!-- tables: written by `cargo xtask bench --record --scenarios` -->";
 const END: &str = "<!-- end of tables -->";
-
-pub(super) struct Run {
-    commit: String,
-    date: String,
-    machine: String,
-}
-
-impl Run {
-    pub(super) fn now() -> Result<Self> {
-        let git = |arguments: &[&str]| -> Result<String> {
-            let mut git = Command::new("git");
-            let output = command::output(
-                git.args(arguments).current_dir(repository()),
-                Duration::from_secs(20),
-            )?;
-            Ok(String::from_utf8_lossy(&output).trim().to_owned())
-        };
-        let mut commit = git(&["rev-parse", "--short=12", "HEAD"])?;
-        if !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
-            commit += "+";
-        }
-        let now = OffsetDateTime::now_utc();
-        let (year, month, day) = (now.year(), u8::from(now.month()), now.day());
-        let date = format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}Z", now.hour(), now.minute());
-        Ok(Self { commit, date, machine: proc::machine() })
-    }
-}
-
-impl fmt::Display for Run {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; commit {}, {}", self.machine, self.commit, self.date)
-    }
-}
 
 /// A page without its tables.
 pub(super) struct Page {

@@ -9,10 +9,10 @@ use anyhow::Result;
 
 use super::chart::{self, Panel};
 use crate::bench::MIB;
-use crate::bench::page::{PERFORMANCE, Page, Run, SCENARIOS, SIZES};
+use crate::bench::page::{PERFORMANCE, Page, SCENARIOS, SIZES};
 use crate::bench::table::{Table, median};
 use crate::bench::work::{Case, Setup, Work};
-use crate::command;
+use crate::{command, proc};
 
 /// The chart is next to the performance page.
 const CHART_FOLDER: &str = "docs/reference";
@@ -133,18 +133,19 @@ impl Results {
 
     /// Replaces the published tables.
     pub(super) fn record(&self, schedule: &str, versions: &[String]) -> Result<()> {
-        let run = Run::now()?;
+        let (machine, versions) = (proc::machine(), versions.join("\n- "));
         let ([sizes, scenarios], tables) = (pages()?, self.tables());
         if !self.is_by_size {
-            let method = format!("{run}.\nA non-root user; 16 directories, 12+4; {schedule}.");
-            return scenarios.write(&format!("{}\n{method}\n", tables.trim_start()));
+            let method = format!("{machine}.\nA non-root user; 16 directories, 12+4; {schedule}.");
+            return scenarios
+                .write(&format!("{}\n{method}\n\n- {versions}\n", tables.trim_start()));
         }
         self.write_chart(&command::repository().join(CHART_FOLDER))?;
         let image = "![Server CPU time and rate of GET and PUT, by object size]";
         let (count, caveats) = (self.connections, self.caveats());
         let method =
-            format!("{run}.\nA non-root user on {count} connections; {schedule}.\n{caveats}");
-        sizes.write(&format!("{image}({CHART})\n{tables}\n{method}\n- {}\n", versions.join("\n- ")))
+            format!("{machine}.\nA non-root user on {count} connections; {schedule}.\n{caveats}");
+        sizes.write(&format!("{image}({CHART})\n{tables}\n{method}\n- {versions}\n"))
     }
 
     /// Says how the work of the servers differs.
