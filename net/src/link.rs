@@ -8,8 +8,8 @@
 //! frame's checksum is combined from its block CRCs, which the writer already has and the reader
 //! passes on.
 //!
-//! Flow control bounds the queue: the handshake's credit limits requests, and requests limit
-//! replies.
+//! Flow control bounds the queue: the client keeps its unanswered requests within the credit (in
+//! bytes) that the handshake grants, and each request gets at most one reply.
 
 pub mod heartbeats;
 
@@ -42,10 +42,10 @@ use heartbeats::{
 
 /// The size of the read-ahead buffer.
 const INCOMING_BYTES: usize = 64 << 10;
-/// The read-ahead after a frame with payload. It is small so that the next frame's payload is read
-/// directly into its buffers.
+/// The read-ahead, in bytes, after a frame with payload. It is small so that the next frame's
+/// payload is read directly into its buffers.
 const BETWEEN_PAYLOADS_BYTES: usize = 2 << 10;
-/// A frame takes no more replies once it has this many, or [`ANSWERS_BYTES`] of them.
+/// The most replies in one frame. A frame is also full once its replies reach [`ANSWERS_BYTES`].
 const ANSWERS_MAX: usize = 64;
 const ANSWERS_BYTES: usize = 4 << 20;
 /// No more frames are added to a write once it has this many bytes.
@@ -142,15 +142,15 @@ struct Shared<R> {
     version: u8,
     outgoing: RefCell<VecDeque<Outgoing>>,
     writer: AtomicWaker,
-    /// [`Link::run`] has ended: nothing will be sent any more.
+    /// Whether [`Link::run`] has ended, after which nothing is sent.
     ended: Cell<bool>,
     side: Side,
     heartbeats: RefCell<Heartbeats>,
-    /// A check has found the other side silent for too long.
+    /// Whether a heartbeat check has found the other side silent for too long.
     is_silent: Cell<bool>,
-    /// A request or call has been partly received.
+    /// Whether a request or call has been partly received.
     is_receiving: Cell<bool>,
-    /// Part of a request or call has arrived since the last check.
+    /// Whether any part of a request or call has arrived since the last heartbeat check.
     has_requests: Cell<bool>,
     is_writing: Cell<bool>,
 }
@@ -221,8 +221,8 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// A client has no timer of its own. Its owner calls this every
-    /// [`heartbeats::CLIENT_CHECK_INTERVAL`].
+    /// Runs a client's heartbeat check. A client has no timer of its own, so its owner calls this
+    /// every [`heartbeats::CLIENT_CHECK_INTERVAL`].
     pub fn check_client(&self, awaits_replies: bool, is_overdue: bool) {
         let (shared, now) = (&self.shared, self.shared.runtime.now());
         let action = shared.heartbeats.borrow_mut().check_client(now, awaits_replies, is_overdue);
@@ -305,7 +305,7 @@ impl<R: Runtime> Link<R> {
         .await;
     }
 
-    /// Any frame that is already queued serves as the echo.
+    /// Answers a client's heartbeat, unless a frame is already queued and can serve as the answer.
     fn echo_heartbeat(&self) {
         if self.shared.heartbeats.borrow().echoes() && self.shared.outgoing.borrow().is_empty() {
             self.send_heartbeat();
@@ -440,8 +440,9 @@ fn listed_length(entry: &ListEntry) -> usize {
 fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: EncodedMessage) -> usize {
     let mut crc = Crc64::default();
     for part in &packed.payload {
-        // Only requests reuse the run's stored CRCs. Data read from a drive may have bit rot, which
-        // must not look like a fault of the connection.
+        // A run (data blocks and their checksum block) already has CRCs, but only requests reuse
+        // them. Data read from a drive may have bit rot, which must not look like a fault of the
+        // connection.
         let sealed = if kind == Kind::Ask { sealed_run(part) } else { None };
         let unknown = if sealed.is_some() { &part[..BLOCK_BYTES] } else { part };
         let known = sealed.iter().flat_map(|run| run.crcs(0..run.blocks()));

@@ -7,10 +7,10 @@
 //! the wait for a hung node. An idle channel tests its node only while that node's
 //! [beacon](crate::changes) is overdue.
 //!
-//! A caller that requires a node uses
-//! [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required). Its request is held until
-//! the node is reachable or has been offline for [`RECONNECT_WAIT_MAX`]. When any local channel
-//! reconnects to the node, all others retry immediately and hold requests again ([`Reachability`]).
+//! A request sent with [`Mailbox::send_required`](crate::mailbox::Mailbox::send_required) is
+//! "required": instead of failing, it is held (queued on this core) until the node is reachable or
+//! has been offline for [`RECONNECT_WAIT_MAX`]. When any local channel reconnects to the node, all
+//! others retry immediately and hold requests again ([`Reachability`]).
 //!
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue ([`credit`]).
@@ -54,13 +54,13 @@ use stepwise::LaterSteps;
 
 /// Requests to a node that has been silent for this long are no longer awaited.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
-/// Required requests are held for at most this long for an unreachable node. After that they fail
+/// How long requests sent with `send_required` wait for an unreachable node. After that they fail
 /// immediately until the node reconnects.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval between checks for silent nodes.
 const SUSPICION_CHECK_INTERVAL: Duration = CLIENT_CHECK_INTERVAL;
-/// The most batches that may wait for credit in one queue, and the most that one channel holds for
-/// an unreachable node.
+/// The maximum length of each queue of request batches: those that wait for flow-control credit,
+/// and those that wait for an unreachable node.
 const WAITING_MAX: usize = 1024;
 /// The initial delay between connection attempts. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(100);
@@ -98,7 +98,7 @@ struct Shared<R: Runtime, D> {
     logs_changes: bool,
 }
 
-/// The channels to one node.
+/// The two connections to one node: `steps` for small protocol messages, `payload` for bulk data.
 struct PeerChannels<R: Runtime> {
     steps: PeerChannel<R>,
     payload: PeerChannel<R>,
@@ -113,10 +113,11 @@ struct PeerChannels<R: Runtime> {
 /// One channel, across reconnections.
 struct PeerChannel<R: Runtime> {
     state: RefCell<State<R>>,
-    /// Required requests that are held while the node is unreachable.
+    /// Requests sent with `send_required` that wait for the node to become reachable.
     held: RefCell<VecDeque<QueuedBatch>>,
-    /// Periodic checks since the node was last reachable on this channel, or reconnected on
-    /// another. Counting checks excludes time in which this core was not running.
+    /// How long the node has been unreachable, in units of [`SUSPICION_CHECK_INTERVAL`]. Counting
+    /// checks excludes time in which this core was not running. It is reset when any channel
+    /// reconnects to the node.
     checks_unreachable: Cell<u32>,
     reach: Reachability,
     node: NodeIndex,
@@ -132,8 +133,8 @@ enum State<R: Runtime> {
 /// The state of a connected channel.
 struct ConnectedChannel<R: Runtime> {
     link: Link<R>,
-    /// The node is still starting and would refuse drive requests. It closes this connection once
-    /// it has started.
+    /// Whether the node is still starting and would refuse drive requests. It closes this
+    /// connection once it has started.
     is_starting: bool,
     view: Option<Arc<View>>,
     credit: Credit,
@@ -153,7 +154,7 @@ struct InFlightBatch {
     later: LaterSteps,
 }
 
-/// A request batch waiting for credit.
+/// A request batch that has not been sent yet.
 struct QueuedBatch {
     set: SetIndex,
     requests: Vec<(DriveIndex, Request)>,
@@ -216,7 +217,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         matches!(*peer.steps.state.borrow(), State::Up(_))
     }
 
-    /// The highest level that all nodes support. It is the initial one unless all are connected.
+    /// The highest feature level that all nodes support; the initial level if any is disconnected.
     pub fn supported_level(&self) -> FeatureLevel {
         FeatureLevel::highest(|level| self.all_support_version(level.message_version()))
     }
@@ -244,7 +245,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     /// Sends requests to `node`'s drives of one erasure set. Each gets at most one reply. If the
-    /// node is unreachable they fail immediately, unless they are required and can be held.
+    /// node is unreachable they fail immediately, unless they come from `send_required`: those wait
+    /// up to [`RECONNECT_WAIT_MAX`] for it to reconnect.
     pub fn ask(
         &self,
         node: NodeIndex,
@@ -262,7 +264,8 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     /// Sends a call to the node itself rather than to its drives. Returns `None` if the node is not
     /// connected, or if the connection ends first.
     pub async fn call(&self, node: NodeIndex, call: &Call) -> Option<CallAnswer> {
-        // MinIO's shards must not delay protocol steps. A starting node has no payload channel.
+        // Reads of MinIO's files are large and must not delay protocol steps, so they use the
+        // payload channel if it is connected. A starting node has none.
         let is_payload = matches!(call, Call::Minio(_))
             && matches!(*self.line(node, ChannelKind::Payload).state.borrow(), State::Up(_));
         let channel = if is_payload { ChannelKind::Payload } else { ChannelKind::Steps };
@@ -468,7 +471,8 @@ impl<R: Runtime> PeerChannel<R> {
         self.defer(ask, reason);
     }
 
-    /// Holds an unsendable batch if it is required and the node may return soon, else fails it.
+    /// Queues an unsendable batch if it comes from `send_required` and the node has not timed out
+    /// yet. Otherwise fails it.
     fn defer(&self, ask: QueuedBatch, reason: &'static str) {
         let mut held = self.held.borrow_mut();
         match ask.answers.are_required() && !self.is_given_up() && held.len() < WAITING_MAX {
@@ -490,7 +494,8 @@ impl<R: Runtime> PeerChannel<R> {
         }
     }
 
-    /// Sends the held batches if the node is reachable, and otherwise fails those that timed out.
+    /// Sends the batches in `held` if the node is reachable, and otherwise fails those that timed
+    /// out.
     fn look(&self) {
         self.note_return();
         let unsent = match &mut *self.state.borrow_mut() {
@@ -501,7 +506,8 @@ impl<R: Runtime> PeerChannel<R> {
                 return;
             }
             State::Up(up) => {
-                // If only one direction has failed, the other node learns of it from the beacon.
+                // Flag a change in this node's next beacon. If only one direction of the connection
+                // has failed, that is how the other node learns of it.
                 self.reach.changes().note_change();
                 up.stop_waiting()
             }
@@ -682,7 +688,7 @@ fn cost(request: &Request) -> u64 {
                 copy.bytes.len() as u64
             }
             Request::List(list) => u64::from(list.limit) * ENTRY_BYTES,
-            // A range is much shorter than a key.
+            // The reply lists changed key ranges, which are much shorter than keys.
             Request::Changes { limit, .. } => u64::from(*limit) * ENTRY_BYTES / 8,
             Request::Purge { keys, .. } => keys.len() as u64 * ENTRY_BYTES,
             Request::Scan { limit, .. }

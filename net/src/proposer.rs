@@ -1,7 +1,9 @@
 //! The proposer: a pure state machine that decides one slot of one key.
 //!
-//! A proposal begins with ballot 0, which takes one round when F voting drives accept, or with a
-//! classic round: prepare at R voting drives, choose, accept at W.
+//! A proposal begins with ballot 0, the fast path, which takes one round trip when F voting drives
+//! accept, or with a classic Paxos round: prepare at R voting drives, choose, accept at W. F, R and
+//! W are the fast, read and accept [`Quorums`]. A payload is co-staged if it is small enough that
+//! whole copies of it are sent with its record.
 //!
 //! Rules kept here (docs/internals/protocol.md):
 //! - a possibly chosen record is proposed again byte for byte, but only if its copy is available or
@@ -51,7 +53,7 @@ pub struct ProposalContext {
     pub proposer: u64,
 }
 
-/// A record to propose, with a copy of its payload if that is co-staged.
+/// A record to propose, with a copy of its payload if that is co-staged (sent with the record).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Value {
     pub record: Record,
@@ -63,7 +65,7 @@ pub struct Value {
 pub enum ProposalError {
     /// This slot or a later one was already decided.
     Passed(Slot, Record),
-    /// Too few drives replied, by this number, and none has accepted the record.
+    /// The quorum was missed by this number of drives, and none has accepted the record.
     Short(usize),
     /// A drive may have accepted the record, so it may still be decided.
     Unknown,
@@ -84,7 +86,8 @@ pub enum ProposalError {
     OtherGeneration,
 }
 
-/// `Ok` if the slot is decided and the payload rule is met.
+/// `Ok` if the slot is decided and, for the proposal's own record, enough shards are durable
+/// ([`quorum::payload_rule`]).
 pub type Outcome = Result<(), ProposalError>;
 type Step = exchange::Step<Outcome>;
 
@@ -92,7 +95,8 @@ type Step = exchange::Step<Outcome>;
 enum Phase {
     Fast,
     Prepare,
-    /// Makes the copies of `own` durable before it is proposed to the drives in `then`.
+    /// Makes the payload copies of `own` durable before the record is proposed to the drives in
+    /// `then`.
     Stage,
     Accept,
 }
@@ -104,8 +108,9 @@ pub struct Proposal {
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
-    /// Proposed instead of `own` if nothing can have been chosen, because a generation change has
-    /// closed the slot to new records.
+    /// A bridge (a tombstone that closes the key's log), set if a generation change has closed the
+    /// slot to new records. It is proposed in place of `own`, unless the promises show that an
+    /// earlier record may have been chosen.
     bridge: Option<Record>,
     /// The value being proposed: `own`, or one adopted from an earlier ballot.
     value: Option<Value>,
@@ -115,7 +120,8 @@ pub struct Proposal {
     then: DriveSet,
     /// An operation whose payload is permanently lost. Its record is proposed again without it.
     lost: Option<OperationId>,
-    /// No drive can have accepted `value` in this slot yet.
+    /// Whether `value` is proposed as a new record, rather than adopted as possibly chosen. Drives
+    /// may refuse only a new record for a closing bucket or for lack of space.
     fresh: bool,
     /// The highest ballot round seen so far.
     round_met: u32,
@@ -123,9 +129,9 @@ pub struct Proposal {
     /// The drives to which the current phase sent requests.
     asked: DriveSet,
     answers: Answers,
-    /// Some drive may have accepted `own` in an earlier phase.
+    /// Whether some drive may have accepted `own` in an earlier phase.
     accepted_once: bool,
-    /// The record decided instead, in this slot or a later one.
+    /// A record that a drive reported as already decided, in this slot or a later one.
     passed: Option<(Slot, Record)>,
     decided: bool,
 }
@@ -382,7 +388,8 @@ impl Proposal {
         if (to - named).len() < needed {
             return self.propose_to(to);
         }
-        // Only a drive that promised keeps its copy whatever else it accepts.
+        // At a classic ballot, stage only on drives that promised: any other drive may drop the
+        // copy when it accepts another record.
         let at = match self.phase {
             Phase::Fast => named,
             _ => named & self.promised(),
@@ -479,7 +486,8 @@ impl Proposal {
     }
 }
 
-/// The copy to send to `drive` with the record, if the record is co-staged and lists that drive.
+/// The payload copy to send to `drive` with the record, if the payload is co-staged and its layout
+/// lists that drive.
 pub fn copy_for(
     record: &Record,
     drive: DriveIndex,

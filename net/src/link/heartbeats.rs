@@ -21,8 +21,9 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// The time without input after which an idle server closes the connection.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(90);
-/// The silence that a client assumes when its node's beacon becomes overdue. It is less than the
-/// beacon's age, so that a running node can respond before it is suspect.
+/// The silence that a client assumes when the server's beacon (its periodic sign of life) becomes
+/// overdue. It is less than the beacon's age, so that a running server has time to respond before
+/// it is treated as hung.
 const OVERDUE_SILENCE: Duration = Duration::from_millis(750);
 
 /// The interval between a client's checks.
@@ -47,7 +48,8 @@ pub(super) enum Action {
 
 pub(super) struct Heartbeats {
     side: Side,
-    /// The other side sends heartbeats all the time, and expects the same.
+    /// Whether the peer's version predates beacons, so that both sides send heartbeats all the
+    /// time.
     are_continuous: bool,
     received_at: Moment,
     /// When this side last sent a frame other than a beacon.
@@ -55,7 +57,7 @@ pub(super) struct Heartbeats {
     heartbeat_at: Moment,
     checked_at: Moment,
     waiting_since: Option<Moment>,
-    /// Nothing has arrived since the last heartbeat.
+    /// Whether nothing has arrived since this side last sent a heartbeat.
     awaits_echo: bool,
     was_overdue: bool,
 }
@@ -107,8 +109,8 @@ impl Heartbeats {
         now.since(since.max(self.received_at)).saturating_sub(self.stalled_for(now))
     }
 
-    /// `is_overdue` means that the node's beacon is late, so heartbeats must test whether it is
-    /// alive.
+    /// Runs a client's periodic check. `is_overdue` means that the node's beacon is late, so
+    /// heartbeats must test whether it is alive.
     pub(super) fn check_client(
         &mut self,
         now: Moment,
@@ -129,14 +131,15 @@ impl Heartbeats {
             let assumed = OVERDUE_SILENCE.saturating_sub(stalled).as_nanos() as u64;
             *since = Moment(now.0.saturating_sub(assumed)).min(*since);
         }
-        // Requests get no echo, so a client that keeps sending slow ones needs heartbeats too.
+        // The server echoes only heartbeats, so a client that keeps sending slow requests must send
+        // heartbeats too, or it would hear nothing.
         let needs_echo = self.silent_for(now) >= HEARTBEAT_INTERVAL
             && now.since(self.heartbeat_at) >= HEARTBEAT_INTERVAL;
         self.decide(now, became_overdue || needs_echo || self.is_heartbeat_due(now))
     }
 
-    /// `has_requests` means that requests have been arriving, so the client's heartbeat may be
-    /// queued behind them.
+    /// Runs a server's periodic check. `has_requests` means that requests have been arriving, so
+    /// the client's heartbeat may be queued behind them.
     pub(super) fn check_server(
         &mut self,
         now: Moment,

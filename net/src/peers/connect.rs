@@ -1,5 +1,6 @@
-//! Makes one connection to a node: dials it and runs the handshake, first with this node's whole
-//! command line and then under each of its [views](crate::view).
+//! Makes one connection to a node: dials it and runs the handshake. This node first offers the
+//! topology of its whole command line, and if the peer rejects that, each of its alternative
+//! topologies ([views](crate::view)).
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::wire::handshake::{
 pub(super) struct Connection<S> {
     pub stream: S,
     pub agreed: Negotiated,
-    /// `None` if the peer accepted the whole command line.
+    /// The alternative topology that the peer accepted; `None` if it accepted the whole command
+    /// line.
     pub view: Option<Arc<View>>,
 }
 

@@ -1,4 +1,5 @@
-//! Limits the bytes of unanswered requests on one channel, and queues the requests beyond them.
+//! Flow control: limits the bytes of unanswered requests on one channel to a budget, the credit,
+//! and queues the requests that exceed it.
 //!
 //! Background work reads pages of a drive's tables, and each such request reserves space for a full
 //! page. These requests have a credit and a queue of their own, so that no protocol step waits for

@@ -36,12 +36,13 @@ struct Pipe {
 /// The network's injected faults, and its count of connections.
 struct Network {
     runtime: SimRuntime,
-    /// The probability per write, in parts per million.
+    /// The probability per write, in parts per million, that the connection is cut. The next two
+    /// fields give it for a flipped bit and for a stall.
     cut_ppm: Cell<u32>,
     flip_ppm: Cell<u32>,
     stall_ppm: Cell<u32>,
     refuses: Cell<bool>,
-    /// Connection attempts time out.
+    /// Whether connection attempts time out, as in a network partition.
     is_cut: Cell<bool>,
     dialed: Cell<u32>,
 }
@@ -297,7 +298,7 @@ impl World {
         self.ask_by(number, Replies::expect).await
     }
 
-    /// Like [`Self::ask`], but the requests are required.
+    /// Like [`Self::ask`], but the requests wait for an unreachable node instead of failing.
     async fn send_required(&self, number: u8) -> usize {
         self.ask_by(number, Replies::need).await
     }
@@ -544,7 +545,8 @@ fn an_older_peer_stages_a_shard_in_three_steps() {
                 let buffer = Buffer::zeroed(BlockCount(3)).into();
                 (DriveIndex(drive), Request::StageWhole { payload, key, operation, buffer })
             };
-            // The requests are held, because no version has been negotiated yet.
+            // The requests wait for the connection, so they are made before a version is
+            // negotiated.
             let (sender, mut replies) = Replies::need(3);
             world.peers.ask(NodeIndex(1), SetIndex(0), (0..3).map(request).collect(), sender);
             let mut all = BTreeMap::new();

@@ -87,7 +87,7 @@ impl Answers {
         &self.held
     }
 
-    /// Everything that concerns `drive`, for [`crate::exchange::Parts`].
+    /// The answer of `drive` and its accepted record, for hashing in [`crate::exchange::Parts`].
     pub(super) fn part(&self, drive: DriveIndex) -> impl std::hash::Hash {
         let Self { by_kind, held } = self;
         (by_kind.iter().position(|drives| drives.contains(drive)), held.get(&drive))

@@ -34,7 +34,8 @@ impl Proposal {
             return self.judge_passed(last);
         }
         if count + (self.open() & counting).len() >= needed {
-            // A classic round needs fewer drives than ballot 0.
+            // A classic round needs fewer drives than ballot 0. Once enough have accepted for one,
+            // wait only briefly for the rest.
             let is_enough = accepted.len() >= self.context.quorums.accept;
             return if is_enough { Step::Linger } else { Step::Wait };
         }
