@@ -68,7 +68,8 @@ pub struct RegisterState {
     bucket_timers: RenewalTimers,
     /// When the membership of the cluster records was last read.
     members_read_at: Cell<Option<Moment>>,
-    /// The core's count of learned set maps when it last confirmed that membership.
+    /// How many set maps this core had learned when it last confirmed that membership. A higher
+    /// count means that it may have to confirm it again.
     members_confirmed_at: Cell<Option<u64>>,
     /// For each set, when a writer's read last found all drives online.
     all_online_at: Vec<Cell<Option<Moment>>>,

@@ -1,6 +1,7 @@
-//! Tracks when a core last confirmed that a bucket exists. Drives eventually drop a deleted
-//! bucket's closed mark, and a replacement drive may never get it, so a slow writer must check for
-//! itself. Both events change the set's map.
+//! Tracks when a core last confirmed that a bucket exists. Drives reject writes to a bucket that
+//! they have marked as closed (being deleted). But they eventually drop the mark, and a replacement
+//! drive may never get it, so a slow writer must check for itself. Both events change the set's
+//! map.
 //!
 //! Invariant: a core writes to a bucket under a set's map only if it found the bucket, and not
 //! closing, in a read that started after it learned that map. Usually this is the request's first
@@ -37,7 +38,8 @@ impl BucketConfirmations {
 }
 
 impl Registers {
-    /// Call this after choosing the set map and before proposing `record` for `key`.
+    /// Fails unless the bucket of `key` still exists. Call this after choosing the set map and
+    /// before proposing `record`.
     pub(crate) async fn confirm_bucket(
         &self,
         set: SetIndex,

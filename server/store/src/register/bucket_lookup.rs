@@ -28,9 +28,11 @@ use crate::shared_read::{Fetched, Leased, Read, SharedRead};
 
 /// How long a GET or HEAD waits for its bucket's record.
 const LEASE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How long GET and HEAD skip that read after it has failed or timed out.
+/// How long GET and HEAD stop trying to lease a bucket's record after a read of it has failed or
+/// timed out.
 const LEASE_BACKOFF: Duration = Duration::from_secs(10);
-/// How many bucket records and settings a core renews between requests.
+/// The maximum number of cached bucket records and settings whose leases a core renews in the
+/// background. Each needs one timer.
 pub(super) const RENEWAL_TIMERS: usize = 16;
 
 /// One core's reads of one bucket.
@@ -62,7 +64,8 @@ impl Registers {
         lookups.cached.get(self.runtime(), || fetcher()())
     }
 
-    /// How many bucket records and settings this core is renewing between requests.
+    /// How many cached bucket records and settings have their leases renewed in the background on
+    /// this core.
     pub fn renewed_leases(&self) -> usize {
         RENEWAL_TIMERS - self.bucket_timers().free()
     }

@@ -43,8 +43,8 @@ impl UnfinishedBucketOps {
     }
 }
 
-/// Truncates a name that does not fit in a key. It is still too long for a bucket, so it is not
-/// found.
+/// The key of a bucket's record. A name that does not fit in a key is truncated; it is then still
+/// too long for a bucket, so the lookup finds nothing.
 pub fn bucket_key(name: &str) -> Key {
     let name = &name.as_bytes()[..name.len().min(basalt_engine::units::OBJECT_KEY_BYTES_MAX)];
     Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name].concat())
@@ -105,7 +105,8 @@ impl Registers {
             in_use.iter().copied().map(|set| sets.on_quorum(set, sets.all_drives(set), &claim)),
         )
         .await;
-        // Any later closing of the bucket voids the claims.
+        // Check that this operation still owns the bucket's record. If the bucket is closed again
+        // after this check, that voids the claims, and the drives refuse to reopen it.
         self.held_by(name, operation).await?;
         let reopen = Request::ReopenBucket { incarnation, by: Some(operation) };
         let reopen_on =
@@ -167,8 +168,8 @@ impl Registers {
         now.since(met).max(Duration::from_millis(age)) >= STALE_AFTER
     }
 
-    /// A bucket is reported as absent only by a linearizable read, because background jobs then
-    /// delete what is left of it.
+    /// Reads a bucket's record. Absence is confirmed by a linearizable read, because background
+    /// jobs delete the remaining data of an absent bucket.
     pub(crate) async fn bucket_value(&self, name: &str) -> Result<(RecordRead, Option<Value>)> {
         let (records, key) = (self.cluster_records(), bucket_key(name));
         let mut read = records.read(&key, Consistency::Acknowledged).await?;
@@ -243,12 +244,13 @@ pub struct CachedBucket {
     pub keeps_versions: bool,
     /// The rules from which responses compute expiry dates.
     pub rules: Option<RulesRevision>,
-    /// Whether a write may have to wait for a synchronous target.
+    /// Whether the bucket has replication rules, so that a write may have to wait for a synchronous
+    /// target.
     pub is_replicated: bool,
 }
 
 impl CachedBucket {
-    /// For reading a version by name, whether or not its bucket still exists.
+    /// Attributes for reading a version by its id, whether or not its bucket still exists.
     pub fn versioned(incarnation: Incarnation) -> Self {
         Self { incarnation, keeps_versions: true, rules: None, is_replicated: false }
     }

@@ -42,7 +42,7 @@ pub(crate) use scan::RecordScan;
 pub use sync::{SyncCounts, SyncState};
 pub(crate) use write::Stored;
 
-/// The longest system value that is stored in its record.
+/// The size of the longest system value that is stored in its record rather than as a payload.
 pub(crate) const IN_RECORD_BYTES_MAX: usize = 4 << 10;
 
 /// Reads, changes and repairs cluster records.
@@ -71,7 +71,8 @@ pub struct StagedValue {
 }
 
 impl ClusterRecords {
-    /// Without a `payload_writer`, it may be used only for keys whose values are never payloads.
+    /// Without a `payload_writer`, the result may be used only for keys whose values are never
+    /// payloads.
     pub fn new(registers: &Registers, payload_writer: Option<Rc<dyn PayloadWriter>>) -> Self {
         Self { registers: registers.with_scope(KeyScope::System), payload_writer }
     }

@@ -2,9 +2,9 @@
 //! `docs/internals/protocol.md`, "Deleting a version".
 //!
 //! Invariant: the current version does not change while a conditional write that was checked
-//! against it can still win its slot. A delete that began while its version was noncurrent takes no
-//! slot of the key, so the write first takes the slot that such a delete needs in the version's own
-//! key.
+//! against it can still win its slot. A delete that began while its version was noncurrent writes
+//! only to the version key, so it does not compete for that slot. The conditional write therefore
+//! first fences it, by taking the next slot of the version key.
 
 use basalt_engine::record::{Fields, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
@@ -102,11 +102,13 @@ impl Registers {
                 let archive = named.archive(key, read.slot().generation);
                 Box::pin(self.fence_deletes(set, &archive, named)).await?
             }
-            // A late head names no version, so a delete could not tell that its version is current.
+            // A late head (a replica that arrived after a newer version) does not name the current
+            // version, so a delete could not tell that its version is current.
             None => !read.head().is_some_and(|(_, head)| is_late(head)),
         };
         if !is_secure {
-            // The caller loses its slot to a head that names the current version, and checks again.
+            // Write a head that names the current version. It takes the caller's slot, so the
+            // caller checks its condition again.
             self.name_current(set, key, read).await?;
         }
         Ok(())
@@ -141,8 +143,9 @@ impl Registers {
         }
     }
 
-    /// Decides a head that names `current` and deletes nothing: it gives its own slot as the
-    /// deleted version. Fails with [`Error::Busy`] if another write takes the slot after `read`.
+    /// Decides a head that names `current` as the current version. It is a removal record that
+    /// deletes nothing, because it gives its own slot as the deleted version. Fails with
+    /// [`Error::Busy`] if another write takes the slot after `read`.
     pub(crate) async fn make_current(
         &self,
         set: SetIndex,
@@ -210,12 +213,13 @@ impl Registers {
                 if version.is_some() || named_by(&read).is_none() {
                     return Ok(version);
                 }
-                // Unlike a writer, a reader has not yet waited for a move to open.
+                // Unlike a writer, a reader has not yet waited until a partition move to this set
+                // accepts writes.
                 if self.wait_for_opening(home).await? || read.is_elsewhere {
                     continue;
                 }
-                // A proposal that too few drives accept would leave the slot undecided for later
-                // reads.
+                // A reader updates the head only if a write quorum is online. A proposal that too
+                // few drives accept would leave the slot undecided for later reads.
                 if purpose == Purpose::Write || self.sets().finds_write_quorum(home).await {
                     match self.name_current(home, key, &read).await {
                         Ok(()) => continue,
@@ -240,7 +244,7 @@ impl Registers {
         })
     }
 
-    /// The version that a head after `read` would name.
+    /// The newest version that remains, which a new head after `read` would name as current.
     async fn newest_remaining(
         &self,
         set: SetIndex,

@@ -31,7 +31,8 @@ impl PossibleAccepts {
         Self { operation, began, unrefused: [0; 2], present: None, late }
     }
 
-    /// Keeps the outstanding requests of an ended run, so that late refusals can be counted.
+    /// Keeps the unanswered requests of an attempt that has ended, so that late refusals are
+    /// counted.
     pub(crate) fn keep(&mut self, asked: DriveQuery) {
         self.late.extend(self.present.take().map(|kind| (kind, asked)));
     }

@@ -34,7 +34,8 @@ pub struct KeyRead {
     pub answered: DriveSet,
     /// The payload, if it was requested, is stored with the record and was received.
     pub copy: Option<Bytes>,
-    /// The head was found on another set, and its log has not been taken over yet.
+    /// Whether the head was found on the source set of a partition move, and the key's log has not
+    /// been copied to its new set yet.
     pub(crate) is_elsewhere: bool,
     /// The epoch under which the head was read, if it was read on the key's own set.
     pub epoch: Option<Epoch>,
@@ -120,8 +121,9 @@ impl Registers {
         }
     }
 
-    /// Like [`Self::read_key`], but asks only R drives from `start` on while the set is known to be
-    /// healthy. A drive that has just failed is then handled as if it failed during the write.
+    /// Like [`Self::read_key`], but asks only a read quorum of drives from `start` on while the set
+    /// is known to be healthy. A drive that has just failed is then handled as if it failed during
+    /// the write.
     pub(crate) async fn read_key_to_put(
         &self,
         set: SetIndex,
@@ -194,8 +196,8 @@ impl Registers {
     }
 
     /// As [`Self::read_key`], for callers that need not know which drives are online. It first asks
-    /// R drives from `start` on and, with `copy`, one of them for a payload stored with the record.
-    /// A log that is moving to this set is read at its source.
+    /// a read quorum of drives from `start` on and, with `copy`, one of them for a payload stored
+    /// with the record. A log that is moving to this set is read at its source.
     pub async fn read_head(
         &self,
         set: SetIndex,
@@ -269,7 +271,8 @@ impl Registers {
         Lookup::of_head(context, key.clone(), first, copies_from)
     }
 
-    /// The read quorum consists of drives with data shards, which are asked anyway.
+    /// A lookup that also fetches shards. Its read quorum consists of the drives with data shards,
+    /// which have to be asked anyway.
     fn lookup_with_shards(
         &self,
         context: ProposalContext,

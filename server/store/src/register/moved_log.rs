@@ -1,10 +1,10 @@
 //! Takes over the log of a key whose partition has moved to this set
 //! (`docs/internals/rebalancing.md`).
 //!
-//! During a move, a key that is absent on the new set may still be on the source. A reader looks
-//! there. A writer first decides a forwarding record on the source, then copies the last head to W
-//! drives of the new set. All callers see the same forwarding record, so concurrent takeovers
-//! agree.
+//! During a move, a key that is absent on the new set may still be on the source set. A reader
+//! looks there. A writer takes the log over: it ends the source's log with a forwarding record,
+//! which points to the new set, then copies the last head to a write quorum of the new set. All
+//! callers see the same forwarding record, so concurrent takeovers agree.
 //!
 //! Forwarding records are eventually deleted and purged. The source's answer is therefore valid
 //! only if the key is still absent on the new set afterwards.
@@ -35,9 +35,8 @@ const IN_FLIGHT: usize = 32;
 /// The capacity of [`TakenOver`].
 const TAKEN_OVER_MAX: usize = 1024;
 
-/// The objects whose version keys have all been taken over, each with the assignment number. The
-/// source of an open move gets no further valid version keys, because writers create them on the
-/// key's new set.
+/// The objects whose version keys have all been taken over, each with the assignment number. An
+/// entry stays true: once the new set accepts writes, writers create version keys only there.
 #[derive(Default)]
 pub(crate) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
 
@@ -73,8 +72,9 @@ impl Registers {
         let now = self.assignment().await?;
         let mut moving = now.move_to(set);
         if moving.is_some() && (self.sets().generation(set) > 1 || now.has_moved_back()) {
-            // A key from an earlier move may be purged here while the source still has its
-            // forwarding record.
+            // Consult the source only if the key's own partition is moving. A key from an earlier
+            // move may have been purged here, and its old forwarding record on the source would
+            // bring it back.
             let partition = Box::pin(self.partition_of_key(key)).await?;
             moving =
                 moving.filter(|one| partition.is_some_and(|of| one.partitions.contains(&of.0)));
@@ -127,7 +127,8 @@ impl Registers {
     ) -> LocalBoxFuture<'a, Result<KeyRead>> {
         Box::pin(async move {
             if !source.is_open {
-                // Writers have already waited for the move to open.
+                // The new set accepts no writes yet. Writers wait until it does, so this caller
+                // only reads.
                 return self.look_elsewhere(source, key, read, false).await;
             }
             if let Some((object, _)) =
@@ -141,8 +142,9 @@ impl Registers {
             for _ in 0..ATTEMPTS {
                 let there = at_source.read_key_here(source.from, key).await?;
                 if read.head().is_none() {
-                    // The key may be absent again because it was purged, so the copy below expires
-                    // with the first read.
+                    // Check the new set again. The key may also have arrived and been purged
+                    // meanwhile, so the copy below uses the generation of the first read, and
+                    // expires with it.
                     let now = self.read_key_here(source.home, key).await?;
                     if now.head().is_some() {
                         return Ok(now);
@@ -173,8 +175,8 @@ impl Registers {
     pub async fn hand_over(&self, set: SetIndex, key: &Key) -> Result<()> {
         let Some(home) = self.moved_to(set, key).await? else { return Ok(()) };
         let Some(partition) = self.partition_of_key(key).await? else { return Ok(()) };
-        // A key that left in an earlier move may be purged there while its forwarding record
-        // remains here.
+        // Act only if the key's own partition is moving now. A key that left in an earlier move may
+        // have been purged on its new set, and its forwarding record here would bring it back.
         let is_its = |one: &Move| one.from == set && one.partitions.contains(&partition.0);
         if !self
             .assignment_cache()
@@ -214,7 +216,8 @@ impl Registers {
         while let Some(ForwardingRecord { to, .. }) =
             read.head().and_then(|(_, record)| sealed(record))
         {
-            // The key may have moved on from a set that is removed by now.
+            // If the forwarding record points to a set that has since been removed, find the key's
+            // set in the assignment.
             let to = match self.sets().removed().contains(to) {
                 true => Box::pin(self.moved_to(set, key)).await?,
                 false => Some(to),
@@ -263,7 +266,7 @@ impl Registers {
         Ok(())
     }
 
-    /// Copies the last head of the source's log to W drives of the key's new set.
+    /// Copies the last head of the source's log to a write quorum of the key's new set.
     async fn bring_over(
         &self,
         home: SetIndex,

@@ -15,7 +15,7 @@ use crate::format::forwarding::sealed;
 use crate::handle::KeyScope;
 
 pub(super) enum MovedWrite {
-    /// The move was rolled back.
+    /// The move was rolled back, so the write continues on the old set.
     Resume(ProposalContext),
     Written,
     /// The record is not in the key's log, and never will be.
@@ -23,7 +23,8 @@ pub(super) enum MovedWrite {
 }
 
 impl Registers {
-    /// Fails if the outcome cannot be determined.
+    /// Determines whether `own`, proposed in `slot` on the old `set`, is in the key's log. Fails if
+    /// that cannot be determined.
     pub(super) fn resolve_moved_write<'a>(
         &'a self,
         set: SetIndex,
@@ -59,16 +60,17 @@ impl Registers {
                 {
                     return Ok(MovedWrite::NotWritten);
                 }
-                // A tombstone would hide a key in MinIO's files. A decommission that older releases
-                // may take part in proves that there are none, and so does a purge.
+                // The tombstone below would hide a key that is still only in MinIO's files. Write
+                // it only if no such files remain, which is proven by a decommission that older
+                // releases may take part in, or by a purge (a generation above 1).
                 let known = self.assignment_cache().known();
                 let is_converted =
                     !known.excludes_older_releases() || self.sets().generation(home) > 1;
                 if !(known.has_decommissions() && is_converted) {
                     return Err(Error::Busy);
                 }
-                // Some drive may hold the record. Once the new set has a log, the old one no longer
-                // counts.
+                // A drive of the old set may hold the record. Start a log on the new set with a
+                // tombstone: from then on the old log is ignored, so the record cannot take effect.
                 let if_absent = |head: Option<&Head>| {
                     if head.is_none() { WriteIntent::Write } else { WriteIntent::Nothing }
                 };
@@ -82,7 +84,9 @@ impl Registers {
             if last.0 > slot {
                 let there = self.for_records().read_key_here(set, key).await?;
                 let forwarded = there.head().and_then(|(_, record)| sealed(record));
-                // The new set need not have taken over a log that began with this very record.
+                // The new set is past `slot`, so use the last head of the old log, which the
+                // forwarding record contains. That proves nothing for a key's first slot: the new
+                // set may have started a log of its own without taking this one over.
                 last = forwarded
                     .filter(|one| one.head.0 <= slot && slot.sequence > 1)
                     .ok_or(Error::Busy)?

@@ -286,7 +286,8 @@ impl Registers {
     ) -> Result<(BTreeSet<PayloadId>, bool)> {
         self.take_over_all(set, &archives_of(key)).await?;
         let (mut listed, mut is_all) = (BTreeSet::new(), true);
-        // A forwarding record lists the payloads of the record that it follows.
+        // Include version keys that have moved to another set. Their forwarding records list the
+        // same payloads as the moved versions, so those payloads still count as referenced.
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, record)) = archives.next_here(self).await? {
             is_all &= record.kind() != Kind::Lost;
@@ -347,8 +348,8 @@ impl Registers {
         Ok(())
     }
 
-    /// Copies the record decided in `slot` of `key` to its version key on at least W drives. `seen`
-    /// is the generation under which it was read as the head.
+    /// Copies the record decided in `slot` of `key` to its version key on at least a write quorum.
+    /// `seen` is the generation under which it was read as the head.
     pub(crate) async fn store_noncurrent(
         &self,
         set: SetIndex,
@@ -365,7 +366,8 @@ impl Registers {
         self.sets().copy_record(set, archive, &head, seen, "store the noncurrent version").await
     }
 
-    /// Decides a tombstone in a removed version's key, above any copy that a late writer may make.
+    /// Decides a tombstone in a removed version's key. Its slot is above that of any copy which a
+    /// slow writer may still store there, so the version cannot reappear.
     pub(crate) async fn finish_removal(
         &self,
         set: SetIndex,
@@ -453,7 +455,8 @@ impl Registers {
     ) -> Result<()> {
         let read = version.archived.as_ref().expect("the version is archived");
         let (at, _) = read.head().expect("it was read there");
-        // The slot may be the fence of a conditional write that is newer than the caller's head.
+        // A rewritten version key may have been fenced by a conditional write that relies on this
+        // version being current. The caller's read of the head may be older, so read it again.
         let was_rewritten = *at != Slot::first(at.generation);
         if was_rewritten && named_by(&self.read_key(set, key).await?) == Some(version.which) {
             return Err(Error::Busy);
@@ -489,8 +492,9 @@ impl Registers {
         }
     }
 
-    /// Prepares a version key for settling: deletes it if its version was removed or replaced, and
-    /// updates it to the latest record if its version is still the head.
+    /// Prepares a version key to be settled (made durable on every drive): deletes it if its
+    /// version was removed or replaced, and updates it to the latest record if its version is still
+    /// the head.
     pub async fn reconcile_noncurrent(&self, set: SetIndex, archive: &Key) -> Result<()> {
         let Some((key, which)) = archived_in(archive) else { return Ok(()) };
         let seen = self.sets().generation(set);

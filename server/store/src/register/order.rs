@@ -1,5 +1,6 @@
-//! Finds a key's versions by position. Replicas arrive in any order, so in a key with external ids
-//! the slots do not give that order.
+//! Finds a key's versions by [`Position`], their order across sites. Replicas arrive in any order,
+//! so in a key with external ids (version ids used in replication) the slots do not give that
+//! order.
 
 use basalt_engine::record::Record;
 use basalt_engine::units::{Key, SetIndex, Slot};
@@ -48,7 +49,7 @@ impl Descending {
         self.index.borrow().position_of(slot, &version.record)
     }
 
-    /// At most `count` more versions; none at the end.
+    /// Returns up to `count` more versions, or an empty list at the end.
     pub async fn next(
         &mut self,
         registers: &Registers,

@@ -1,4 +1,6 @@
-//! Writes, closes and deletes overflow records (`docs/internals/overflow.md`).
+//! Writes, closes and deletes overflow records (`docs/internals/overflow.md`). Such a record keeps
+//! a payload alive on a set other than that of its key. New records may refer to the payload only
+//! while its overflow record is open.
 //!
 //! Invariant: a record that lists a payload on another set is first proposed only while that
 //! payload's overflow record is open. The writer checks this again under each newer map of its own
@@ -30,8 +32,8 @@ impl Registers {
         Box::pin(async move {
             let (this, set) = (self.for_records(), SetIndex(layout.set));
             let key = overflow::key(owner, layout.payload);
-            // The map may have changed since the payload was staged, so the write has to count its
-            // shards.
+            // The map may have changed since the payload was staged. Clearing the epoch makes the
+            // write check that the shards still exist.
             let before = KeyRead { epoch: None, ..this.read_key(set, &key).await? };
             let home = (home, first_term(self.sets().epoch(home)));
             let record = Record::encode(&Fields {
@@ -42,7 +44,8 @@ impl Registers {
             });
             let write = Write::staged(key, record, Condition::Absent, &before, None);
             match this.write_key(set, write).await {
-                // The object's own record has not been proposed.
+                // The object's own record has not been proposed, so for the client the write has
+                // certainly failed.
                 Err(Error::Unknown { .. }) => {
                     Err(Error::Unavailable { set, action: "keep the uploaded data", short_by: 1 })
                 }
@@ -52,7 +55,8 @@ impl Registers {
         })
     }
 
-    /// Call this before a record that lists the payloads is proposed under the map of `epoch`.
+    /// Checks that the uncommitted payloads can still be used. Call this before a record that lists
+    /// them is proposed under the map of `epoch`.
     pub(super) async fn claim(
         &self,
         set: SetIndex,
@@ -65,7 +69,8 @@ impl Registers {
         self.sets().claim(set, uncommitted, epoch).await
     }
 
-    /// Fails with [`Error::Moved`], so that the caller stages the payload again.
+    /// Fails with [`Error::Moved`] unless the overflow record is open, so that the caller stages
+    /// the payload again.
     fn require_open_overflow<'a>(
         &'a self,
         set: SetIndex,
@@ -78,7 +83,8 @@ impl Registers {
         })
     }
 
-    /// After this and a new map of the owner's set, no further write can begin to list the payload.
+    /// Closes an overflow record. Once the owner's set also has a new map, no further write can
+    /// begin to list the payload.
     pub fn close_overflow<'a>(
         &'a self,
         set: SetIndex,
@@ -98,7 +104,7 @@ impl Registers {
         })
     }
 
-    /// Frees the payload, unless another record on `set` lists it.
+    /// Deletes an overflow record. That frees its payload, unless another record on `set` lists it.
     pub fn delete_overflow<'a>(
         &'a self,
         set: SetIndex,

@@ -19,9 +19,10 @@ use super::Registers;
 
 /// The random bits of a payload id; the higher bits identify the upload.
 const RANDOM_BITS: u128 = (1 << 80) - 1;
-/// The delay before a check, by which the write that supersedes the record has finished.
+/// The delay before a group is checked. By then the write that supersedes the record has finished.
 const LOOK_AFTER: Duration = Duration::from_secs(20);
-/// How many times a group is checked while drives keep its parts for a reader.
+/// The maximum number of checks of one group. A check is repeated if drives keep parts for a
+/// reader.
 const LOOKS: u8 = 30;
 /// The most groups that a core queues for checking.
 const WAITING_MAX: usize = 16_384;

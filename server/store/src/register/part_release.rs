@@ -4,8 +4,9 @@
 //! version lists. Deleting or replacing an object also triggers a check without waiting for that
 //! scan ([`super::part_groups`]). Both hold at most one page in memory.
 //!
-//! A part's payload becomes relocated only after its object is decided, and no other object ever
-//! lists it. Once an authoritative read no longer finds it listed, no later read will.
+//! A part's payload becomes relocated (it outlives its part's key) only after its object is
+//! decided, and no other object ever lists it. Once an authoritative read no longer finds it
+//! listed, no later read will.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ pub struct Released {
     pub shards: usize,
     /// Objects that were checked.
     pub objects: usize,
-    /// An object could not be checked, or a payload is still kept for a reader.
+    /// Whether work remains: an object could not be checked, or a payload is still kept for a
+    /// reader.
     pub is_put_off: bool,
     /// Where the next page begins; `None` at the end.
     pub next: Option<PayloadId>,

@@ -11,7 +11,8 @@ use crate::rules::NS_PER_MS;
 use crate::version::{VersionName, VersionSelector};
 
 const TIE_BREAK_BITS: u32 = 48;
-/// The low bits of a listing marker that holds a position, rather than a version's random id.
+/// A tag in the low bits of a listing marker. It shows that the marker encodes a position rather
+/// than a version's random id.
 const MARKER_TAG: u16 = 0xba5a;
 
 /// A version's place in the order. The highest is current.
@@ -29,13 +30,14 @@ impl Position {
         Self::resolve(Self::claimed(slot, record), previous)
     }
 
-    /// The position that the record alone gives, and whether earlier versions cannot raise it.
+    /// The position derived from the record alone, and whether it is final. If it is not,
+    /// [`Self::resolve`] may raise it above earlier versions.
     pub(crate) fn claimed(slot: Slot, record: &Record) -> (Self, bool) {
         let state = VersionReplication::of(record.metadata());
         let which = VersionSelector::of(slot, record);
         let (slot, name) = match which {
             VersionSelector::Of(origin) => (origin, which.name(record)),
-            // Targets know a null version by this id.
+            // Replication targets know a null version by this id.
             VersionSelector::Null => (slot, VersionName::Foreign(own_id(record.version()))),
         };
         let time_ns = state.stamps.time_ns(record.modified_ms());
@@ -43,8 +45,8 @@ impl Position {
         (Self { time_ns, tie_break, slot }, state.is_replica || state.stamps.order_ns.is_some())
     }
 
-    /// A local write ranks above all earlier versions at its site, regardless of the writers'
-    /// clocks.
+    /// Turns a claimed position into the final one. A local write ranks above all earlier versions
+    /// at its site, regardless of the writers' clocks.
     pub(crate) fn resolve((claimed, is_fixed): (Self, bool), previous: Option<Self>) -> Self {
         let least = previous.filter(|_| !is_fixed).map_or(0, |previous| previous.time_ns + 1);
         Self { time_ns: claimed.time_ns.max(least), ..claimed }
@@ -69,8 +71,8 @@ impl Position {
     }
 }
 
-/// An id that encodes a slot sorts by that slot. This orders replicas from release 0.1.0 that have
-/// the same millisecond.
+/// Orders versions that have the same time. An id that encodes a slot sorts by that slot, which
+/// orders replicas from release 0.1.0 within one millisecond. Other ids sort by their hash.
 fn tie_break(name: VersionName) -> u64 {
     const SLOT_BITS: u32 = 20;
     let hash = crc64(name.to_string().as_bytes()) >> (u64::BITS - TIE_BREAK_BITS + 1);

@@ -28,7 +28,7 @@ mod skipping;
 
 /// Keys per request to a drive: one more than a client's page, to detect truncation.
 pub(crate) const PAGE_KEYS: u32 = 1001;
-/// The reads that a listing has in flight for keys that its pages leave undecided.
+/// The most concurrent reads of single keys, for keys on which the drives' pages disagree.
 pub(crate) const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// A confirmed listing entry.
@@ -86,7 +86,8 @@ pub(crate) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ShowForwarded {
     Always,
-    /// While partitions are moving, or once the assignment's number differs from this one.
+    /// Only while partitions are moving, or once the assignment's number differs from this one,
+    /// which is recorded at the first page.
     Since(Option<u32>),
 }
 
@@ -101,8 +102,8 @@ pub struct Range {
     page_keys: u32,
     /// Set for a background job, which skips keys that cannot be listed or read.
     skip_log: Option<SkippedItems>,
-    /// A limit below `page_keys` that doubles with each page. It is lowered after a page has
-    /// failed.
+    /// A temporary limit on the keys per page, which doubles with each page. It is lowered after a
+    /// page has failed.
     narrowed_to: u32,
     /// Where the next page begins; `None` at the end.
     next: Option<Option<ListAfter>>,
@@ -176,7 +177,8 @@ impl Range {
         Self { narrowed_to: 1, ..self }
     }
 
-    /// The caller needs `count` more entries.
+    /// Raises the temporary page limit to `count`, the number of entries that the caller still
+    /// needs.
     pub(crate) fn expect(&mut self, count: usize) {
         self.narrowed_to = self.narrowed_to.max(count.min(PAGE_KEYS as usize) as u32);
     }

@@ -137,7 +137,8 @@ pub(crate) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Rec
     })
 }
 
-/// The id of a version that is replicated from the start: MinIO accepts only UUIDs.
+/// The external id of a version that is replicated from its creation on. It is a UUID, because
+/// MinIO accepts no other form.
 pub fn own_id(version: VersionId) -> ExternalVersionId {
     ExternalVersionId::new(uuid(version.0).as_bytes()).expect("a UUID is short, and ASCII")
 }

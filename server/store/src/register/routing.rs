@@ -35,7 +35,8 @@ use crate::version::archived_in;
 
 /// How many times the assignment is reread because set maps changed during the read.
 const READS_MAX: usize = 16;
-/// How long a write waits for a move to open. It polls every [`OPENING_LOOK`].
+/// How long a write waits for a partition move to open, which is when its new set may accept
+/// writes. It polls every [`OPENING_LOOK`].
 const OPENING_MAX: Duration = Duration::from_secs(5);
 const OPENING_LOOK: Duration = Duration::from_millis(10);
 
@@ -44,7 +45,8 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// A core's cached partition assignment.
 pub struct AssignmentCache {
     assignment: RefCell<Rc<Assignment>>,
-    /// The core's count of learned set maps when it read the assignment.
+    /// How many set maps this core had learned when it read the assignment. A higher count means
+    /// that the assignment must be read again.
     maps_then: Cell<Option<u64>>,
     /// Bucket names by incarnation, for placing stored keys. `None` means that the bucket was
     /// deleted.
@@ -103,8 +105,8 @@ impl Registers {
         KeyLocation { set, first_drive }
     }
 
-    /// Waits while a move to `set` is opening. Returns whether it had to wait, in which case the
-    /// move may have been rolled back.
+    /// Waits while a move to `set` has begun but does not accept writes yet. Returns whether it had
+    /// to wait, in which case the move may have been rolled back.
     pub(crate) async fn wait_for_opening(&self, set: SetIndex) -> Result<bool> {
         let give_up = self.runtime().now().plus(OPENING_MAX);
         let mut has_waited = false;
@@ -255,8 +257,8 @@ impl Registers {
         }
     }
 
-    /// Marks the assignment, after which release 0.2.0 can neither serve nor move keys. It fails
-    /// while such a node is connected.
+    /// Sets a flag in the assignment that keeps release 0.2.0 from serving or moving keys. Fails
+    /// while a node of that release is connected.
     pub fn exclude_older_releases(&self, what: &'static str) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             for _ in 0..READS_MAX {
@@ -298,8 +300,8 @@ impl Registers {
         }
     }
 
-    /// If several sets list a key, the entry with the highest rank wins, and among equals the
-    /// newest.
+    /// The rank of a listing entry from `set`. If several sets list a key, the entry with the
+    /// highest rank wins, and among equals the newest.
     pub(crate) fn listing_rank(&self, bucket: &str, key: &Key, set: SetIndex) -> (bool, bool) {
         let assignment = self.assignment_cache().known();
         if !assignment.has_moved_back() {

@@ -17,7 +17,7 @@ use crate::sets::query::Waiter;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Winner {
     Is(OperationId),
-    /// No record was chosen in the slot, or only a bridge.
+    /// No record was chosen in the slot, or only a bridge (a tombstone that closes a generation).
     Nobody,
     /// A later slot is decided, and no drive remembers this slot's winner.
     Forgotten,

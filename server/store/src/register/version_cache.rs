@@ -25,7 +25,7 @@ use crate::error::Result;
 use crate::shared_memory::{Charge, Purpose, SharedMemory};
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
-/// A key with at most this many slots is not cached: its version keys are listed each time.
+/// The number of slots up to which a key is not cached: its version keys are listed each time.
 const FEW: u32 = 8;
 /// The most cached versions over all keys, if shared memory allows it.
 const VERSIONS_MAX: usize = 1 << 17;
@@ -41,7 +41,7 @@ const LIFETIME: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct VersionCache {
     keys: RefCell<BTreeMap<Key, SharedIndex>>,
-    /// By the id of a manifest, the least and the greatest id that it lists.
+    /// For each manifest, the lowest and the highest payload id that it lists.
     manifests: RefCell<BTreeMap<PayloadId, RangeInclusive<PayloadId>>>,
     /// The memory charged for `keys`, measured when an index last grew.
     memory: RefCell<Option<Charge>>,

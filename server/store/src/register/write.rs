@@ -30,7 +30,8 @@ use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
 use crate::sets::uncommitted::UncommittedPayloads;
 
-/// How many races a versioned write may lose; each costs more than reading the winner.
+/// How many times a versioned write may lose its slot to another writer. Each loss costs more than
+/// a read of the winner, because the record is rebuilt.
 const RACES_MAX: u32 = 64;
 /// A write rereads its key after this long, since the generation may have changed unnoticed. It is
 /// well below the shortest interval between two generation changes. Safety does not depend on it.
@@ -44,12 +45,12 @@ pub struct Write {
     copy: Option<SmallShard>,
     condition: Condition,
     before: KeyRead,
-    /// The write is skipped if the key has no live record.
+    /// Whether this is a deletion, which is skipped if the key has no live record.
     removes: bool,
     next_slot_only: bool,
-    /// A decided record already lists its payloads, so a failure leaves no orphans.
+    /// Whether a decided record already lists the payloads, so that a failure leaves no orphans.
     restates: bool,
-    /// It may follow a forwarding record.
+    /// Whether the record may follow a forwarding record. Other writes fail with [`Error::Moved`].
     ends_forwarding: bool,
     /// The versioning state of the key's bucket, if the record is a new object version.
     versioning: Option<Versioning>,
@@ -57,7 +58,7 @@ pub struct Write {
     refers_to: Vec<Layout>,
     /// Payloads that an earlier operation made durable. They only need to be readable.
     reused: Vec<Layout>,
-    /// The payload is on another set than the key, where an overflow record keeps it.
+    /// Whether the payload is on another set than the key, where an overflow record keeps it alive.
     overflows: bool,
 }
 
@@ -88,17 +89,18 @@ impl Write {
         }
     }
 
-    /// The record is a new version of an object in a bucket of that versioning.
+    /// Marks the record as a new object version in a bucket with this versioning state.
     pub(crate) fn in_bucket(self, versioning: Versioning) -> Self {
         Self { versioning: Some(versioning), ..self }
     }
 
-    /// The record is the first to refer to these payloads, which were staged like listed ones.
+    /// Declares payloads that the record is the first to refer to, without listing them. They were
+    /// staged like listed ones.
     pub fn referring_to(self, payloads: Vec<Layout>) -> Self {
         Self { refers_to: payloads, ..self }
     }
 
-    /// An earlier operation made these payloads of the record durable.
+    /// Declares payloads of the record that an earlier operation already made durable.
     pub(crate) fn reusing(self, payloads: Vec<Layout>) -> Self {
         Self { reused: payloads, ..self }
     }
@@ -109,7 +111,7 @@ impl Write {
         Self::staged(key, record, Condition::None, before, None).in_next_slot_only()
     }
 
-    /// The write fails with [`Error::Busy`] instead of moving on to a later slot.
+    /// Makes the write fail with [`Error::Busy`] instead of moving on to a later slot.
     pub fn in_next_slot_only(self) -> Self {
         Self { next_slot_only: true, ..self }
     }
@@ -163,7 +165,8 @@ impl Write {
         Self { record, copy, before, overflows: false, ..self.clone() }
     }
 
-    /// The record's only payload is on another set, whose overflow record is decided.
+    /// Declares that the record's only payload is on another set, where its overflow record is
+    /// decided.
     pub(crate) fn overflowing(self) -> Self {
         Self { overflows: true, ..self }
     }
@@ -586,9 +589,9 @@ impl Registers {
         })
     }
 
-    /// Waits for the remaining drives, then sends the certificate to all. If only backed-off drives
-    /// are late, the others get it early: until they have it, every read of the key must ask all
-    /// drives.
+    /// Waits for the remaining drives, then sends the certificate to all. If only drives known to
+    /// be slow or failing are late, the others get it early: until they have it, every read of the
+    /// key must ask all drives.
     fn spread_certificate<J>(
         &self,
         set: SetIndex,
@@ -639,8 +642,8 @@ fn is_certain(error: &Error) -> bool {
 }
 
 /// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a
-/// completion and an overflowed payload belong to their own records, and a shared proposal's
-/// payloads to all its proposers.
+/// completed multipart upload and an overflowed payload belong to their own records, and a shared
+/// proposal's payloads to all its proposers.
 fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
     let record = &write.record;
     let is_of_parts = record.etag().parts > 0

@@ -108,7 +108,7 @@ impl ClusterRecords {
         Content { is_payload: bytes.len() > IN_RECORD_BYTES_MAX, ..self.content(bytes) }
     }
 
-    /// Reads the copy from R drives of the set, which vary from read to read.
+    /// Reads the copy from a read quorum of the set's drives, which vary from read to read.
     pub(crate) fn read_copy<'a>(
         &'a self,
         set: SetIndex,
@@ -181,7 +181,7 @@ impl ClusterRecords {
         Ok(value.freeze())
     }
 
-    /// Each copy with its value, to be stored again.
+    /// Loads the value of each copy, so that the copy can be written again with a new ballot.
     pub(super) async fn load_contents<'a>(
         &self,
         key: &Key,
@@ -199,7 +199,8 @@ impl ClusterRecords {
         loaded
     }
 
-    /// A lost value stays lost, so that it can be replaced.
+    /// Loads the value of `copy`. A permanently lost value is returned as [`Kind::Lost`] rather
+    /// than as an error, so that a write can still replace it.
     pub(super) async fn load_content(
         &self,
         key: &Key,
@@ -231,7 +232,8 @@ impl ClusterRecords {
                 (Err(Error::Full { .. }), Some(own)) => {
                     return self.restate(key, before, state, own.kind()).await;
                 }
-                // The remaining shards may suffice again when a drive is put back.
+                // Keep the lost value's remaining shards: they may suffice again when a drive is
+                // put back.
                 (Ok((fields, _)), Some(_)) if fields.kind == Kind::Lost => {
                     return self.restate(key, before, state, Kind::Lost).await;
                 }
@@ -241,7 +243,8 @@ impl ClusterRecords {
             let operation = record.operation();
             let write =
                 Write::staged(key.clone(), record, before.unchanged(), &before.read, payload);
-            // An absent key may have been created and removed again since it was read.
+            // An absent key may have been created and removed again since it was read, so only the
+            // very next slot proves that it is unchanged.
             let write =
                 if before.read.live().is_none() { write.in_next_slot_only() } else { write };
             self.registers.write_key(before.set, write).await.map(|()| operation)

@@ -16,7 +16,7 @@ use crate::sets::query::HEDGE_DELAY_MAX;
 
 /// How long a writer waits for the remaining sets. A set that it leaves out needs repair.
 const WRITE_PATIENCE: Duration = Duration::from_millis(500);
-/// Sets that seem to be unavailable get this fraction of the usual wait.
+/// The wait for sets that seem to be unavailable is the usual wait divided by this.
 const SUSPECT_DIVISOR: u32 = 25;
 
 /// The sets to query, in order of preference.
@@ -47,7 +47,8 @@ impl<T> Gathered<T> {
 }
 
 impl ClusterRecords {
-    /// Starts at a random member, so that all sets share the reads.
+    /// The sets to query for a read. They start at a random member, so that all sets share the
+    /// load.
     pub(super) fn read_targets(&self, members: Members) -> Targets {
         let first = if members.is_changing() {
             members.count().into()

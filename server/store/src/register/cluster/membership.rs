@@ -1,9 +1,10 @@
-//! Learns and announces which erasure sets hold the cluster records.
+//! Learns and announces the membership: which erasure sets (the members) hold the cluster records.
 //!
-//! Invariant: records are copied to new members only after every set stores the growing membership.
-//! An operation under an earlier membership is therefore valid if any one set still stores that
-//! membership afterwards. A core that believes all sets are members checks this only after it has
-//! learned a newer map, so the removal of a pool renews all maps before it copies records.
+//! Invariant: records are copied to new members only after every set stores the new membership. An
+//! operation under an earlier membership is therefore valid if any one set still stores that
+//! membership afterwards. A core that believes all sets are members skips this check until it
+//! learns a newer set map. The removal of a pool therefore gives every set a new map before it
+//! copies records, which forces the check.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ impl ClusterRecords {
         Ok(self.sets().record_members())
     }
 
-    /// Whether the operation that ran under `members` and saw `copies` is valid.
+    /// Whether an operation that ran under `members` and saw `copies` is valid, because the
+    /// membership has not changed meanwhile.
     pub(super) async fn is_valid(&self, members: Members, copies: &[SetCopy]) -> Result<bool> {
         if self.sets().count() == 1 {
             return Ok(true);
@@ -81,7 +83,7 @@ impl ClusterRecords {
     pub fn refresh_members(&self) -> LocalBoxFuture<'_, Result<()>> {
         let sets: Vec<_> = self.sets().indexes().collect();
         let first = Members::stable(sets.len() as u16).read_quorum().max(2);
-        // The end of a change may have reached only some sets.
+        // The end of a membership change may have reached only some sets, so ask all during one.
         self.read_members(match self.sets().record_members().is_changing() {
             true => Targets::all(sets.into_iter()),
             false => self.some_of(sets, first),
@@ -92,7 +94,8 @@ impl ClusterRecords {
         Box::pin(async move {
             let key = members_key();
             let query = |set| self.read_copy(set, &key);
-            // A set that was just added stores no membership, whatever the others do.
+            // A set that was just added stores no membership even if the others do, so its empty
+            // reply proves nothing.
             let knows = |copy: &SetCopy| copy.record().is_some() || copy.set == LEGACY_RECORD_SET;
             let gathered = self.gather(targets, &query, &|copies| copies.iter().any(knows)).await;
             if !gathered.replies.iter().any(knows) {

@@ -17,9 +17,9 @@ pub(super) const READS_MAX: usize = 16;
 /// What a read does if a change was interrupted and too few sets are online to finish it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
-    /// It fails. Work that deletes data because a record is absent needs this.
+    /// The read fails. Work that deletes data because a record is absent needs this.
     Linearizable,
-    /// It returns a value that is no older than the last acknowledged one.
+    /// The read returns a value that is no older than the last acknowledged one.
     Acknowledged,
 }
 
@@ -87,7 +87,8 @@ impl ClusterRecords {
                         consistency: Consistency::Linearizable,
                     });
                 }
-                // The value may be complete on a quorum that the first attempt did not ask.
+                // Retries ask all members: a write quorum may have the value although the sets of
+                // the first attempt did not show that.
                 let targets = if attempt == 0 {
                     self.read_targets(members)
                 } else {

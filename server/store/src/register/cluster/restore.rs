@@ -67,7 +67,8 @@ impl ClusterRecords {
             }
             let begun = self.sets().maps_learned();
             for bucket in self.restore_keys_of(Incarnation::default(), set, &from.sets).await? {
-                // Without this set, too few may be left for the write to read the bucket itself.
+                // Mark the bucket as confirmed. Otherwise the writes below would read its record,
+                // and without this set too few sets may be left for that.
                 self.registers.state.bucket_confirmations.borrow_mut().note_bucket(&bucket, begun);
                 self.restore_keys_of(bucket.incarnation, set, &from.sets).await?;
             }
@@ -115,7 +116,8 @@ impl ClusterRecords {
         self.swap_copy(key, &before, &state, content.as_ref()).await.map(drop)
     }
 
-    /// The absent copy to replace, unless the set has one or is already restored.
+    /// Reads the set's copy of `key` if it is absent and has to be restored. Returns `None` if the
+    /// set has a copy or is already restored.
     async fn missing_copy(&self, set: SetIndex, key: &Key) -> Result<Option<SetCopy>> {
         let read = self.registers.read_key_here(set, key).await?;
         let is_missing = read.live().is_none() && read.epoch.is_some_and(lacks_records);

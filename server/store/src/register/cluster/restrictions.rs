@@ -27,7 +27,7 @@ use crate::error::{Error, Result};
 use crate::format::restriction::{Edit, Restriction};
 use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 
-/// The cluster records that mark restrictions as finished.
+/// The key prefix of the cluster records that mark restrictions as finished.
 const FINISHED: &str = "restriction-finished/";
 const READS_IN_FLIGHT: usize = 16;
 
@@ -54,7 +54,8 @@ impl Restrictions {
     }
 }
 
-/// One core's view of the restrictions. One stays pending even if its drives go offline.
+/// One core's view of the restrictions. A known restriction stays pending even if its drives go
+/// offline.
 #[derive(Default)]
 pub(crate) struct KnownRestrictions {
     pending: RefCell<Restrictions>,
@@ -114,7 +115,8 @@ impl ClusterRecords {
         found.retain(|id, _| !known.finished.borrow().contains(id));
         let check = async |(id, restriction)| match self.is_finished(id).await {
             Ok(true) => known.note_finished(id, self.runtime().now()),
-            // An unreadable mark affects only its own record, which stays restricted.
+            // If the finished mark cannot be read, keep the restriction in force. That affects only
+            // the one record.
             Ok(false) | Err(_) => known.note_pending(id, restriction),
         };
         stream::iter(found).for_each_concurrent(READS_IN_FLIGHT, check).await;
@@ -179,7 +181,8 @@ impl ClusterRecords {
             finished.retain(|id| self.known().finished.borrow().contains(id));
             self.await_finished().await;
             for id in finished {
-                // The mark may have been read from an interrupted write.
+                // The finished mark may come from an interrupted write, so commit it before the
+                // restriction is removed.
                 if self.complete(&finished_key(id)).await.is_ok()
                     && self.is_finished(id).await == Ok(true)
                 {
@@ -218,8 +221,8 @@ impl ClusterRecords {
                 [Edit::Delete] => (self.read(&key, Consistency::Acknowledged).await?, None),
                 _ => self.read_value(&key).await?,
             };
-            // If the mark is written after this check, any change that follows it makes this write
-            // conflict.
+            // Another node may mark the restriction as finished after this check. Any later change
+            // of the record then makes the conditional write below fail, so it is not undone.
             if self.is_finished(id).await? {
                 return Ok(());
             }

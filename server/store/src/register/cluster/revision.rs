@@ -17,10 +17,10 @@ use super::{ClusterRecords, Consistency};
 use crate::error::{Error, Result};
 use crate::shared_read::SharedRead;
 
-/// How long a write collects callers while the core's previous one is still running.
+/// How long callers are batched into one write while the core's previous write is still running.
 const COLLECT_MAX: Duration = Duration::from_secs(1);
-/// A writer pauses for up to this long after its read. Of cores that start together, the first
-/// then writes, and most others find its value instead of competing with its ballot.
+/// The longest random pause between a writer's read and its write. If several cores start together,
+/// one then writes first, and most others find its value instead of competing with its ballot.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// One core's writer of a revision record.
@@ -50,11 +50,12 @@ async fn replace(records: ClusterRecords, key: Key) -> Result<()> {
         let pause_us = runtime.random_u64() % PAUSE_MAX.as_micros() as u64;
         runtime.sleep(Duration::from_micros(pause_us)).await;
         match records.write(&key, before.unchanged(), Some(records.content(value.clone()))).await {
-            // The other value was chosen after the read. Its writer may fail before it is complete.
+            // Another writer's value was chosen after the read, which is just as good. That writer
+            // may fail before a write quorum has it, so complete it here.
             Err(Error::Conflict) if before.consistency == Consistency::Linearizable => {
                 return records.complete(&key).await.map(drop);
             }
-            // The other value may be older than this call.
+            // The other writer's value may be older than this call, so try again.
             Err(Error::Conflict) => {}
             outcome => return outcome.map(drop),
         }

@@ -28,7 +28,8 @@ pub(crate) struct RecordScan {
     skip_log: Option<SkippedItems>,
     /// The key after which the next page begins; `None` at the end.
     next: Option<Option<Key>>,
-    /// A key whose copies differ has no result until it is read individually.
+    /// The keys of the current page. A key whose copies differ has no result until it is read
+    /// individually.
     found: VecDeque<(Key, Option<Result<RecordRead>>)>,
 }
 
@@ -56,7 +57,7 @@ impl RecordScan {
         Self { next: Some(Some(key)), ..self }
     }
 
-    /// For a background job, which skips the records that cannot be read.
+    /// Makes the scan skip and log the records that cannot be read, as background jobs need.
     pub(crate) fn skipping_failures(self, skip_log: &SkippedItems) -> Self {
         Self { skip_log: Some(skip_log.clone()), ..self }
     }
@@ -96,7 +97,8 @@ impl RecordScan {
 
     async fn fill(&mut self, records: &ClusterRecords, after: Option<Key>) -> Result<()> {
         let members = records.members().await?;
-        // Among several sets, a skipped copy would count as an absent one.
+        // Skip failures only with a single member: among several, a skipped copy would count as an
+        // absent one.
         let skip_log = self.skip_log.as_ref().filter(|_| members.count() == 1);
         let targets = records.read_targets(members);
         let page = records
@@ -152,7 +154,8 @@ impl ClusterRecords {
             let entries = range.next_page(&self.registers).await?;
             let now = self.sets().epoch(set);
             require_records(set, now)?;
-            // Otherwise the page may be from before the set had all records.
+            // List again if the set was being restored or was replaced meanwhile, because the page
+            // may then lack records.
             if !lacks_records(before) && first_term(before) == first_term(now) {
                 break (range, entries);
             }
@@ -168,7 +171,7 @@ impl ClusterRecords {
     }
 }
 
-/// The merged page ends where the shortest page does.
+/// Merges the pages of several sets by key. The result ends where the shortest page does.
 pub(super) fn merge(pages: &[SetPage]) -> Result<MergedPage> {
     let next = pages.iter().filter_map(|page| page.next.clone()).min();
     let keys: BTreeSet<&Key> = pages.iter().flat_map(|page| page.heads.keys()).collect();

@@ -25,8 +25,8 @@ use crate::format::set_keys::{TIER_REFERENCES, belongs_to_set};
 const RECORDS_IN_FLIGHT: usize = 16;
 /// How long a deleted record is kept, to override the copy on a set restored from a snapshot.
 pub(super) const DELETION_KEPT_MS: u64 = 30 * DAY_MS;
-/// The same for tier references. They are numerous, and one that reappears is deleted again. No
-/// writer retries for this long.
+/// How long a deleted tier reference is kept. This is short because they are numerous, and one that
+/// reappears is just deleted again. It still outlasts any writer's retries.
 const TIER_DELETION_KEPT_MS: u64 = 10 * 60 * 1000;
 
 /// The work of one pass so far.
@@ -94,7 +94,8 @@ impl ClusterRecords {
             assert!(!self.sets().has_pending(), "pending sets cannot become members");
             self.sets().require(Feature::RECORD_COPIES).await?;
             self.sets().record_count().await?;
-            // An interrupted announcement may have reached a single set.
+            // An interrupted announcement may have reached a single set. Announcing the oldest
+            // membership writes nothing, but learns the newest one from all sets.
             self.announce(Members::LEGACY).await?;
             let mut counts = SyncCounts::default();
             while !self.are_on_all_sets() && counts.failed == 0 {
@@ -117,10 +118,11 @@ impl ClusterRecords {
     }
 
     /// Starts or resumes removing the last of the `removed` pools from the members. Returns the
-    /// joint membership, or `None` if the pool is no longer a member.
+    /// transitional membership (old and new members), or `None` if the pool is no longer a member.
     pub async fn begin_shrinking(&self, removed: RemovedPools) -> Result<Option<Members>> {
         self.sets().learn_removals(removed);
-        // An interrupted announcement may have reached a single set.
+        // An interrupted announcement may have reached a single set. Announcing the oldest
+        // membership writes nothing, but learns the newest one from all sets.
         self.announce(Members::LEGACY).await?;
         let mut members = self.sets().record_members();
         let is_removed = usize::from(members.era / 2) >= removed.len();
@@ -320,7 +322,7 @@ fn is_tier_reference(key: &Key) -> bool {
     key.name().starts_with(TIER_REFERENCES.as_bytes())
 }
 
-/// Whether writing the record again would change none of these copies.
+/// Whether these copies need no repair: writing the record again would change none of them.
 fn is_in_sync(sets: &ErasureSets, members: Members, copies: &[SetCopy]) -> bool {
     let is_lost = |copy: &SetCopy| copy.record().is_some_and(|record| record.kind() == Kind::Lost);
     let can_restore = copies.iter().any(is_lost) && !copies.iter().all(is_lost);

@@ -39,7 +39,7 @@ fn key(name: &str) -> Key {
     Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
 }
 
-/// Values that are stored in the record, co-staged with it, and erasure-coded.
+/// Values of each storage form: inside the record, as whole copies sent with it, and erasure-coded.
 fn values() -> [(String, Bytes); 4] {
     [0, 1, 5_000, 90_000].map(|length| (length.to_string(), vec![7; length].into()))
 }

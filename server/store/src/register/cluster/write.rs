@@ -37,14 +37,14 @@ pub struct Stored {
     pub is_everywhere: bool,
 }
 
-/// The copies that a ballot has written.
+/// The copies that a ballot has written: for each set, the operation id of the new copy.
 pub(super) type Written = Vec<(SetIndex, OperationId)>;
 
 enum Goal {
     Change(Change, Option<Content>),
-    /// A write quorum has the current value.
+    /// Ensure that a write quorum has the current value.
     Complete,
-    /// Every writable member has the current value.
+    /// Ensure that every writable member has the current value.
     Repair,
 }
 
@@ -80,7 +80,7 @@ impl ClusterRecords {
         self.spawn_writer(key, Goal::Repair)
     }
 
-    /// The writer has its own task, so that it finishes even if the caller is dropped.
+    /// Runs the writer in its own task, so that it finishes even if the caller is dropped.
     fn spawn_writer(&self, key: &Key, goal: Goal) -> LocalBoxFuture<'static, Result<Stored>> {
         let (records, key, own_ballot) = (self.clone(), key.clone(), Ballot::default());
         let writer = Writer { records, key, goal, own_ballot, awaited: None };
@@ -206,8 +206,8 @@ impl Writer {
                     error
                 }
             };
-            // Retry soon: the proposal must be found before later changes push it out of the
-            // history.
+            // Retry soon. The record keeps a short history of change ids, from which this writer
+            // learns whether its proposal was applied, and later changes push entries out of it.
             if self.has_proposed() {
                 backoff = BACKOFF.0;
             }
@@ -293,7 +293,8 @@ impl Writer {
             }
         }
         let promised = self.records.promise(&self.key, ballot, &loaded).await?;
-        // Only a promise proves that a copy was still current when all had been read.
+        // Adopt a value only from the sets that promised: the promise proves that their copies were
+        // still current when all had been read.
         loaded.retain(|(copy, _)| promised.iter().any(|(set, _)| *set == copy.set));
         let newest = loaded.into_iter().max_by_key(|(copy, _)| copy.state.accepted);
         let (adopted, content) = newest.expect("a quorum promised");
@@ -322,7 +323,8 @@ impl Writer {
         let Self { records, key, goal: Goal::Change(change, content), .. } = self else {
             return Ok(done);
         };
-        // The membership changed after the last attempt, but gained no set.
+        // An earlier attempt wrote the value and then saw the membership change. There is still
+        // only one member, so that write is complete.
         if change.was_proposed() {
             return Ok(done);
         }
@@ -338,7 +340,8 @@ impl Writer {
             Ok(()) if before.state.history.is_live => return Ok(done),
             Ok(()) => {}
         }
-        // The copy pass to added members may have passed this key before it existed.
+        // This write created the record. If sets were added meanwhile, the pass that copies records
+        // to them may have missed the key, so the write must be repeated under the new membership.
         change.note_created_plain();
         Ok(if self.records.is_valid(members, &[]).await? { done } else { Attempt::MembersChanged })
     }

@@ -1,9 +1,9 @@
 //! Turns the pages that drives return into confirmed entries.
 //!
-//! An entry is confirmed if R drives list it with the same certified head, and is absent if R
-//! drives omit it. Any R voting drives will do, so further drives outvote one that has missed
-//! writes. Only the remaining keys are read individually. A common prefix carries a witness, the
-//! first key under it that the drive considers live; if no witness is confirmed, the prefix is
+//! An entry is confirmed if R drives (a read quorum) list it with the same certified head, and is
+//! absent if R drives omit it. Any R voting drives will do, so further drives outvote one that has
+//! missed writes. Only the remaining keys are read individually. A common prefix carries a witness,
+//! the first key under it that the drive considers live; if no witness is confirmed, the prefix is
 //! scanned.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +22,8 @@ use crate::register::order::is_late;
 use crate::register::skipped::or_skip;
 use crate::version::Removal;
 
-/// Up to this many undecided keys cost less to read than the pages of further drives.
+/// The most undecided keys that are read individually. For more, it is cheaper to fetch the pages
+/// of further drives first.
 const UNDECIDED_KEYS_MAX: usize = 4;
 
 /// What the pages say about a key or common prefix that is not certainly absent.
@@ -36,7 +37,7 @@ pub(super) enum Finding {
     },
     /// A key that has to be read.
     Key(Key),
-    /// A common prefix whose witnesses have to be read.
+    /// A common prefix whose witnesses (the first live key under it on each drive) have to be read.
     Prefix {
         prefix: Key,
         witnesses: Vec<Key>,
@@ -93,7 +94,7 @@ impl Range {
         (merge(pages, end.as_ref()).into_iter().filter_map(finding).collect(), end)
     }
 
-    /// Classifies an entry that R voting drives agree on.
+    /// Classifies an entry that a read quorum of voting drives agree on.
     fn finding_of_agreed(&self, entry: ListEntry) -> Option<Finding> {
         let (position, is_group) = (entry.position(), entry.group_bytes.is_some());
         let Some((slot, record)) = entry.certified_alone() else {

@@ -1,5 +1,5 @@
-//! Fetches the next page of a key range from a set: one page if R drives agree, otherwise the pages
-//! of R drives.
+//! Fetches the next page of a key range from a set: one page if R drives (a read quorum) agree,
+//! otherwise the page of each of them.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::sets::maps::MAPS_MAX;
 /// The timeout for a page with matching fingerprints. [`PAGE_DEADLINE`] applies to full pages.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(1);
 const PAGE_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a listing waits for pages that would only save it reads.
+/// How long a listing waits for pages beyond the read quorum, which only save it reads of single
+/// keys.
 const OPTIONAL_PAGE_DEADLINE: Duration = Duration::from_millis(250);
 
 /// The pages that at least R voting drives have returned for one request.

@@ -29,7 +29,7 @@ use crate::sets::query::{HEDGE_DELAY_MAX, STEP_DEADLINE};
 /// How many sets a core lists. Only sets that were offline at the time lack a restriction.
 const SETS_LISTED: usize = 5;
 const PAGE_KEYS: u32 = 64;
-/// Leaves room for the other fields of the record.
+/// The maximum size of an encoded restriction. It leaves room for the record's other fields.
 const BYTES_MAX: usize = RECORD_BYTES_MAX - 1024;
 
 fn key_of(id: u128) -> Key {
@@ -134,8 +134,9 @@ impl ClusterRecords {
         }
     }
 
-    /// Only W drives are certain to include one of the R that stored a restriction. R replies have
-    /// to suffice, so the others get a short wait.
+    /// Lists one page on the set's drives. A restriction is stored on a read quorum, so only a
+    /// write quorum is certain to include it. A degraded set must still be readable, so a read
+    /// quorum of replies suffices and the other drives get only a short wait.
     async fn list_page(
         &self,
         set: SetIndex,
