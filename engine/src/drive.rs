@@ -116,8 +116,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     merger: Merger<R>,
     checkpointer: Checkpointer<R>,
     read_copier: ReadCopier<R>,
-    /// The background jobs of the five fields above. Fencing wakes their waiters, and closing waits
-    /// for them.
+    /// The background jobs of `space` (two), `compactor`, `merger`, `checkpointer` and
+    /// `read_copier`. Fencing wakes their waiters, and closing waits for the jobs to end.
     jobs: [Rc<Job<R>>; 6],
     scrubber: Scrubber,
     truncation: TruncationCheck,
@@ -128,25 +128,27 @@ pub(crate) struct State {
     pub(crate) superblock: Superblock,
     pub(crate) index: Index,
     pub(crate) segments: Segments,
-    /// The frames of the last checkpoint's manifest.
+    /// The extents that store the last checkpoint's manifest.
     manifest: Vec<Extent>,
     /// The read error, if one of the manifest's two copies was unreadable.
     manifest_fault: Option<Error>,
-    /// The number of the last checkpoint.
+    /// The sequence number of the last checkpoint.
     checkpoints: u64,
     /// `Some` while the drive is in format 1.
     format1: Option<Format1State>,
     /// The error that marked the drive as damaged, and the unreadable index page if one caused it.
     damage: Option<Error>,
     lost_page: Option<MissingPage>,
-    /// Damaged, but every key that it can read is current ([`read_only`]).
+    /// Whether the drive is damaged but still serves key reads, because every key that it can read
+    /// is up to date ([`read_only`]).
     is_read_only: bool,
     staging: BTreeMap<PayloadId, Staging>,
     /// The number of stagings started since the drive was opened.
     stagings: u64,
     superseded: Superseded,
     closing: bool,
-    /// The operation that may reopen each closed bucket. Empty after the drive is reopened.
+    /// For each bucket that is closed to new writes, the operation that may reopen it. This is not
+    /// persisted, so it is empty after a restart.
     claims: BTreeMap<Incarnation, OperationId>,
     readers: Readers,
     read_copies: ReadCopyTable,
@@ -171,7 +173,8 @@ impl State {
         });
     }
 
-    /// The digest of `key`, and the mutation that must be durable before it is sent.
+    /// The digest (a summary of the consensus state) of `key`, and the number of the journal
+    /// mutation that must be durable before the digest is sent.
     #[inline]
     fn digest(&self, key: &Key) -> (Digest, u64) {
         let (mut digest, wait_for) = self.index.digest(key);
@@ -240,7 +243,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         segments.lent_count() as u64 * segments.segment_length().bytes()
     }
 
-    /// Unlike the status, this counts whole segments, and so shows what compaction has done.
+    /// The total and empty space in whole segments. Unlike the drive status, this shows how much
+    /// compaction has actually reclaimed.
     pub fn segment_space(&self) -> SegmentSpace {
         let mut state = self.state.borrow_mut();
         state.segments.collect(self.journal.durable_reached());
@@ -313,7 +317,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Reader { storage: &*self.storage, state: &self.state, durable, turn }
     }
 
-    /// Loads the rows in `needs`. They stay cached until the caller's next `await`.
+    /// Loads the index rows in `needs`. They stay cached until the caller's next `await`.
     async fn load_rows(&self, needs: &RequiredRows<'_>) -> Result<()> {
         self.reader().load_rows(needs).await
     }
@@ -358,7 +362,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Flushes, or fences the drive.
+    /// Flushes the storage. A failed flush fences the drive.
     pub(crate) async fn flush(&self) -> Result<()> {
         let flushed = self.flushes.flush().await;
         if let Err(error) = &flushed {
@@ -401,8 +405,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Returns `None` if the caller must wait for a checkpoint or a merge step. While checkpoints
-    /// fail, only journal space limits changes, because deletes may free space.
+    /// Reserves journal space without waiting. Returns `None` if the caller must wait for a
+    /// checkpoint or a merge step. While checkpoints fail, only journal space limits changes,
+    /// because deletes may free space.
     fn try_reserve(
         &self,
         needs: &RequiredRows<'_>,
@@ -438,7 +443,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         number
     }
 
-    /// Appends a mutation that was applied as number `number`, unless it is empty.
+    /// Appends `mutation` unless it is empty. The caller has already applied it in memory, under
+    /// the mutation number `number`.
     fn append_if_any(
         self: &Rc<Self>,
         reservation: Reservation<R, S>,

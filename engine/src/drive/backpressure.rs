@@ -12,7 +12,7 @@ use crate::request::{Refusal, Reply, Request};
 use crate::seam::{Runtime, Storage};
 use crate::units::{BlockCount, Keyspace};
 
-/// A write is paced for at most this long, which is well within its sender's timeout.
+/// The longest that compaction may throttle a write. It is well within the sender's timeout.
 const PACING_MAX: Duration = Duration::from_secs(2);
 /// The longest wait for space. By then the sender has timed out.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub(super) fn is_full(reply: &Reply) -> bool {
 }
 
 impl Demand {
-    /// `None` for a request that a full drive accepts.
+    /// The space that `request` needs. `None` for a request that even a full drive accepts.
     pub(super) fn of(request: &Request) -> Option<Self> {
         let bytes = match request {
             Request::StageOpen { length_blocks, .. } => {

@@ -39,19 +39,22 @@ use crate::tree::scan::ROWS_AT_ONCE;
 use crate::units::{BlockCount, DriveId, PayloadId};
 use crate::yielding::{self, ITEMS_PER_YIELD};
 
-/// Manifest bytes per frame, for each block of a segment: at most 256 KiB with default segments.
+/// Limits the size of a manifest frame: this many bytes per block of the segment length, which
+/// gives 256 KiB with default segments.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
-/// Frames of the manifest's copy fill a block, even if short segments make the first copy's frames
-/// smaller.
+/// The lowest frame size limit for the manifest's second copy. Its frames then fill a block, even
+/// if short segments make the first copy's frames smaller.
 const COPY_FRAME_BYTES_MIN: usize = 4000;
 /// With this many segments free for objects, the manifest's copy may open a segment of its own.
 const AMPLE_SEGMENTS: u64 = 32;
-/// Small payloads packed per batch. Each batch is taken from the journal's current contents.
+/// The most small payloads that are packed per batch. Each batch is taken from the journal's
+/// current contents.
 const PACK_AT_ONCE: usize = 1024;
-/// The garbage that triggers a checkpoint on an idle drive: superseded rows, and retired blocks.
+/// The least garbage that triggers a checkpoint on an idle drive: (superseded rows, blocks of
+/// retired index pieces, which only a checkpoint frees).
 const GARBAGE_MIN: (u64, u64) = (256, 64);
-/// The memtable size that triggers one too: rows in pages are listed faster and need no replay at
-/// startup.
+/// The memtable size that triggers a checkpoint on an idle drive. Checkpointed rows are listed
+/// faster and need no replay at startup.
 const LOOSE_BYTES: u64 = 2 << 20;
 const TIDY_AFTER: Duration = Duration::from_secs(10);
 
@@ -188,16 +191,17 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         self.write_changes().await?;
         let mut superblock = drive.state.borrow().superblock.clone();
         drive.journal.durable(drive.journal.last()).await?;
-        // Counted now, so that it matches the runs that the manifest lists.
+        // Count the retired pieces now, so that the count matches the runs that the manifest lists.
         let retired = drive.state.borrow().index.tree.retired().len();
         let written = self.write_manifest(&mut superblock).await;
         let release = |_: &_| drive.state.borrow_mut().release_frames(self.frames.drain(..));
         let (manifest, manifest_copy) = written.inspect_err(release)?;
-        // One flush for both: nothing points to the manifest before the superblock does.
+        // One flush covers the runs and the manifest: nothing points to them until the superblock
+        // is written.
         drive.flush().await?;
         let turn = drive.superblock_writer.lock().await;
         drive.journal.check()?;
-        // Growth may have written a superblock since this one was copied.
+        // Growing the storage may have rewritten the superblock since it was cloned above.
         superblock.sequence = drive.state.borrow().superblock.sequence + 1;
         superblock.files = drive.state.borrow().superblock.files;
         superblock.sets = drive.state.borrow().superblock.sets;
@@ -239,7 +243,8 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         Ok(())
     }
 
-    /// Steps 2 and 3.
+    /// Packs the journal's small payloads and writes the index changes as a run (steps 2 and 3 in
+    /// the module docs).
     pub(super) async fn write_changes(&self) -> Result<()> {
         self.write_frozen().await?;
         self.pack().await?;

@@ -17,19 +17,23 @@ use crate::seam::{Moment, Runtime, Storage};
 use crate::segment::{Effort, Victim};
 use crate::units::BlockCount;
 
-/// The most segments that one round empties, and the most that it surveys.
+/// The most segments that one pass of the compaction loop empties, and the most that it surveys
+/// (searches for reusable holes).
 const SEGMENTS_AT_ONCE: usize = 4;
 const SURVEYS_AT_ONCE: usize = 16;
-/// On a drive with more segments than this, not every allocation searches for sparse ones.
+/// Above this many segments, the search for sparsely used ones is rate-limited instead of running
+/// on every allocation.
 const SOON_LOOKED_AT: usize = 1024;
-/// Cheap compaction and surveys begin when less than the capacity divided by this is empty.
+/// Cheap compaction and surveys begin when less than `capacity / WANTED_EMPTY` is in empty
+/// segments.
 const WANTED_EMPTY: u64 = 4;
 /// Cheap compaction also begins when dead data exceeds live data by this many segments.
 const DEAD_SEGMENTS_MAX: u64 = 16;
-/// The headroom is the capacity divided by this, but within these numbers of segments.
+/// The target headroom is `capacity / HEADROOM_DIVISOR`, clamped to `HEADROOM_SEGMENTS`.
 const HEADROOM_DIVISOR: u64 = 96;
 const HEADROOM_SEGMENTS: (u64, u64) = (2, 256);
-/// A run stops after this many consecutive rounds that neither freed space nor admitted a write.
+/// Compaction stops after this many consecutive passes that neither freed space nor admitted a
+/// write.
 const FUTILE_ROUNDS: u32 = 3;
 /// The pause before urgent compaction starts again after it found nothing that it could move.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(50);
@@ -49,11 +53,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 pub(super) struct Compactor<R> {
     job: Rc<Job<R>>,
     deferred: RefCell<DeferredSegments>,
-    /// During urgent compaction, how far writes are ahead of it.
+    /// The bytes admitted to writes that compaction has not made up for yet. `None` unless
+    /// compaction is urgent.
     ahead_bytes: Cell<Option<u64>>,
-    /// The largest allocation that waits, in blocks.
+    /// The size of the largest allocation that is waiting for space, in blocks.
     awaited: Cell<u64>,
-    /// Whether the last run found no segment that it could empty, or gained nothing by that.
+    /// Whether the last urgent compaction found no segment to empty, or gained no space.
     is_blocked: Cell<bool>,
     /// The bytes that writes have added since the last [`Self::start_if_idle`].
     written_bytes: Cell<u64>,
@@ -85,18 +90,19 @@ impl<R: Runtime> Compactor<R> {
         Ok(())
     }
 
-    /// Counts a request's data, to tell whether the drive is idle.
+    /// Counts the bytes that a request wrote. The count shows whether the drive is idle.
     pub(super) fn note_written(&self, bytes: u64) {
         self.written_bytes.update(|written| written.saturating_add(bytes));
     }
 
-    /// Admits writes for a part of the `bytes` that a drain has gained.
+    /// Lets throttled writes use three quarters of the `bytes` that compaction has just reclaimed.
     pub(super) fn note_freed(&self, bytes: u64) {
         self.ahead_bytes.update(|ahead| ahead.map(|ahead| ahead.saturating_sub(bytes / 4 * 3)));
         self.job.report_step();
     }
 
-    /// Waits for one step towards space for `blocks`. Returns false if no further step can help.
+    /// Waits for one compaction step on behalf of an allocation of `blocks`. Returns false if
+    /// compaction cannot free more space.
     pub(super) async fn make_room(
         &self,
         drive: &Rc<Drive<R, impl Storage>>,
@@ -157,8 +163,8 @@ impl<R: Runtime> Compactor<R> {
         (is_idle && segments.is_worth_compacting(Effort::Idle)).then_some(Effort::Idle)
     }
 
-    /// If the drive's state does not call for compaction, the first round uses the `requested`
-    /// effort.
+    /// Starts the compaction job. If the drive's state does not call for compaction, the first pass
+    /// uses the `requested` effort.
     fn start(&self, drive: &Rc<Drive<R, impl Storage>>, requested: Option<Effort>) {
         self.job.start(drive, async move |drive| {
             let result = drive.compactor.run(drive, requested).await;

@@ -21,7 +21,8 @@ use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
 use crate::units::{BlockCount, Key, OperationId, PayloadId};
 
-/// For shorter shards, a second write in a batch costs less than a write and a flush of their own.
+/// The smallest shard that bypasses the journal. For a shorter one, being written twice (journal,
+/// then checkpoint) costs less than a write and a flush of its own.
 const DIRECT_BYTES_MIN: u64 = 48 << 10;
 /// The padding in a shard's last block may be at most the shard's length divided by this.
 const PADDING_DIVISOR: u64 = 16;
@@ -44,8 +45,9 @@ impl DirectWriter {
         self.in_flight.get() > 0
     }
 
-    /// Stages a shard for which [`is_direct`] holds. The journal's path refuses a corrupt shard,
-    /// and decides whether a full drive still accepts a shard for healing.
+    /// Stages a shard for which [`is_direct`] is true. If the shard is corrupt or the drive is
+    /// full, it falls back to staging in the journal, which refuses the former and may still accept
+    /// a shard for healing.
     pub(super) async fn stage(
         &self,
         drive: &Rc<Drive<impl Runtime, impl Storage>>,

@@ -35,8 +35,8 @@ pub enum FastPathResult {
 pub struct PendingReply {
     pub(super) wait_for: u64,
     pub(super) reply: Reply,
-    /// A record that was accepted before its shards were stored. They may arrive while the reply
-    /// waits.
+    /// The accepted record, if this drive lacked its shards. They may arrive while the reply waits,
+    /// so they are looked up again before it is sent.
     pub(super) lacking: Option<Record>,
 }
 
@@ -122,7 +122,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Like [`Self::begin`], but waits for journal space.
+    /// Applies `request` as [`Self::begin`] does, but waits for journal space and durability.
     pub(super) async fn reserve_and_apply(self: &Rc<Self>, mut request: Request) -> Result<Reply> {
         // The listed payloads are checked first, because their rows need not fit in memory together.
         if let Request::Certify { settled, listed, .. } = &mut request {

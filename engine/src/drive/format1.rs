@@ -22,8 +22,8 @@ use crate::seam::{Runtime, Storage};
 use crate::tree::{Row, Subject, Table};
 
 const PAGE_BYTES: u64 = 256 << 10;
-/// The limit on format 1 run pages, which are never merged: half of what a manifest can list, and
-/// up to 32 GiB.
+/// The most pages (32 GiB) that format 1 runs may have before the drive upgrades. The runs are
+/// never merged, and this is half of what a manifest can list.
 const PAGES_MAX: usize = 1 << 17;
 
 #[derive(Default)]
@@ -109,8 +109,8 @@ fn entry_of(
         Table::Payloads => {
             let payload = payload_of(row)?;
             let held = index.payload_in(row)?.and_then(|(_, entry)| entry.held);
-            // A payload that is still in the journal was written after the boundary. Replay
-            // restores it.
+            // A payload that is still in the journal was written after this checkpoint began, so
+            // journal replay restores it.
             let held = held.filter(|held| matches!(held.place, PayloadLocation::Stored(_)));
             let placed = held.map(|held| held.place.entry(payload, held.origin));
             Some((2, placed.unwrap_or(Entry::Freed { payload })))

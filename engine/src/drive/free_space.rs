@@ -21,7 +21,8 @@ use crate::segment::{AllocationResult, Provision};
 use crate::tree::run::GROWTH;
 use crate::units::BlockCount;
 
-/// Age at which the capacity is measured again, so that it follows a file system that grows, or that others fill.
+/// The interval at which the capacity is measured again, because the file system may grow or other
+/// programs may fill it.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// The least and the most segments by which the storage grows in one step.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
@@ -29,23 +30,26 @@ const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// segments, its first and its current one.
 const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
-/// How long a full drive keeps its empty segments for healing. It exceeds healing's retry delay.
+/// How long a drive that was full keeps its empty segments for healing, instead of returning them
+/// to the file system. It exceeds healing's retry delay.
 const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 /// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
 const RETURN_PAUSE_FACTOR: u32 = 20;
-/// The capacity divided by this is left to dead data, which limits what compaction has to copy.
+/// The slack, `capacity / SLACK_DIVISOR`, is not announced as capacity. It may hold dead data,
+/// which limits what compaction has to copy.
 pub const SLACK_DIVISOR: u64 = 24;
 /// The segments of an empty drive that new objects must leave free.
 pub const RESERVE_SEGMENTS: u64 = 4;
-/// With several erasure sets, records and small shards may exceed the announced capacity by this part of the
-/// slack, or by a segment. A full set then still takes the records of objects whose data goes to another set.
+/// With several erasure sets, records and small shards may exceed the announced capacity by
+/// `slack / SMALL_WRITES_DIVISOR`, and at least by a segment. A full set then still accepts the
+/// records of objects whose data goes to another set.
 const SMALL_WRITES_DIVISOR: u64 = 8;
 
 /// The space of a drive in whole segments.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentSpace {
     pub total_bytes: u64,
-    /// Excludes the reserve.
+    /// The bytes in empty segments, excluding the reserve that new objects must leave free.
     pub empty_bytes: u64,
 }
 
@@ -56,7 +60,8 @@ pub(super) struct Space<R> {
     /// When the capacity was last measured.
     measured_at: Cell<Moment>,
     maintained_at: Cell<Moment>,
-    /// The fewest empty segments since `maintained_at`. That many were not needed.
+    /// The lowest count of empty segments since `maintained_at`. That many went unused, and may be
+    /// returned to the file system.
     unneeded: Cell<usize>,
     /// When a write was last rejected for lack of space.
     full_at: Cell<Option<Moment>>,
@@ -74,7 +79,8 @@ impl<R: Runtime> Space<R> {
         self.full_at.set(Some(now));
     }
 
-    /// Whether healing may be waiting for space, which a full file system would not give back.
+    /// Whether healing may be waiting for space. Empty segments are then kept, because a full file
+    /// system might not provide them again.
     fn is_needed_by_healing(&self, state: &State, now: Moment) -> bool {
         self.full_at.get().is_some_and(|at| now.since(at) < KEEP_FOR_HEALING)
             && state.index.counts.totals().unsettled > 0
@@ -187,8 +193,8 @@ impl<R: Runtime> Space<R> {
         }
     }
 
-    /// Makes the file system's reservations match the segments. Of the `unneeded` empty segments, it
-    /// returns those that exceed the reserve and one step of growth.
+    /// Reserves or releases file system space to match the segments in use. Of the `unneeded` empty
+    /// segments, those beyond the reserve and one step of growth go back to the file system.
     async fn provision(drive: &Drive<R, impl Storage>, unneeded: usize) -> Result<()> {
         while drive.storage.is_sparse() && drive.check_writable().is_ok() {
             let next = {
@@ -218,7 +224,8 @@ impl<R: Runtime> Space<R> {
         result
     }
 
-    /// Takes back returned segments, or else extends the storage.
+    /// Reserves again the segments that were returned to the file system. If there are none,
+    /// extends the storage.
     async fn grow(drive: &Drive<R, impl Storage>) -> Result<()> {
         let count = drive.state.borrow().growth_segments();
         if drive.state.borrow().segments.next_returned().is_none() {
@@ -318,7 +325,8 @@ impl State {
         self.free_beside(self.put_reserve(), self.announced_capacity())
     }
 
-    /// As [`Self::announced_free`], for records and small shards.
+    /// The space available to records and small shards. It may exceed [`Self::announced_free`] by
+    /// the allowance that [`SMALL_WRITES_DIVISOR`] describes.
     pub(super) fn free_for_small_writes(&self, reserve: BlockCount) -> BlockCount {
         let allowance = match self.reserve_for_small_writes() {
             0 => 0,

@@ -21,9 +21,9 @@ use crate::tree::{Row, Table};
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 use crate::yielding::Yielder;
 
-/// Memory for the index.
+/// The memory limit for the index.
 const MEMORY_BYTES: u64 = 256 << 20;
-/// Payloads that are looked up at once.
+/// The number of payloads that are looked up per batch.
 const PAYLOADS_AT_ONCE: usize = 1024;
 
 /// A read-only view of a drive.
@@ -60,7 +60,7 @@ pub struct VerifyReport {
 /// A summary of the last checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// 0 if no checkpoint has been written.
+    /// The checkpoint's sequence number, or 0 if none has been written.
     pub number: u64,
     pub runs: usize,
     pub bytes: u64,

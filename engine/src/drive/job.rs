@@ -1,4 +1,5 @@
-//! A background job of a drive: runs at most once at a time, and records how its last run ended.
+//! A background job of a drive. At most one execution (a "run") is in progress at a time, and the
+//! job records how the last one ended.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -40,7 +41,7 @@ impl<R: Runtime> Job<R> {
                 job.running.set(false);
                 drive.fence(Error::Unavailable { reason: "a task of the drive failed" });
             });
-            // The caller may be in the middle of a step that relies on cached rows.
+            // Yield first: the caller may rely on cached index rows, which the job could evict.
             drive.yield_now().await;
             let result = work(&drive).await;
             unfinished.done();
@@ -66,7 +67,8 @@ impl<R: Runtime> Job<R> {
         self.progress.wait(self.progress.reached() + 1).await
     }
 
-    /// The time since the last run ended.
+    /// The time since the last run ended or [`Self::reset_idle_time`] was called, whichever is
+    /// later. Compaction calls that to postpone its next search for segments.
     pub(super) fn idle_time(&self) -> Duration {
         self.runtime.now().since(self.idle_since.get())
     }
@@ -77,7 +79,7 @@ impl<R: Runtime> Job<R> {
     pub(super) fn failure(&self) -> Option<Error> {
         self.failure.borrow().as_ref().map(|(error, _)| error.clone())
     }
-    /// The failure of the last run, while it is too early for a retry.
+    /// The error of the last run, if it failed less than [`RETRY`] ago.
     pub(super) fn recent_failure(&self) -> Option<Error> {
         let (error, at) = self.failure.borrow().clone()?;
         (self.runtime.now().since(at) < RETRY).then_some(error)

@@ -20,14 +20,16 @@ use crate::tree::run::GROWTH;
 use crate::tree::scan::Scan;
 use crate::units::{BlockCount, Keyspace};
 
-/// Merges speed up above the first number of runs, and checkpoints wait above the second.
+/// Two thresholds for the number of index runs: merges speed up above the first, and checkpoints
+/// wait above the second.
 pub(super) const RUNS: (usize, usize) = (16, 48);
-/// How many merge steps the changes to system keys may run ahead: one piece's worth of changes.
+/// How many merge steps the changes to system keys may get ahead before they are throttled. That
+/// many steps admit one piece's worth of changes.
 const STEPS_OF_SYSTEM: u64 = GROWTH;
 
 pub(super) struct Merger<R> {
     job: Rc<Job<R>>,
-    /// How far changes are ahead of the merge that must free space for them.
+    /// The bytes of changes admitted on a full drive that merge steps have not made up for yet.
     ahead_bytes: Cell<u64>,
 }
 
@@ -104,7 +106,8 @@ impl<R: Runtime> Merger<R> {
         self.ahead_bytes.set(ahead.unwrap_or(0));
     }
 
-    /// Whether the index needs all free space in order to shrink.
+    /// Whether a checkpoint or merge is running while space for a full merge is lacking. Changes
+    /// are throttled in that state.
     fn is_freeing_space(drive: &Drive<R, impl Storage>) -> bool {
         drive.is_writing_index() && drive.state.borrow().lacks_merge_space()
     }
@@ -147,7 +150,8 @@ impl State {
     }
 
     pub(super) fn builder(&self, runtime: &impl Runtime) -> Builder {
-        // A restart may repeat the random numbers of the previous start.
+        // Mix in the superblock's sequence number, because a restart may repeat the previous
+        // start's random numbers.
         let id = runtime.random_u64() ^ self.superblock.sequence << 16;
         Builder::new(id, self.index.tree.salt(), self.index.shape())
     }

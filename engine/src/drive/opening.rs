@@ -50,7 +50,8 @@ const JOURNAL_BLOCKS: BlockCount = BlockCount(24 << 20 >> 12);
 const JOURNAL_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 /// The default segment length. Small drives get shorter ones.
 const SEGMENT_BLOCKS: BlockCount = BlockCount(64 << 20 >> 12);
-/// The minimum segment length, at which a whole run fits with little waste.
+/// The minimum segment length, at which one run of a shard (1 MiB of data and its checksum block)
+/// fits with little waste.
 const SEGMENT_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 /// The fewest segments with which a drive can be formatted.
 const SEGMENTS_MIN: u64 = 16;
@@ -484,7 +485,7 @@ fn region_lengths(capacity: BlockCount, first_file: BlockCount) -> (BlockCount, 
         BlockCount(1 << length.0.ilog2()).clamp(least, most)
     };
     let journal_max = BlockCount(first_file.0 / 2).clamp(JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS);
-    // A short segment holds whole runs, or much of it would stay empty.
+    // Size short segments to hold a whole number of shard runs, or much of each would stay empty.
     let whole_runs = extent_blocks(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
     (scaled(32, JOURNAL_BLOCKS_MIN, journal_max), whole_runs.min(SEGMENT_BLOCKS))
 }

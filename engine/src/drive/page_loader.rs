@@ -4,9 +4,10 @@
 //! immediately before it starts. Pages are read without pinning: if a piece was freed or moved
 //! meanwhile, the new content fails the checksum and the lookup is retried.
 //!
-//! Any other failed page affects only the requests that need it. A filter is bypassed, an index
-//! block is derived from its leaves, and a leaf is recorded as lost ([`crate::tree::lost`]) until
-//! it is readable again or the index is rebuilt.
+//! Any other unreadable page affects only the requests that need it. What happens depends on its
+//! kind: a filter page is treated as matching every key, and an index block is recomputed from the
+//! leaf pages that it points to. A leaf page holds the rows themselves, so it is recorded as lost
+//! ([`crate::tree::lost`]) until it is readable again or the index is rebuilt.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -66,7 +67,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         scan: &mut Scan,
         visit: &mut dyn FnMut(&Index, Row<'_>) -> Decoded<Step>,
     ) -> Result<()> {
-        // A merge sets its own pace.
+        // Limit the rows per step, except for a merge, which chooses its own batch size.
         if scan.shares_pages() {
             scan.at_once = scan.at_once.min(self.state.borrow().index.rows_at_once());
         }
@@ -84,8 +85,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// Reads the first pages of all sources concurrently. [`Self::walk`] reads one page at a time, and
-    /// deals with any that fail here.
+    /// Reads the first page of every index run in `scan` concurrently. Errors are ignored:
+    /// [`Self::walk`], which reads one page at a time, retries and handles them.
     pub(super) async fn prefetch(&self, scan: &mut Scan) {
         loop {
             let (missing, shared) =
@@ -109,7 +110,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         self.state.borrow().index.tree.losses.has(page)
     }
 
-    /// Whether the newest row of `subject` can be determined: false if a lost page may contain it.
+    /// Whether the newest row with the row key `subject` can be determined: false if a lost page
+    /// may contain it.
     pub(super) async fn knows(&self, subject: &[u8]) -> Result<bool> {
         let mut lent = PinnedPages::default();
         loop {
@@ -171,7 +173,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         is_sound.then_some(()).ok_or(Error::Corrupt { what: "entry", at })
     }
 
-    /// Reads the missing pages into `lent`, and also into the cache if `shared` is set.
+    /// Reads the missing pages into the caller's own page set `lent`, and also into the cache if
+    /// `shared` is set.
     pub(super) async fn fetch(
         &self,
         lacks: Vec<TreeLookupError>,
@@ -222,7 +225,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         }
     }
 
-    /// A correct substitute for a filter page, or for an index block whose leaves are all readable.
+    /// Computes a substitute for an unreadable filter page, or for an index block whose leaves are
+    /// all readable. `None` for any other page.
     pub(super) async fn derive(&self, missing: &MissingPage) -> Result<Option<Pages>> {
         if let Some(filter) = missing.open_filter() {
             return Ok(Some(filter));

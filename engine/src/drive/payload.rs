@@ -29,7 +29,7 @@ const READ_GAP_BLOCKS: u64 = 16;
 /// Keeps a segment from being reused while it is read.
 pub(super) struct Pin<R: Runtime, S: Storage> {
     drive: Rc<Drive<R, S>>,
-    /// `None`: the block lies in no segment, and reading it fails.
+    /// The pinned block. `None` if it lies in no segment, in which case reading it fails.
     at: Option<BlockIndex>,
 }
 
@@ -290,7 +290,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             (Some(head?), data?, 0)
         };
         let block = location.parse(&head.as_ref().unwrap_or(&buffer)[..BLOCK_BYTES])?;
-        // A whole run needs no separate read for its checksums, and scans would evict what ranges need.
+        // Cache the checksums only for partial reads. A whole run is read together with its
+        // checksums anyway, and sequential reads would evict the entries that range reads need.
         if blocks < location.run_blocks {
             self.state.borrow_mut().index.cache_checksums(block, location.start);
         }
@@ -303,12 +304,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-/// A run on the drive.
+/// The location of one run of a shard: a checksum block followed by its data blocks.
 #[derive(Clone, Copy)]
 struct RunLocation {
     payload: PayloadId,
     run: u64,
-    /// Its checksum block.
+    /// The address of the run's checksum block.
     start: BlockIndex,
     run_blocks: u64,
 }

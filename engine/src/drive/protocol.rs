@@ -147,7 +147,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             state.release(updated.freed, &mut mutation, number);
             row_bytes
         };
-        // The entry is short, but the whole row is rewritten.
+        // The journal entry is short, but the key's whole index row is rewritten, so count the
+        // row's size for merge throttling.
         self.merger.note_change(self, row_bytes);
         self.append_if_any(room, mutation, number, false);
     }
@@ -193,7 +194,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let key = step.key;
         let result = self.step_in(room, step, admit, change);
         let (found, wait_for) = match result {
-            // The reply reports the key's whole state.
+            // The reply reveals the key's whole state, so wait until all of that state is durable.
             Ok(done) => (Ok(done), self.state.borrow().digest(key).1),
             Err(refusal) => {
                 let (refused, wait_for) = self.state.borrow().refused(refusal, key);
@@ -226,7 +227,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         result
     }
 
-    /// This drive's copy of the record's co-staged payload, if it has one.
+    /// This drive's copy of the small object that was sent together with `record`, if it has one.
     async fn copy_of(self: &Rc<Self>, record: Option<&Record>) -> Option<SmallShard> {
         let payload = co_staged(record?)?;
         self.read_small(payload).await.ok()
@@ -243,7 +244,7 @@ fn names_at_most(state: &KeyState) -> usize {
 pub(super) struct Attachments {
     /// Whether to attach a payload copy that was stored together with the record.
     pub(super) copy: bool,
-    /// A small data shard of at most this length.
+    /// The longest small data shard to attach, in bytes. Zero attaches none.
     pub(super) shard_bytes_max: u32,
 }
 
@@ -343,7 +344,7 @@ impl State {
             && listed.iter().all(|payload| self.index.sound(*payload).is_some())
     }
 
-    /// Entries and bytes that a step may add to the journal.
+    /// An upper bound on the journal entries and bytes that a protocol step adds.
     pub(super) fn step_bound(
         &self,
         key: &Key,
@@ -359,7 +360,7 @@ impl State {
         (3 + frees, name + state + record + copy)
     }
 
-    /// Payloads that a change of `key` can free.
+    /// An upper bound on the payloads that a change of `key` can free.
     pub(super) fn frees_at_most(&self, key: &Key) -> usize {
         self.index.key(key).map_or(0, names_at_most)
     }

@@ -41,8 +41,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(self.refuse_epoch(epoch).unwrap_or(purgeable))
     }
 
-    /// Unlike other scans, this omits keys that stopped being purgeable before their rows were
-    /// loaded.
+    /// Lists purgeable keys. Unlike other scans, this omits keys whose state changed before their
+    /// rows were loaded.
     async fn scan_purgeable(self: &Rc<Self>, mut after: Option<Key>, limit: u32) -> Result<Reply> {
         let limit = page_limit(limit);
         let (mut entries, mut more) = (Vec::new(), true);
@@ -60,7 +60,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }));
             self.yield_now().await;
         }
-        // Certificates must be durable here, although no other reply waits for them.
+        // A key may be reported as purgeable only once its certificate is durable. No other reply
+        // waits for certificates.
         self.durable(self.journal.last()).await?;
         Ok(Reply::Scanned { entries, more })
     }

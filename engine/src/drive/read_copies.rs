@@ -21,9 +21,11 @@ use crate::request::Reply;
 use crate::seam::{Moment, Runtime, Storage, WriteSync};
 use crate::units::{BlockCount, BlockIndex, Key};
 
-/// Copies take at most the drive's capacity divided by this, and as much is written per day.
+/// Read copies occupy at most `capacity / CAPACITY_DIVISOR`. The same amount limits the bytes
+/// written per day.
 const CAPACITY_DIVISOR: u64 = 4;
-/// Copies also take at most the space available to new objects divided by this.
+/// Read copies also occupy at most `headroom / HEADROOM_DIVISOR`, where the headroom is the empty
+/// space available to new objects.
 const HEADROOM_DIVISOR: u64 = 2;
 /// The size limit of the queue, and therefore of one write.
 const QUEUED_BLOCKS_MAX: BlockCount = BlockCount(256);
@@ -33,7 +35,8 @@ pub(super) struct ReadCopier<R> {
     job: Rc<Job<R>>,
     queue: RefCell<VecDeque<(KeyHash, ReadCopy)>>,
     evicted_at: Cell<Moment>,
-    /// A failed write costs a segment until the next start, so no further copies are written.
+    /// Whether writing a copy has failed. No further copies are written then, because each failed
+    /// write makes a segment unusable until the drive is reopened.
     has_failed: Cell<bool>,
 }
 
@@ -179,13 +182,15 @@ impl<R: Runtime> ReadCopier<R> {
         }
     }
 
-    /// Opens a further segment for copies, and returns whether there was one.
+    /// Borrows an empty segment for read copies, until other data needs it. Returns whether one was
+    /// available.
     async fn borrow_segment(&self, drive: &Rc<Drive<R, impl Storage>>) -> Result<bool> {
         drive.space.make_spare_segment(drive).await?;
         self.evict(drive).await;
         let state = &mut *drive.state.borrow_mut();
         let (limits, kept) = (state.read_copy_limits(), state.reserve_segments());
-        // Otherwise a segment was taken back during the eviction, and the table still lists it.
+        // The counts differ if a borrowed segment was reclaimed during the eviction and the table
+        // still lists it.
         let is_table_current = state.read_copies.segment_count() == state.segments.lent_count();
         let is_allowed = is_table_current && state.segments.lent_count() < limits.segments;
         let Some(segment) = is_allowed.then(|| state.segments.lend(kept)).flatten() else {
@@ -251,7 +256,7 @@ impl<R: Runtime> ReadCopier<R> {
 }
 
 impl State {
-    /// The copy of `key`, unless its segment was taken back.
+    /// The copy of `key`, unless its segment has been reclaimed for other data.
     fn read_copy(&self, key: KeyHash) -> Option<StoredCopy> {
         self.read_copies.get(key).filter(|copy| self.segments.is_lent(copy.at))
     }

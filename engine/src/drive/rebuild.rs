@@ -73,7 +73,8 @@ pub trait Peers {
     fn head(&self, key: &Key) -> impl Future<Output = Result<Option<(Slot, Record)>>>;
     /// Every record that may be the head of `key`, as a read quorum has them. Needs no write quorum.
     fn possible_heads(&self, key: &Key) -> impl Future<Output = Result<Vec<Record>>>;
-    /// The id under which the drive joins its set again, if it may give up its vote now.
+    /// A new drive id under which the drive may rejoin its set as a learner. `None` if the set
+    /// cannot spare its vote now.
     fn new_id(&self) -> impl Future<Output = Option<DriveId>>;
     /// Whether this drive's shard of `payload` is dispensable. `data_shards` is known where a record names the payload.
     fn can_do_without(
@@ -92,7 +93,7 @@ pub struct RebuildReport {
     pub keys: u64,
     /// Shards that healing has to rebuild.
     pub shards: u64,
-    /// The drive has a new id, and lacks its lost keys until it is healed.
+    /// Whether the drive got a new id. It then lacks its lost keys until it is healed.
     pub has_new_id: bool,
 }
 

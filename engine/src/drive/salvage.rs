@@ -45,7 +45,7 @@ pub struct SalvageProgress {
 
 type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
-/// Payloads that are verified concurrently.
+/// The most payloads that are verified concurrently.
 const CONCURRENT_READS: usize = 8;
 
 /// The damaged drive.
@@ -188,7 +188,8 @@ impl<R: Runtime, S: Storage> NewIndex<R, S> {
         Ok(())
     }
 
-    /// With `may_lack_shards`, a key is not settled unless all of its shards are known to be here.
+    /// Adds keys to the new index. With `may_lack_shards`, a key stays settled only if all of its
+    /// shards are known to be on this drive.
     pub(super) async fn take_keys(
         &self,
         states: Vec<(Key, KeyState)>,
@@ -268,8 +269,8 @@ impl<'a, S: Storage, T: AsyncFn()> DamagedIndex<'a, S, T> {
         entries.into_iter().collect()
     }
 
-    /// The next few rows of a lenient scan that no lost page may supersede. Empty at the end of the
-    /// scan.
+    /// The next few rows of `scan`, which skips lost pages. Omits rows that a lost page may
+    /// supersede. Empty at the end of the scan.
     pub(super) async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
         let mut certain = Vec::new();
         while certain.is_empty() && scan.rest().is_some() {

@@ -85,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
                 let (digest, mutation) = self.state.borrow().index.digest(key);
                 wait_for = mutation.max(wait_for);
-                // It may have been purged meanwhile.
+                // The key may have been purged meanwhile, and then yields no entry.
                 entries.extend(scan_entry(key.clone(), &digest));
             }
             if keys.len() < count || read.is_err() {
@@ -183,14 +183,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Reply::Changes(log.since(since, page_limit(limit)))
     }
 
-    /// Closes or reopens a bucket. Operation `by` may reopen it only while it has the claim.
+    /// Closes a bucket to new writes, or reopens it. If `by` is set, that operation must still be
+    /// the one that last claimed the closed bucket (`State::claims`).
     pub(super) async fn set_closed(
         self: &Rc<Self>,
         incarnation: Incarnation,
         closed: bool,
         by: Option<OperationId>,
     ) -> Result<Reply> {
-        // Journaled even where it changes nothing: the change may not be durable yet.
+        // Journal the entry even if nothing changes: an earlier identical change may not be durable
+        // yet.
         let reservation = self.reserve(&RequiredRows::default(), |_| (1, 0)).await?;
         {
             let mut state = self.state.borrow_mut();

@@ -32,7 +32,7 @@ use crate::tree::piece::Piece;
 use crate::tree::scan::Scan;
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
-/// Payloads that are looked up at once.
+/// The number of payload ids that are prefetched from the index at once.
 const AHEAD: usize = 256;
 /// The most corrupt shards queued for healing. Later compactions and scrubs find any others again.
 const UNREPORTED_MAX: usize = 1024;
@@ -79,21 +79,22 @@ pub struct CorruptShard {
 pub(super) struct Scrubber {
     /// The next payload and run. If that payload is gone, the scrub continues after it.
     position: Cell<(PayloadId, u64)>,
-    /// The last run that failed. A single failure may be the fault of a cable or a controller.
+    /// The payload and run whose read failed last. A shard counts as corrupt only on a second
+    /// failure, because a single one may be the fault of a cable or a controller.
     suspect: Cell<Option<(PayloadId, u64)>>,
     pass: Cell<Pass>,
     /// The number of shards found corrupt since the drive was opened.
     corrupt: Cell<u64>,
     /// The next payload ids, prefetched from the index.
     ahead: RefCell<VecDeque<PayloadId>>,
-    /// The index pieces that this pass has not read, once it has read all payloads.
+    /// The index pieces that this pass has yet to verify. `None` until it has read all payloads.
     pieces: RefCell<Option<Vec<Rc<Piece>>>>,
     /// Corrupt shards that were not handed to healing yet.
     unreported: RefCell<BTreeMap<PayloadId, CorruptShard>>,
 }
 
-/// The state of a scrub pass, with its start time. The current rate determines when the next
-/// starts.
+/// The state of a scrub pass, with its start time. The next pass is due `ScrubRate::pass` after
+/// that time.
 #[derive(Clone, Copy, Default)]
 enum Pass {
     #[default]
@@ -113,7 +114,7 @@ struct ScrubTarget {
 struct Run {
     number: u64,
     at: BlockIndex,
-    /// Data blocks.
+    /// The number of data blocks, excluding the checksum block.
     blocks: u64,
     is_last: bool,
 }
@@ -258,7 +259,8 @@ impl Scrubber {
             return Some(ScrubTarget { payload, run: None, bytes: held.read_bytes() });
         };
         let runs = data_blocks.div_ceil(RUN_BLOCKS);
-        // It may be another shard under the same id by now.
+        // Start at run 0 for a new payload, or if a shorter shard has replaced it under the same
+        // id.
         let number = if payload == from && number < runs { number } else { 0 };
         let at = block_of(extents, checksum_block(number));
         let blocks = (data_blocks - number * RUN_BLOCKS).min(RUN_BLOCKS);

@@ -46,9 +46,11 @@ pub(super) async fn drain(
     victim: Victim,
 ) -> Result<bool> {
     let drain = SegmentDrain { drive, segment: victim.extent, live_bytes: victim.live_bytes };
-    // A shard that is sealed during the first step is moved by the second.
+    // Unsealed shards go first, so that one that is sealed meanwhile is moved with the other
+    // payloads.
     let payloads = drain.move_unsealed().await? & drain.move_payloads().await?;
-    // The next segment's data may need this one's space.
+    // Wait until the moves are durable and the old space is reusable: emptying the next segment may
+    // need it.
     drive.durable(drive.journal.last()).await?;
     Ok(drain.move_pieces().await? && payloads)
 }
@@ -121,7 +123,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             // page affects only its own payloads.
             let are_recalled =
                 self.drive.reader().try_load_rows(&RequiredRows::payloads(&payloads)).await?;
-            // A pass moves one extent of each payload.
+            // Group the work into passes. Each pass moves at most one extent of each payload.
             let mut passes = BTreeMap::<usize, Vec<_>>::new();
             for payload in payloads {
                 if are_recalled

@@ -87,7 +87,8 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         let mut packed: Vec<(PayloadId, T, StoredLocation)> = Vec::with_capacity(items.len());
         let mut rest = &items[..];
         while !rest.is_empty() {
-            // A pack fills up the open segment, whose rest would otherwise stay empty.
+            // Limit the pack to the space left in the open segment, which would otherwise stay
+            // unused.
             let room = self.drive.state.borrow().segments.room(self.stream).bytes() as usize;
             let most = if room >= rest[0].2.bytes.len() { most.min(room) } else { most };
             let mut bytes = 0;

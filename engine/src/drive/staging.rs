@@ -53,7 +53,8 @@ const UNWRITTEN_AFTER: Duration = Duration::from_secs(30);
 /// Compaction moves an unsealed shard only after this time without a write, because a write voids the copy.
 const MOVABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The name of the system key under which the chunks of slow uploads are staged. No record has it.
+/// The name of the system key under which the buffered (spooled) chunks of slow uploads are staged.
+/// No record is ever written under this key.
 pub const SPOOL_KEY_NAME: &[u8] = b"spool";
 
 fn is_spool(key: &Key) -> bool {
@@ -73,9 +74,11 @@ pub(super) struct Staging {
     pub(super) origin: Origin,
     data_blocks: u64,
     extents: Box<[Extent]>,
-    /// Which runs are written.
+    /// For each run of the shard (up to 256 data blocks and their checksum block), whether its
+    /// write has completed.
     written: Vec<bool>,
-    /// No write of this run or a later one has begun.
+    /// One past the highest run number for which a write has begun. Only blocks from this run on
+    /// may be freed when the shard is shortened.
     untouched_from: u64,
     pub(super) in_flight: u32,
     /// Whether a seal has begun, so that further writes are refused.
@@ -341,13 +344,15 @@ impl Staging {
         Ok(place_of_run(&self.extents, run, BlockCount(blocks)))
     }
 
-    /// Changes with every write. `None` while the extents are in use, or about to be sealed or released.
+    /// A value that changes with every write, so that compaction can detect a stale copy. `None`
+    /// while a write is in flight, or the shard is being sealed or discarded.
     fn revision(&self) -> Option<(u64, u64)> {
         let is_at_rest = self.in_flight == 0 && !self.sealing && !self.discarded;
         is_at_rest.then(|| (self.number, self.over.reached()))
     }
 
-    /// Spooled chunks have segments of their own, which become empty without compaction.
+    /// Whether compaction may move the shard now. Spooled chunks are never moved: they have
+    /// segments of their own, which become empty without compaction.
     fn is_movable(&self, now: Moment) -> bool {
         self.revision().is_some()
             && !is_spool(&self.origin.key)
@@ -491,7 +496,8 @@ impl State {
     fn release_staging(&mut self, payload: PayloadId) {
         let staging = self.staging.remove(&payload).expect("it is there");
         match is_spool(&staging.origin.key) {
-            // Shards in its holes would keep the segment from becoming empty.
+            // Do not offer a spooled chunk's space as a reusable hole: a shard placed there would
+            // keep the segment from becoming empty.
             true => self.release_frames(staging.extents),
             false => self.release_unsealed(&staging.extents),
         }

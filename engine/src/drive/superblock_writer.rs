@@ -25,7 +25,7 @@ impl<S: Storage> SuperblockWriter<S> {
         Self { storage, lock: Mutex::new(()) }
     }
 
-    /// The guard is held while the superblock is replaced.
+    /// Takes the lock that a writer must hold while it replaces the superblock.
     pub(super) async fn lock(&self) -> MutexGuard<'_, ()> {
         self.lock.lock().await
     }
@@ -120,7 +120,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         written.map(drop).inspect_err(|error| self.fence(error.clone()))
     }
 
-    /// Makes the list durable, unless the drive has a later one.
+    /// Makes the list of removed pools durable, unless the drive already has a newer list.
     pub(super) async fn record_removed_pools(&self, removed: RemovedPools) -> Result<()> {
         if self.state.borrow().superblock.sets.removed >= removed {
             return Ok(());

@@ -10,7 +10,8 @@ use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::yielding::ITEMS_PER_YIELD;
 
-/// A segment with more payloads holds mostly packs, whose gaps are too short to reuse.
+/// A survey skips a segment with this many payloads or more. Such a segment holds mostly packed
+/// small payloads, whose gaps are too short to reuse.
 const PAYLOADS_MAX: usize = 1024;
 
 /// Surveys the next segment, if one is due. Lost index pages make a survey incomplete, which

@@ -29,22 +29,24 @@ use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::units::{BlockCount, BlockIndex, PayloadId};
 
-/// Payloads that are looked up at once.
+/// The number of payloads that are looked up per batch.
 const PAYLOADS_AT_ONCE: usize = 256;
 /// Pause after a segment could not be checked.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// The progress of step 3.
+/// The progress of verifying the shards of a truncated drive (step 3 in the module docs).
 #[derive(Default)]
 pub(super) struct TruncationCheck {
     is_checked: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
-    /// Corrupt shards that no record names. The scrub's caller finds the multipart object that lists them.
+    /// Corrupt shards that no local record references. They are reported as scrub results, and the
+    /// scrub's caller finds the multipart object that lists them.
     parts: RefCell<VecDeque<CorruptShard>>,
 }
 
-/// Step 1, for a storage that had `length` blocks. Returns whether the drive has to be read again.
+/// Records a truncation and grows the storage back, if it is shorter than its former `length`.
+/// Returns whether the drive has to be read again.
 pub(super) async fn restore_length<S: Storage>(
     storage: &S,
     superblock: &mut Superblock,
@@ -79,7 +81,8 @@ pub(super) async fn restore_length<S: Storage>(
 }
 
 impl TruncationCheck {
-    /// Begins step 3, if the superblock records a truncation.
+    /// Starts verifying the affected shards in the background, if the superblock records a
+    /// truncation.
     pub(super) fn start(drive: &Rc<Drive<impl Runtime, impl Storage>>) {
         let state = drive.state.borrow();
         let Some(at) = state.superblock.files.truncated_at else { return };
@@ -105,7 +108,8 @@ impl TruncationCheck {
             let Some(drive) = in_use() else { return };
             let (runtime, began) = (drive.runtime.clone(), drive.runtime.now());
             let pause = match drive.truncation.check_segment(&drive, segment).await {
-                // Clients get at least half of the drive's time.
+                // Pause as long as the check took, so that clients get at least half of the drive's
+                // time.
                 Ok(()) => runtime.now().since(began),
                 Err(error) => {
                     tracing::warn!(segment, %error, "a segment of a truncated drive is checked later");
@@ -175,7 +179,7 @@ impl TruncationCheck {
         drive.mark_shard_corrupt(payload, key).await.map(drop)
     }
 
-    /// The next lost shard that no record names. The scrub reports it.
+    /// The next lost shard that no local record references, for the scrub to report.
     pub(super) fn next_part(&self) -> Option<CorruptShard> {
         self.parts.borrow_mut().pop_front()
     }

@@ -48,7 +48,8 @@ pub(super) fn verify_small(payload: PayloadId, shard: &SmallShard, at: BlockInde
     }
 }
 
-/// The drive does not store the shard's index, so the checksum may match any shard of the payload.
+/// Whether a small shard matches its checksum. The drive does not store the shard's number, so a
+/// checksum that is valid for any shard of the payload passes.
 pub(super) fn small_is_intact(payload: PayloadId, shard: &SmallShard) -> bool {
     is_small_shard(payload, &shard.bytes, shard.checksum)
 }

@@ -46,7 +46,7 @@ impl State {
         let (kept, freed) = split(&staging.extents, extent_blocks(BlockCount(data_blocks)));
         (staging.data_blocks, staging.extents) = (data_blocks, kept.into());
         staging.written.truncate(last_run as usize + 1);
-        // This voids a copy that compaction has begun.
+        // Change the staging's revision, so that compaction discards a copy that it has begun.
         staging.over.advance(staging.over.reached() + 1);
         self.release_unsealed(&freed);
         Ok(())
