@@ -2,6 +2,9 @@
 //! one thread and in virtual time. The run uses production code for the object layer, drive
 //! supervisors, background workers, membership, drives and startup decisions.
 //!
+//! The nemesis is the fault injector ([`nemesis`]). Labels such as I7 refer to the numbered
+//! invariants in `docs/internals/protocol.md`.
+//!
 //! A run formats the deployment and runs clients while the nemesis injects faults. It then clears
 //! all faults, and the nodes must converge within a time limit. All data is read with all drives,
 //! with as many damaged drives as each set has parity, and with nodes offline. Finally the clients'
@@ -71,7 +74,7 @@ pub use options::Options;
 const REST_MAX: Duration = Duration::from_secs(400);
 /// Serving nodes that can reach each other connect within this time.
 const LINKS_STAND: Duration = Duration::from_secs(4);
-/// Steps of one run for every eight nodes. A run that takes more is stuck in a loop.
+/// The limit on simulation steps per eight nodes. A run that exceeds it is stuck in a loop.
 const STEPS_MAX: u64 = 60_000_000;
 
 /// The statistics of a run.
@@ -200,7 +203,9 @@ fn run_script(
     };
     shared.versions.check_order();
     for (name, mut register) in shared.registers() {
-        // A request that cannot reach all sets reads the bucket with `Consistency::Acknowledged`.
+        // With several sets and faults, a request that cannot reach all sets reads the bucket with
+        // `Consistency::Acknowledged`, and may miss an unacknowledged change that an earlier read
+        // saw. Such reads are not linearizable, so they are left out of the check.
         if has_several_sets && !quiet && name == clients::Name::Versioning {
             register = register.without_reads_that_miss_pending_writes();
         }
@@ -279,7 +284,8 @@ fn machine(
         skews: Rc::new(options.skews.clone()),
         quorums,
         frames: options.frames,
-        // Overflow records need the newest version.
+        // Runs that add or remove pools, or compress, need features of the newest release, so they
+        // get no older node.
         has_older_node: options.growth.sets == 0
             && !has_several_pools
             && !options.workload.is_compressible

@@ -29,7 +29,8 @@ use super::{Options, client, inspect, machine, make_buckets};
 
 /// The time limit for healing everything: a scrub pass, a comparison, and settling.
 const WHOLE_AFTER: Duration = Duration::from_secs(180);
-/// One day in production. It is shortened because this scenario tests the comparison itself.
+/// The interval at which a set's drives are compared. Production uses one day, but this scenario
+/// tests the comparison itself.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 const ROTTEN_BITS: usize = 20;
 /// After this idle time, drives have written all their deferred changes.

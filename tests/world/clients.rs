@@ -154,7 +154,8 @@ impl Client {
         }
     }
 
-    /// As [`Self::ask`]; a success is checked against the payload rule at the moment of its answer.
+    /// As [`Self::ask`], but also checks that enough shards are durable at the moment when the
+    /// write succeeds (I7).
     async fn ask_write<F: Future<Output = Result<Written, Error>> + 'static>(
         &mut self,
         request: impl FnOnce(SimStore) -> F,

@@ -24,9 +24,10 @@ const EXCHANGE_AFTER: Duration = Duration::from_secs(30);
 const EXCHANGE_DAMAGED_AFTER: Duration = Duration::from_secs(90);
 /// The most tasks in a converged cluster, per drive and per node (I20).
 const TASKS_MAX: (usize, usize) = (8, 32);
-/// The tasks of one peer connection, at both ends together.
+/// The number of tasks per peer connection, at both ends together.
 const TASKS_OF_LANE: usize = 3;
-/// Shorter than the product's timeouts, so that a task which waits for one is noticed.
+/// How long the task count may exceed its limit. This is shorter than the product's timeouts, so
+/// that a task which waits for one is noticed.
 const REQUESTS_END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Checks that no object is live in a deleted bucket (I15).

@@ -22,7 +22,8 @@ use super::{LINKS_STAND, Options, REST_MAX, Ran, processes};
 pub struct Scenario {
     sets: Range<u16>,
     starts_after: Duration,
-    /// The first attempt is cancelled, and its keys are sent back for a while.
+    /// Whether the operator cancels the first attempt, lets keys move back to the pool for a while,
+    /// and then starts again.
     cancels: bool,
 }
 
@@ -92,7 +93,8 @@ impl Operator {
         Self { sets: first..end, started }
     }
 
-    /// Waits for the end, once all faults are cleared. Returns the machine without the pool.
+    /// Waits until the decommission completes, then restarts all nodes without the pool. Call it
+    /// once all faults are cleared. Returns the new configuration.
     pub(super) async fn finish(
         self,
         runtime: &SimRuntime,

@@ -128,7 +128,8 @@ impl Load {
         }
     }
 
-    /// Only settled objects survive the loss of half of the drives.
+    /// Pauses the clients until their writes are settled. Only settled objects survive the loss of
+    /// half of the drives.
     async fn pause_until_settled(&self, story: &ScriptedCluster) {
         self.is_paused.set(true);
         story.pass(5 * SECOND).await;
@@ -242,7 +243,8 @@ async fn restore(story: &ScriptedCluster, load: &Load, prng: &mut Prng) {
     }
     story.put("afterwards", OBJECT_BYTES).await.expect("all drives vote again");
 
-    // The restored drives alone answer correctly now, where they are a read quorum.
+    // With two nodes, the restored drives form a read quorum. Stop the other node to check that
+    // they now answer correctly on their own.
     if machine.nodes() == 2 {
         load.pause_until_settled(story).await;
         processes::kill(machine, shared, 1 - node, false);
@@ -289,7 +291,8 @@ async fn read_on(story: &ScriptedCluster, node: usize) -> usize {
 async fn outage(story: &ScriptedCluster, prng: &mut Prng) {
     const WRITES: usize = 600;
     const LIVE: usize = 5;
-    /// Half of the writes: a tombstone is purged within three rounds.
+    /// The limit on a drive's key count at the end. Each write leaves a tombstone, which is purged
+    /// within three passes of the purge worker, so fewer than half of them may remain.
     const KEYS_MAX: u64 = WRITES as u64 / 2;
     let places = &story.machine.places[0];
     let place = &places[prng.index(places.len())];

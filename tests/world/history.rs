@@ -21,7 +21,7 @@ pub enum Need {
     Anything,
     Is(Value),
     Present,
-    /// Present, with another value.
+    /// The register is present, with any value other than this one.
     Differs(u16),
 }
 
@@ -39,7 +39,7 @@ impl Need {
 #[derive(Clone, Debug)]
 struct Operation {
     start: Moment,
-    /// `None`: the outcome is unknown.
+    /// When the operation returned. `None` if its outcome is unknown.
     end: Option<Moment>,
     need: Need,
     write: Option<Value>,

@@ -250,7 +250,8 @@ fn usage_of(key: &Key, digest: &Digest) -> Usage {
     }
 }
 
-/// Overwritten parts, and the manifest of an interrupted completion, stay until their upload ends.
+/// Whether the key belongs to a multipart upload. Its overwritten parts, and the manifest of an
+/// interrupted completion, may stay until the upload ends.
 fn is_of_upload(key: &Key) -> bool {
     matches!(key.space(), Keyspace::Parts | Keyspace::Uploads)
 }

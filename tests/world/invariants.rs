@@ -29,13 +29,13 @@ pub struct InvariantChecker {
     decided: BTreeMap<Place, OperationId>,
     /// Where each operation was decided.
     places: BTreeMap<OperationId, Place>,
-    /// The epoch in which each classic ballot was accepted.
+    /// The epoch in which each classic ballot (one with a prepare phase) was accepted.
     epochs: BTreeMap<(Place, Ballot), Epoch>,
     operations: BTreeMap<VersionId, BTreeSet<OperationId>>,
     said: BTreeMap<(DriveId, Key), Said>,
     /// Up to which slot drives were asked to purge a key, and under which map.
     purged: BTreeMap<(SetIndex, Key), (Slot, Epoch)>,
-    /// The latest steady generation that is durable on each drive.
+    /// The latest steady generation (odd: not in transition) that is durable on each drive.
     generations: BTreeMap<DriveId, u32>,
     /// The last epoch in which each drive was seen with unreadable pages, until it is seen without them in a later one.
     damaged_in: BTreeMap<DriveId, Epoch>,
@@ -152,7 +152,8 @@ impl InvariantChecker {
         Some(Asked { drive, key: key.clone(), what, said })
     }
 
-    /// A drive that has rebuilt its index may have forgotten promises, but only if it has a newer map since.
+    /// Forgets a drive's earlier replies once it has rebuilt its index. It may have lost promises
+    /// then, which is allowed only if it has installed a newer map since the damage.
     fn note_rebuild(&mut self, speaker: Speaker) {
         let Speaker { drive, epoch, .. } = speaker;
         if speaker.has_unreadable_pages {
@@ -163,8 +164,9 @@ impl InvariantChecker {
         }
     }
 
-    /// A log that left a set, and was purged there, may return with a head that another set has decided.
-    /// The slots of its forwarding record and tombstone are then used again.
+    /// Forgets a key's history on a set to which the key moves back. If the key was purged there,
+    /// it may return with a head that another set decided, and reuse the slots of its forwarding
+    /// record and tombstone.
     fn note_return(&mut self, set: SetIndex, request: &Request) {
         match request {
             Request::Accept { key, record, .. } if record.kind() == Kind::Moved => {
@@ -231,7 +233,8 @@ impl InvariantChecker {
         said
     }
 
-    /// The drive has confirmed a map. Until then, a failure can take it back to its previous one.
+    /// Records that the drive has confirmed a map. Until then, a crash can revert it to its
+    /// previous map.
     pub fn installed(&mut self, drive: DriveId, generation: u32) {
         let known = self.generations.entry(drive).or_default();
         *known = steady(generation).max(*known);
@@ -265,7 +268,7 @@ impl InvariantChecker {
         }
     }
 
-    /// The drive has gone back to an earlier state, with the map that it had then.
+    /// Records that the drive was rolled back to an earlier state, including its map.
     pub fn roll_back(&mut self, drive: DriveId) {
         self.generations.remove(&drive);
         self.excuse(drive);
@@ -403,7 +406,7 @@ impl InvariantChecker {
             return;
         }
         let known = self.places.entry(operation).or_insert_with(|| place.clone());
-        // A log that moved to another set brings its head along, in its slot.
+        // The set is not compared: a key that moves to another set keeps its head in the same slot.
         let (_, key, slot) = &place;
         assert_eq!((&known.1, &known.2), (key, slot), "I2: operation {operation} is decided twice");
     }

@@ -27,7 +27,7 @@ use super::observer::Observer;
 use super::peering::SimPeers;
 use super::processes::Fleet;
 
-/// How often a held request checks whether its node is online again.
+/// How often a request that waits for an offline node checks whether the node is back.
 const HELD_LOOK: Duration = Duration::from_millis(100);
 
 pub type SimHost = DriveSupervisor<SimDriveLocation, SimRuntime>;
@@ -165,8 +165,8 @@ impl SimMailbox {
         }
     }
 
-    /// Sends a request. If its reply is required and the node is offline but may return soon, the
-    /// request is held until then.
+    /// Sends a request. If the caller cannot proceed without the reply (`send_required`) and the
+    /// node is offline but may return soon, the request waits until it returns or times out.
     fn hold(self, set: SetIndex, drive: DriveIndex, request: Request, answers: ReplySender) {
         let fleet = &self.wires.fleet;
         let node = fleet.spread.node(set, drive);

@@ -55,7 +55,8 @@ pub fn run(seed: u64) {
     });
 }
 
-/// Spares the first node, which serves the clients.
+/// Cuts the power of one node, or blocks its traffic to node 0, for five seconds. Node 0 is spared
+/// because it serves the clients.
 async fn inject_fault(cluster: &ScriptedCluster) {
     let ScriptedCluster { machine, shared, world } = cluster;
     let (node, network) = (1 + world.random_u64() as usize % 3, &machine.wires.fleet.network);

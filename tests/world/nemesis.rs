@@ -284,7 +284,8 @@ impl Nemesis {
         }
     }
 
-    /// Nodes whose clocks are far apart do not connect to each other.
+    /// Undoes the `Clocks` fault, because nodes whose clocks are far apart refuse to connect to
+    /// each other.
     fn set_clocks_right(&self) {
         for node in self.shared.serving().iter().filter(|_| self.machine.frames) {
             let skew = self.machine.skews[node.number];
@@ -460,7 +461,7 @@ impl Nemesis {
         self.machine = grown;
     }
 
-    /// Starts all nodes. With `shaky`, nodes are killed, paused and partitioned meanwhile.
+    /// Starts all nodes. With `shaky`, nodes are killed, paused and partitioned while they start.
     pub async fn start(&mut self, shaky: bool) {
         self.launch_all();
         if shaky {

@@ -24,7 +24,8 @@ use super::streams::{Streams, Weather};
 const SUSPECT_AFTER: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const SILENCE_LOOK: Duration = Duration::from_millis(500);
-/// Requests that require an offline node wait until it has been offline for this long.
+/// A request whose reply the caller cannot do without waits for an offline node until that has been
+/// offline for this long.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
 /// The delay until a peer notices that a process has died.
 pub(super) const RESET: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(5);
@@ -57,7 +58,7 @@ struct End {
     life: Cell<u64>,
     runs: Cell<bool>,
     paused: Cell<bool>,
-    /// Its machine has no power.
+    /// Whether the node's machine has lost power.
     dark: Cell<bool>,
 }
 

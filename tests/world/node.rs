@@ -57,16 +57,18 @@ pub struct Machine {
     pub quorums: fn(usize) -> Quorums,
     /// Whether nodes use the production peer connections instead of the link model.
     pub frames: bool,
-    /// The first node's frames are of the previous release's message version.
+    /// Whether node 0 speaks the previous release's message version.
     pub has_older_node: bool,
     /// The files of a MinIO deployment on the drives.
     pub minio: Option<Rc<super::takeover::MinioFiles>>,
     /// Whether the scrub and the comparison of drives run.
     pub mends: bool,
     pub compare_interval: Duration,
-    /// The level at which the deployment is formatted. From a lower one, it upgrades to the newest.
+    /// The feature level at which the deployment is formatted. From a lower level, it upgrades to
+    /// the newest.
     pub first_level: FeatureLevel,
-    /// The pause between purge rounds. With `None`, sets get no generation, as during an upgrade.
+    /// The pause between two purge passes. With `None`, nothing is purged and sets get no
+    /// generation, as during an unfinished upgrade.
     pub purge_pause: Option<Duration>,
     /// Whether the cluster records are copied to all sets, which needs generations.
     pub syncs_records: bool,
@@ -90,7 +92,7 @@ pub struct Growth {
 
 /// How long a node waits for a late mount: ten minutes in production.
 const MOUNTS_COME_LATE: Duration = Duration::from_secs(20);
-/// The scrub rate. A pass takes a week in production.
+/// The scrub rate, with a much shorter pass than production's week.
 const PACE: ScrubRate = ScrubRate { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
 
 impl Machine {
@@ -128,7 +130,8 @@ impl Machine {
         topology_hash(&format!("{:?}", Vec::from_iter(self.listed())))
     }
 
-    /// Simulated nodes keep their numbers on every command line.
+    /// Converts a command line that omits some pools into a view of the deployment. Simulated nodes
+    /// keep their numbers on every command line.
     pub fn view(&self, ShorterLine { sets, set_count }: ShorterLine) -> View {
         let kept = self.listed().filter(|set| sets.contains(&self.listed_number(*set)));
         let topology = topology_hash(&format!("{:?}", Vec::from_iter(kept)));
@@ -208,7 +211,8 @@ impl Node {
             host.start(&plan).await;
         }
         if plan.pending_sets > 0 {
-            // The pending drives have a bootstrap of their own.
+            // The drives of a pool that is still being added are formatted in a separate bootstrap,
+            // so reset its state.
             process.ground.take();
         }
         let (topology, view) = (machine.topology_hash(), |line| machine.view(line));
@@ -264,8 +268,8 @@ impl Node {
         };
         let stores: Vec<SimStore> = cores.iter().enumerate().map(store).collect();
         process.stores.get_or_init(|| stores.clone());
-        // Few of the clients' downloads are similar, so the other cores rarely read shards
-        // speculatively.
+        // Force speculative shard reads on every second core. Cores would rarely choose them,
+        // because few of the clients' downloads are similar.
         for store in stores.iter().skip(number % 2).step_by(2) {
             store.objects().always_guess_shards(GUESSED_SHARD_BYTES);
         }
@@ -273,7 +277,8 @@ impl Node {
             hosts.values().for_each(|(_, host)| sets.learn_stored_level(host.level()));
             sets.learn_supported_level(machine.supported_level());
         }
-        // Random bytes are stored as they are, so this changes only runs that draw other bodies.
+        // Compression is always on. Random bytes are stored uncompressed, so this affects only runs
+        // with compressible bodies.
         for store in &stores {
             store.stager().set_compression(Some(compression::Policy::default()));
         }
@@ -452,10 +457,11 @@ fn host(
     )
 }
 
-/// Barely more than one window, so that clients have to wait for each other.
+/// The limit on payload bytes that a store buffers at once. It is barely enough for one large
+/// transfer, so that clients have to wait for each other.
 const ADMITTED_BYTES_MAX: u64 = 1 << 20;
 
-/// Some small shards are longer.
+/// The longest shard that is read speculatively. Some small shards are longer, so both cases occur.
 const GUESSED_SHARD_BYTES: u32 = 48 << 10;
 
 /// The first blocks of the journal and of the segments.

@@ -38,7 +38,8 @@ pub fn fail(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: us
             processes::kill(machine, shared, node, below(2) == 0);
             return Failure::Killed;
         }
-        // The hardest case: the node that is next in line still sees the owner's drives online.
+        // The hardest case: the node that would take over the work stays connected, so it still
+        // sees the failed owner's drives as online.
         1 => _ = blocked.remove(0),
         _ => (0..below(blocked.len())).for_each(|_| _ = blocked.remove(below(blocked.len()))),
     }

@@ -24,7 +24,7 @@ pub struct Observer {
     /// whose report reached the requester.
     holders: RefCell<BTreeMap<PayloadId, Holders>>,
     judge: RefCell<InvariantChecker>,
-    /// The rebuild jobs that yielded a shard, by node and core.
+    /// The number of rebuild jobs that produced a shard, by node and core.
     pub decodes: RefCell<BTreeMap<(usize, usize), usize>>,
 }
 
@@ -105,7 +105,8 @@ impl Observer {
         self.judge.borrow_mut().roll_back(drive);
     }
 
-    /// The set continues from a snapshot, and may decide its later slots differently.
+    /// Forgets all recorded replies. For a set that is restored from a snapshot, and may decide its
+    /// later slots differently.
     pub fn forget_history(&self) {
         self.judge.take();
     }
@@ -160,8 +161,8 @@ impl Observer {
         }
     }
 
-    /// A completion of `version` is answered with success. It may have been decided by an earlier
-    /// attempt and overwritten since, and then has no shards left to count.
+    /// Checks a successful CompleteMultipartUpload of `version`. Its shards are not counted if an
+    /// earlier attempt decided it and it was overwritten since.
     pub fn completed(&self, version: VersionId) {
         self.judge.borrow_mut().acknowledged(version);
         if !self.judge.borrow().is_overwritten(version) {

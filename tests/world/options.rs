@@ -158,7 +158,7 @@ impl Options {
         self.growth.after = prng.duration(Duration::from_millis(1)..Duration::from_secs(8));
     }
 
-    /// Few keys are deleted and written again and again, and purged in between.
+    /// Makes clients delete and rewrite a few keys repeatedly, with purges in between.
     pub fn churn(&mut self) {
         self.purge_pause = Some(Duration::from_millis(160));
         self.workload.operations = 30;
@@ -178,7 +178,7 @@ impl Options {
 }
 
 impl Options {
-    /// Drives of a set that may fail once every object is settled.
+    /// The number of drives per set that may fail once every object is settled.
     pub(super) fn survivable(&self) -> usize {
         match self.workload.reduced_redundancy {
             true => self.parity.min(1).into(),

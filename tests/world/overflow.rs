@@ -57,7 +57,8 @@ pub fn run(seed: u64) -> Ran {
         }
         let after = prng.duration(Duration::ZERO..Duration::from_secs(60));
         options.growth = Growth { after, ..options.growth };
-        // Clients and faults continue after the first overflow records are old enough to end.
+        // Slow the run down, so that clients and faults are still active when the first overflow
+        // records are old enough to be removed.
         options.workload.pause = Duration::from_secs(4 + prng.below(6));
         options.workload.bytes_max = options.workload.bytes_max.max(70_000);
         options.workload.weights.put += 6;
@@ -71,7 +72,8 @@ pub fn run(seed: u64) -> Ran {
     }
 }
 
-/// An overflow record that should end. A part's may stay during its upload, or on the set of its key.
+/// Finds an overflow record that should have been removed. The record of a part may stay while its
+/// upload exists, or if it is on the set that its key is assigned to.
 pub(super) async fn remaining(store: &Store) -> Result<Option<Overflow>> {
     let registers = store.for_records().registers();
     let assignment = registers.current_assignment().await?;

@@ -23,7 +23,7 @@ use super::processes::Process;
 use super::start::carry_out;
 use super::streams::{self, SimStream};
 
-/// Small enough that requests have to wait for flow-control credit.
+/// The flow-control credit of a connection. It is small, so that requests have to wait for credit.
 const CREDIT_BYTES: u32 = 300_000;
 /// The message version of release 0.2.0.
 const RELEASED_VERSION: u8 = 10;

@@ -59,7 +59,7 @@ pub fn run(seed: u64) -> Left {
 struct Adding {
     world: SimRuntime,
     shared: Rc<Shared>,
-    /// With the sets that are added.
+    /// The configuration that includes the added sets.
     all: Machine,
     prng: Prng,
 }

@@ -63,9 +63,10 @@ pub struct Process {
     pub group: SimRuntime,
     /// The machine as this process's command line describes it.
     pub machine: Machine,
-    /// The shorter command lines that it accepts while it starts.
+    /// The views of the deployment with fewer pools that the process accepts from peers while it
+    /// starts.
     pub starting_views: Views,
-    /// Set when it opens its drives.
+    /// The state of adding or removing pools. Set when the process opens its drives.
     pub pools: OnceCell<Arc<PoolChange>>,
     /// The bootstrap state, which decides what peers may do to its drives during a first start.
     pub ground: RefCell<BootstrapState>,
@@ -77,7 +78,7 @@ pub struct Process {
     pub serving: OnceCell<(DeploymentId, Vec<SimRuntime>)>,
     /// What the serving cores know of the other nodes.
     pub reach: Reachability,
-    /// The store of each of these cores.
+    /// The store of each serving core.
     pub stores: OnceCell<Vec<SimStore>>,
 }
 
@@ -113,7 +114,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
     let fleet = &machine.wires.fleet;
     let own = fleet.command_lines.borrow().get(&node).cloned();
     let machine = own.as_ref().unwrap_or(machine);
-    // A new group is a new process.
+    // A task group models a process: stopping the group kills all of its tasks.
     let process = Rc::new(Process {
         group: world.subgroup(),
         machine: machine.clone(),

@@ -207,7 +207,8 @@ impl Door {
     async fn revoke_tokens(&self, world: &SimRuntime, shared: &Shared, prng: &mut Prng) {
         let Some(made) = self.issue(world, shared, prng).await else { return };
         let Some((core, known)) = self.any(shared, prng) else { return };
-        // Other credentials may be refused meanwhile.
+        // Suspend the access checks, because the revocation may also refuse other clients'
+        // temporary credentials.
         let stood = self.stands.take();
         let revoking = async move {
             known.revoke_temporary(USER).await.is_ok() && known.publish().await.is_ok()
@@ -224,7 +225,7 @@ impl Door {
     }
 }
 
-/// Publishes now and then, as other administrators do.
+/// Publishes IAM changes at random intervals, to simulate concurrent administrators.
 async fn publish_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut prng: Prng) {
     loop {
         world.sleep(prng.duration(Duration::ZERO..Duration::from_secs(4))).await;

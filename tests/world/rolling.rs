@@ -35,7 +35,7 @@ const POOL_NODES: usize = 4;
 const START_MAX: Duration = Duration::from_secs(5);
 /// Every fault has ended after this time.
 const FAULTS_END: Duration = Duration::from_secs(35);
-/// In this time nodes would have formatted a pool, or started.
+/// Long enough for nodes to format a pool or start serving, if they were going to.
 const LONG: Duration = Duration::from_secs(15);
 const FAULTS: [Fault; 10] = [
     Fault::KillOne,
@@ -84,7 +84,7 @@ fn run_with_faults(seed: u64, faults: &[Fault]) -> Ran {
 
 struct Operator {
     world: SimRuntime,
-    /// With both pools.
+    /// The configuration with both pools.
     grown: Machine,
     shared: Rc<Shared>,
     options: Options,
@@ -216,7 +216,7 @@ impl Operator {
         processes::launch(machine, &self.shared, &self.world, node);
     }
 
-    /// Starts the ordinary clients and the faults. They run while the result is true.
+    /// Starts the ordinary clients and the faults. They run until the returned flag is cleared.
     fn start_load(&mut self) -> Rc<Cell<bool>> {
         let goes_on = Rc::new(Cell::new(true));
         for number in 0..self.options.workload.clients {

@@ -29,11 +29,11 @@ use super::node_failure::{self, await_work};
 use super::processes::{self, Fleet, Spread};
 
 pub const BUCKET: &str = "bucket";
-/// All nodes serve within this.
+/// The time limit for all nodes to start serving.
 const START_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for a node that may be gone.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Parts that are uploaded at the same time.
+/// The most parts that are uploaded concurrently.
 const PARTS_IN_FLIGHT: usize = 16;
 
 /// The initial configuration of a scenario.
@@ -162,7 +162,7 @@ impl ScriptedCluster {
         self.start(&self.machine).await;
     }
 
-    /// The first core of the first node.
+    /// The store of the first serving node's first core.
     pub fn store(&self) -> SimStore {
         self.shared.serving()[0].stores[0].clone()
     }
@@ -189,7 +189,8 @@ impl ScriptedCluster {
     /// The statistics of a run with `strikes` faults.
     pub fn ran(&self, strikes: u64) -> Ran {
         Ran {
-            // Every simulated delay advances this sequence.
+            // Every simulated delay draws a random number, so the next one identifies the run's
+            // course.
             event_hash: self.world.draw(Prng::next_u64) ^ self.world.now().0,
             took: self.world.now().since(Moment(0)),
             strikes,

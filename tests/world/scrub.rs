@@ -19,11 +19,12 @@ use super::scripted::{ScriptedCluster, Setting, tell};
 use super::{Ran, processes};
 
 const NODES: usize = 4;
-/// Keys and their parts. The drive needs its peers to find the object of a part that no record names.
+/// The objects' keys and part counts. No record references the parts of the largest one directly,
+/// so the drive needs its peers to find their object.
 const OBJECTS: [(&str, u32); 4] = [("one", 1), ("other", 1), ("few", 3), ("many", 24)];
 const BYTES: usize = 140_000;
 const ROTTEN_BITS: usize = 12;
-/// A pass takes a week in production.
+/// The scrub rate, with a much shorter pass than production's week.
 const RATE: ScrubRate = ScrubRate { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
 const WORK_MAX: Duration = Duration::from_secs(180);
 
@@ -39,7 +40,8 @@ pub fn run(seed: u64) -> Ran {
                 _ => cluster.upload(key, parts, BYTES).await,
             }
         }
-        // Without comparisons, and with no scrub but the one that this run starts.
+        // Restart without the background scrub and drive comparison, so that only the scrub started
+        // below can find the corruption.
         let machine = &Machine { mends: false, ..cluster.machine.clone() };
         (0..NODES).for_each(|node| processes::kill(machine, shared, node, false));
         cluster.start(machine).await;

@@ -33,7 +33,7 @@ const FAULTS: usize = 4;
 const KEYS: usize = 24;
 const OBJECT_BYTES: usize = 100;
 const LOCKED_BUCKET: &str = "locked";
-/// Nodes start, and records and keys reach added sets, within this.
+/// The time limit for nodes to start, and for records and keys to reach added sets.
 const RECOVERY_MAX: Duration = Duration::from_secs(300);
 
 /// A deliberate mistake that the checks must find.
@@ -93,7 +93,7 @@ impl Switch {
         })
     }
 
-    /// The state that a request for `key` meets.
+    /// The state that a request for `key` observes, which may come from a cache.
     async fn observe(self, store: Store, key: String) -> Result<bool> {
         let put = || put_on(&store, self.bucket(), &key, OBJECT_BYTES);
         Ok(match self {
@@ -169,7 +169,8 @@ impl Run<'_> {
         run_on(&self.cluster.world, &node.cores[0], async move { work(store).await }).await?.ok()
     }
 
-    /// An interrupted change may take effect later, so it is repeated until it is acknowledged.
+    /// Toggles `switch` until the run is over. An interrupted change may take effect later, so it
+    /// is repeated until it is acknowledged.
     async fn change_repeatedly(&self, switch: Switch) {
         let (state, mut is_on) = (&self.states[switch as usize], true);
         let deadline = self.cluster.world.now().plus(RECOVERY_MAX);

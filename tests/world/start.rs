@@ -77,7 +77,8 @@ async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch
                 }
             }
             Decision::Form(mut plan) => {
-                // Without these workers, the machine models an upgrade that does not end.
+                // Without the purge and record sync workers, the run models an unfinished upgrade,
+                // so the plan keeps its default feature level.
                 if machine.purge_pause.is_some() && machine.syncs_records {
                     plan.start_at(machine.first_level.min(machine.supported_level()));
                 }
@@ -93,7 +94,8 @@ async fn plan(rounds: &Rounds, process: &Process) -> Result<Plan, LayoutMismatch
     }
 }
 
-/// The rounds of the node `here`, at its start or while it has a pending pool.
+/// The bootstrap rounds, in which node `here` polls its peers about their drives. They run at its
+/// start and while a pool is being added.
 pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views: Views) -> Rounds {
     let machine = process.machine.clone();
     let nodes: Vec<_> =

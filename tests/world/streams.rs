@@ -35,11 +35,11 @@ const DEAF: Duration = Duration::from_secs(10);
 pub struct Weather {
     pub slow_ppm: u32,
     pub slow: Range<Duration>,
-    /// The connection breaks.
+    /// The rate at which the connection breaks.
     pub cut_ppm: u32,
-    /// A bit changes.
+    /// The rate at which a bit flips.
     pub flip_ppm: u32,
-    /// A new connection is accepted and never answered.
+    /// The rate at which a new connection is accepted and never answered.
     pub deaf_ppm: u32,
 }
 
@@ -48,7 +48,7 @@ pub struct Weather {
 pub struct Streams {
     pub weather: RefCell<Weather>,
     open: RefCell<Vec<Weak<Connection>>>,
-    /// Connections that were made, broken, and had a bit changed.
+    /// The numbers of connections made, of connections broken, and of bits flipped.
     pub made: Cell<u64>,
     pub broken: Cell<u64>,
     pub flipped: Cell<u64>,

@@ -37,7 +37,7 @@ pub use files::MinioFiles;
 use model::{KeyModel, MARKER};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Conversion ends within this after the last fault.
+/// The time limit for conversion to end after the last fault.
 const CONVERSION_MAX: Duration = Duration::from_secs(900);
 /// How long the converting node stays failed, at most.
 const OUTAGE: Duration = Duration::from_secs(300);
@@ -54,7 +54,7 @@ const FAULTS: [Fault; 8] = [
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Faults {
-    /// Any faults, which end before conversion has to.
+    /// Random faults, which are cleared before the time limit for conversion starts.
     Random,
     /// The node that converts fails for as long as the others can work without it.
     OfConvertingNode,
@@ -85,12 +85,13 @@ fn run_with(seed: u64, faults: Faults) -> Ran {
         options.wire = Wire::sound();
     }
     let expected = Rc::new(Expected::default());
-    // Wrapped keys come from the kernel, so only runs without them write the same bytes when replayed.
+    // Wrapping a key uses the kernel's randomness, so even seeds use only SSE-C: their replays
+    // write identical bytes.
     let encryptions = [Encryption::Customer(CUSTOMER_KEY), Encryption::S3, Encryption::Kms];
     let encryptions = if seed.is_multiple_of(2) { &encryptions[..1] } else { &encryptions };
     let victims: Vec<usize> = (0..options.sets).map(|_| prng.index(options.drives)).collect();
-    // Leftovers on one drive are ambiguous while another is lost or offline, so only the drives
-    // that may fail are stale.
+    // Stale files on one drive are ambiguous while another drive is lost or offline, so only the
+    // drive that may fail gets stale files.
     let stale = (faults == Faults::Random && prng.coin()).then_some(&victims[..]);
     let files = generate(&mut prng, (&options, stale), encryptions, &expected);
     let of_run = expected.clone();
@@ -116,7 +117,8 @@ fn body(prng: &mut Prng) -> Bytes {
     (0..1 + prng.index(words)).flat_map(|_| prng.next_u64().to_le_bytes()).collect()
 }
 
-/// `stale` has, for each set, the position of a drive that has missed writes and deletes.
+/// Generates MinIO's files. `stale` has, for each set, the position of a drive that has missed
+/// writes and deletes.
 fn generate(
     prng: &mut Prng,
     (options, stale): (&Options, Option<&[usize]>),

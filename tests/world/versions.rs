@@ -52,7 +52,7 @@ struct Read {
     version: VersionName,
     start: Moment,
     end: Option<Moment>,
-    /// The value that was read, or `None` for a removal.
+    /// The value that was read (`Some(None)` if the version was absent), or `None` for a removal.
     found: Option<Option<u16>>,
     client: String,
 }
@@ -122,7 +122,7 @@ impl Versions {
             .collect()
     }
 
-    /// Versions of a key are listed in the order in which they were written, where that is certain.
+    /// Checks that a key's versions are listed newest first, wherever their writes did not overlap.
     pub fn check_order(&self) {
         let writes = self.writes.borrow();
         let known = |key: &Bytes, version: VersionName| {

@@ -14,7 +14,8 @@ use super::Client;
 
 /// The flag in a body's number that makes the body compressible.
 const COMPRESSIBLE: u64 = 1 << 63;
-/// The bits that a compressible body keeps of a stretch of random bytes.
+/// Masks that are ANDed with a compressible body's random words, one mask per `STRETCH_BYTES`. The
+/// fewer bits a mask keeps, the better that stretch compresses.
 const MASKS: [u64; 4] = [0, 0xf, 0x3f3f_3f3f_3f3f_3f3f, u64::MAX];
 const STRETCH_BYTES: usize = 150_000;
 
@@ -47,7 +48,7 @@ pub(super) struct Sent {
     pub bytes: Bytes,
     pub piece: usize,
     pub runtime: SimRuntime,
-    /// The connection breaks before the end.
+    /// Whether the connection breaks before the end of the body.
     pub breaks: bool,
     /// The pause before each piece.
     pub rest: Duration,
@@ -73,7 +74,7 @@ impl Source for Sent {
     }
 }
 
-/// The kind of span that covers the whole object.
+/// The value of `kind` for which [`span`] returns the whole object.
 pub(super) const WHOLE: u64 = 0;
 
 /// A span of an object: all of it, or a random range.
@@ -116,7 +117,7 @@ impl Client {
             run,
             run + 1,
             2 * run + 4097,
-            // Around one stripe of 12+4.
+            // Sizes just below and above one stripe of 12 data and 4 parity shards.
             3 * run - 1,
             3 * run + 4095,
         ];

@@ -8,8 +8,9 @@ use super::{Answer, BUCKETS, Client, Name};
 use crate::world::history::Need;
 
 impl Client {
-    /// The copy keeps the key's value, so the history has it as a read. If it revived an older
-    /// value, or lost the payloads that it reuses, later reads would fail the checks.
+    /// Copies an object onto its own key. That keeps the key's value, so the history records a
+    /// read. If the copy revived an older value, or lost the payloads that it reuses, later reads
+    /// would fail the checks.
     pub(super) async fn copy_in_place(&mut self, bucket: usize, key: Bytes) {
         let (name, number) = (key.clone(), self.number);
         let (start, answer) = self

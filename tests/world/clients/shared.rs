@@ -46,15 +46,17 @@ pub struct Workload {
     pub bytes_max: u64,
     /// The longest pause of a client between two pieces of a body. Zero disables slow clients.
     pub rest_max: Duration,
-    /// Bodies have the sizes of training samples, and each GET is repeated, so that read copies are made.
+    /// Whether most bodies have the size of ML training samples and each GET is repeated, so that
+    /// drives make read copies.
     pub rereads_samples: bool,
-    /// Most bodies can be compressed, and some of them still fill several windows.
+    /// Whether most bodies are compressible. Some remain too large for one window (the buffer that
+    /// a PUT encodes and writes at once) even after compression.
     pub is_compressible: bool,
     /// Whether some objects use the reduced redundancy storage class.
     pub reduced_redundancy: bool,
     /// The idle time after which nodes abort uploads. If it is set, clients abandon some uploads.
     pub upload_expiry: Option<UploadExpiry>,
-    /// Relative frequencies.
+    /// The relative frequency of each kind of operation.
     pub weights: Weights,
 }
 
@@ -107,7 +109,7 @@ pub(super) struct History {
     pub operations: u64,
 }
 
-/// The number and the size of a body.
+/// The number from which a body is generated, and its size in bytes.
 pub(super) type Sample = (u64, u64);
 
 /// A bucket, or a key in one.

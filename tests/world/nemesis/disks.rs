@@ -44,7 +44,7 @@ impl Nemesis {
     }
 
     /// Corrupts a journal block after a delay, so that it is no longer the tail: a drive cannot
-    /// detect the loss of its last batch until the following mark is written.
+    /// detect the loss of its last batch until it has written something after that batch.
     fn spoil_journal(&mut self, disk: &SimDisk, written: &[u64], node: usize) {
         let journal: Vec<u64> = written
             .iter()

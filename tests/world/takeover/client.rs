@@ -26,7 +26,7 @@ pub(super) type KeyIndex = (usize, usize);
 #[derive(Default)]
 pub(super) struct Expected {
     pub keys: RefCell<BTreeMap<KeyIndex, KeyModel>>,
-    /// By ETag.
+    /// The body of each object, by ETag.
     pub bodies: RefCell<BTreeMap<String, Bytes>>,
     pub acknowledged: Cell<u64>,
 }
@@ -188,7 +188,8 @@ impl Client {
                 self.check(at, Register::Current, ABSENT, start);
             }
             let names = self.expected.keys.borrow()[&at].names(start);
-            // A null version that is replaced between two pages moves to the page before.
+            // A null version that is replaced between two page requests moves to an earlier page,
+            // so the listing may miss it.
             let may_move = |name: &str| {
                 name == "null" && page < 1000 && BUCKETS[bucket].1 == Versioning::Suspended
             };

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use basalt_engine::seam::Moment;
 
-/// The values of a version are its ETag, or these.
+/// A version's value is its ETag, or one of these two placeholders.
 pub(super) const ABSENT: &str = "absent";
 pub(super) const MARKER: &str = "marker";
-/// The newest of MinIO's remaining versions is current.
+/// The initial value of a tags register, and of `Register::Current`, where it means that the newest
+/// of MinIO's remaining versions is current.
 const OLD: &str = "old";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -22,7 +23,7 @@ pub(super) enum Register {
 struct Write {
     value: String,
     start: Moment,
-    /// A write without a response may take effect at any time.
+    /// When the write was acknowledged. With `None` it may take effect at any time.
     end: Option<Moment>,
 }
 
