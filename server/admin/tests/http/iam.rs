@@ -139,7 +139,7 @@ fn policies_are_put_read_and_removed() {
         json!({"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"});
     add_policy(&world, "reads", &json!([statement]));
     let info = ask(&world, ROOT, "GET", "info-canned-policy?name=reads").document;
-    assert_eq!(info["Statement"][0]["Action"], json!(["s3:GetObject"]), "lists are told as such");
+    assert_eq!(info["Statement"][0]["Action"], json!(["s3:GetObject"]), "a list stays a list");
     let dated = ask(&world, ROOT, "GET", "info-canned-policy?name=reads&v=2").document;
     assert_eq!((&dated["PolicyName"], &dated["Policy"]), (&"reads".into(), &info));
     assert_eq!(dated["CreateDate"], dated["UpdateDate"]);

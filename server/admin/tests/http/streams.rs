@@ -306,7 +306,7 @@ fn traces_contain_no_secrets() {
         "{secrets:?}"
     );
     for secret in secrets {
-        assert!(!output.contains(&secret) && !accounts.contains(&secret), "{secret} is told");
+        assert!(!output.contains(&secret) && !accounts.contains(&secret), "{secret} leaked");
     }
     assert!(output.contains(&format!("Credential={ACCESS}/")), "who signed is no secret");
 }
