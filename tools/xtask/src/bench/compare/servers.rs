@@ -149,7 +149,7 @@ fn erasure_coded(
         Setup::Plain | Setup::Nodes => {}
     }
     let mut nodes = Deployment::start(fleet)?;
-    nodes.target.access.credentials = user::create(&mut nodes.target.client())?;
+    user::create(&mut nodes.target)?;
     Ok(nodes)
 }
 
