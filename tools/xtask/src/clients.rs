@@ -34,7 +34,7 @@ use crate::fleet::{Fleet, Shape};
 use crate::s3::{self, Credentials, Trust};
 use crate::server::{self, Launch, Layout};
 use crate::verdict::Verdict;
-use crate::{command, proc, random};
+use crate::{command, random};
 use catalogue::{Client, Work};
 use install::{Installed, Origin, Program};
 use job::Job;
@@ -196,7 +196,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     };
     println!("\n{}", table.text());
     if options.record {
-        table.record(&proc::machine())?;
+        table.record()?;
     }
     println!("{verdict}");
     Ok(verdict)

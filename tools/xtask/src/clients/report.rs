@@ -54,18 +54,14 @@ enum Cell {
 }
 
 impl Cell {
-    fn text(&self) -> String {
-        match self {
-            Self::Skipped => "skipped".to_owned(),
-            Self::Ran { verdict, took } if verdict.is_success() => {
-                format!("PASS {} in {:.1} s", verdict.passed, took.as_secs_f64())
-            }
-            Self::Ran { verdict, took } => format!(
-                "FAIL {} of {} in {:.1} s",
-                verdict.failed,
-                verdict.failed + verdict.passed,
-                took.as_secs_f64()
-            ),
+    fn text(&self, is_timed: bool) -> String {
+        let Self::Ran { verdict, took } = self else { return "skipped".to_owned() };
+        let time =
+            if is_timed { format!(" in {:.1} s", took.as_secs_f64()) } else { String::new() };
+        if verdict.is_success() {
+            format!("PASS {}{time}", verdict.passed)
+        } else {
+            format!("FAIL {} of {}{time}", verdict.failed, verdict.failed + verdict.passed)
         }
     }
 }
@@ -118,11 +114,15 @@ impl Table {
 
     /// In Markdown, the columns aligned, so that it reads well on a terminal too.
     pub(crate) fn text(&self) -> String {
+        self.markdown(true)
+    }
+
+    fn markdown(&self, is_timed: bool) -> String {
         let head = ["client", "version"].map(str::to_owned).into_iter().chain(self.columns.clone());
         let mut lines: Vec<Vec<String>> = vec![head.collect()];
         lines.extend(self.rows.iter().map(|row| {
             let mut line = vec![row.client.to_owned(), row.version.clone()];
-            line.extend(row.cells.iter().map(Cell::text));
+            line.extend(row.cells.iter().map(|cell| cell.text(is_timed)));
             line
         }));
         let width = |column: usize| {
@@ -150,11 +150,11 @@ impl Table {
         out
     }
 
-    /// Puts the table into the page, in place of the one that stands there.
-    pub(crate) fn record(&self, machine: &str) -> Result<()> {
+    /// Replaces the page's table. The page omits the durations, which depend on the machine.
+    pub(crate) fn record(&self) -> Result<()> {
         let path = command::repository().join(PAGE);
         let page = fs::read_to_string(&path).with_context(|| format!("reading {PAGE}"))?;
-        let recorded = format!("{}\n{machine}\n", self.text());
+        let recorded = self.markdown(false);
         let page = replaced(&page, &recorded).with_context(|| format!("{PAGE} has no place"))?;
         fs::write(&path, page).with_context(|| format!("writing {PAGE}"))
     }
@@ -195,6 +195,7 @@ mod tests {
             text.contains("| good   | 1.0     | PASS 1 in 1.5 s | PASS 1 in 1.5 s |"),
             "{text}"
         );
+        assert!(table.markdown(false).contains("| PASS 1   | PASS 1    |"));
         assert!(text.contains("| absent |         | skipped "), "{text}");
         assert_eq!(text.matches("there is no such thing").count(), 1, "{text}");
     }
