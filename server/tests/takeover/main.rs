@@ -13,6 +13,7 @@ mod kes_server;
 mod refusals;
 mod repaired;
 mod steps;
+mod stored_state;
 
 use std::io::Write;
 
