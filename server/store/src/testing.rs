@@ -212,11 +212,30 @@ impl TestStore {
         Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, length, (2, 3), DEPLOYMENT).upgraded()
     }
 
+    /// As [`Self::new`], on the disks that an earlier store has written.
+    pub fn with_disks(seed: u64, now_ms: i64, disks: Vec<SimDisk>) -> Self {
+        Self::of_disks(seed, now_ms, PART_BYTES_MIN, disks, (1, 1), DEPLOYMENT)
+    }
+
     fn of_sets(
         seed: u64,
         now_ms: i64,
         part_bytes_min: u64,
         length: BlockCount,
+        (founded_sets, sets): (u16, u8),
+        id: DeploymentId,
+    ) -> Self {
+        let disks = Vec::from_iter(
+            (0..sets * DRIVES).map(|number| SimDisk::new(seed ^ u64::from(number), length)),
+        );
+        Self::of_disks(seed, now_ms, part_bytes_min, disks, (founded_sets, sets), id)
+    }
+
+    fn of_disks(
+        seed: u64,
+        now_ms: i64,
+        part_bytes_min: u64,
+        disks: Vec<SimDisk>,
         (founded_sets, sets): (u16, u8),
         id: DeploymentId,
     ) -> Self {
@@ -227,9 +246,6 @@ impl TestStore {
         let members = |set: u8| (set * DRIVES..(set + 1) * DRIVES).map(member).collect();
         let map = |set| SetMap { epoch: Epoch(1), generation: 0, drives: members(set) };
         let maps: Vec<SetMap> = (0..sets).map(map).collect();
-        let disks = Vec::from_iter(
-            (0..sets * DRIVES).map(|number| SimDisk::new(seed ^ u64::from(number), length)),
-        );
         let (formatting, formed_maps, blank) = (runtime.clone(), maps.clone(), disks.clone());
         let drives = simulation.block_on(&runtime, async move {
             let mut drives = Vec::new();
@@ -306,6 +322,7 @@ impl TestStore {
     }
 }
 
+/// Opens a disk, and formats it first if it is empty.
 async fn form(
     runtime: &SimRuntime,
     disk: &SimDisk,
@@ -313,6 +330,9 @@ async fn form(
     maps: &[SetMap],
     deployment: DeploymentId,
 ) -> TestDrive {
+    if !disk.written_blocks().is_empty() {
+        return Drive::open(runtime.clone(), disk.open(runtime)).await.expect("opened");
+    }
     let (set, position) = (number / DRIVES, number % DRIVES);
     let map = &maps[usize::from(set)];
     let format = FormatOptions {

@@ -5,6 +5,7 @@
 mod access;
 mod api;
 mod bucket;
+mod image;
 
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::iceberg::{CATALOG, namespace_path, new_table, table_path};
