@@ -59,7 +59,24 @@ public class CatalogBench {
         }
       }
     }
+    fillCaches(rest, many);
+    for (int round = 0; round < rounds; round++) {
+      for (int tables : new int[] {FEW_TABLES, many}) {
+        double rate = measure(seconds, tables, number -> use(rest, number, false));
+        System.out.println("Cached load, tables: " + tables + "\tBasalt\t" + rate);
+      }
+    }
     System.exit(0);
+  }
+
+  /** Each core of the server has its own cache, and a client cannot choose the core. So every thread loads every table. */
+  static void fillCaches(Catalog catalog, int tables) throws Exception {
+    onAllThreads(
+        thread -> {
+          for (int number = 0; number < tables; number++) {
+            use(catalog, number, false);
+          }
+        });
   }
 
   static Catalog open(String endpoint, Map<String, String> own) {
