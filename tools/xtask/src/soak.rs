@@ -1,5 +1,5 @@
-//! `cargo xtask soak`: four nodes whose drives stay 90 % full serve fast and slow clients, while
-//! two of the nodes take turns at being killed or cut off one way. No request to the other two may
+//! `cargo xtask soak`: four nodes, whose fullest drive stays 90 % full, serve fast and slow clients
+//! while two of the nodes take turns at being killed or cut off one way. No request to the other two may
 //! fail, background work must go on, and their memory, descriptors and dead space must level off.
 
 mod features;
@@ -94,6 +94,26 @@ struct Load {
     is_over: AtomicBool,
     live_bytes: [AtomicU64; OVERWRITERS as usize],
     written_bytes: AtomicU64,
+    /// The last known [`fill_of`] each node, as the bits of an `f64`.
+    fills: [AtomicU64; SHAPE.nodes],
+}
+
+impl Load {
+    /// The fill of the cluster's fullest drive. Drives fill unevenly, because an object that is
+    /// written while some are slow or offline gets fewer and larger shards.
+    fn fill(&self) -> f64 {
+        self.fills.iter().map(|bits| f64::from_bits(bits.load(Relaxed))).fold(0.0, f64::max)
+    }
+
+    /// A node that is down keeps its last fill.
+    fn watch_fill(&self, number: usize, node: &Launch) {
+        while !self.is_over.load(Relaxed) {
+            if let Ok(fill @ f64::MIN_POSITIVE..) = fill_of(node) {
+                self.fills[number].store(fill.to_bits(), Relaxed);
+            }
+            thread::sleep(Duration::from_millis(250));
+        }
+    }
 }
 
 fn soak(
@@ -115,7 +135,8 @@ fn soak(
     }
     fleet.start(fleet.nodes())?;
     fleet.await_ready(LIMIT)?;
-    let serving = fleet.launches[FIRST_SERVING..].to_vec();
+    let nodes = fleet.launches.clone();
+    let serving = nodes[FIRST_SERVING..].to_vec();
     Volume::enlarge(&volumes, &serving[0])?;
     serving[0].client(LIMIT).make_bucket(overwriter::BUCKET)?;
     let features =
@@ -130,13 +151,17 @@ fn soak(
             let fault = inject(&mut fleet, &features, faults)?;
             let live: u64 = load.live_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum();
             let sample = levels.sample(&fleet, &volumes, live)?;
-            println!("{} of {} s: {fault}; {sample}", began.elapsed().as_secs(), length.as_secs());
+            let (elapsed, fill) = (began.elapsed().as_secs(), 100.0 * load.fill());
+            println!("{elapsed} of {} s: {fault}; {fill:.0} % full, {sample}", length.as_secs());
             faults += 1;
         }
         Ok(faults)
     };
     let faults = slow.during(&serving, SLOW_DOWNLOADS_AND_UPLOADS, || {
         thread::scope(|scope| {
+            for (number, node) in nodes.iter().enumerate() {
+                scope.spawn(move || load.watch_fill(number, node));
+            }
             let start = |number| {
                 let node = &serving[number as usize % serving.len()];
                 scope.spawn(move || {
@@ -190,11 +215,11 @@ fn fill_of(node: &Launch) -> Result<f64> {
     Ok(drive_space(node)?.iter().map(|(total, used)| used / total).fold(0.0, f64::max))
 }
 
-/// Keeps the drives at [`FILL`] while it overwrites. At the end it reads all its objects.
+/// Keeps the fullest drive at [`FILL`] while it overwrites. At the end it reads all its objects.
 fn overwrite(node: &Launch, seed: u64, number: u64, load: &Load) -> Result<()> {
     let mut client = Overwriter::new(node, seed, number, 4 << 10..12 << 20);
     while !load.is_over.load(Relaxed) {
-        let (fill, began) = (fill_of(node)?, Instant::now());
+        let (fill, began) = (fill_of(node)?.max(load.fill()), Instant::now());
         load.is_filled.fetch_or(fill >= FILL, Relaxed);
         if fill > FILL + 0.01 {
             client.delete_newest()?;

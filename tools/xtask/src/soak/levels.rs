@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 
-use super::{FIRST_SERVING, SHAPE, fill_of};
+use super::{FIRST_SERVING, SHAPE};
 use crate::fleet::Fleet;
 use crate::proc;
 use crate::verdict::Verdict;
@@ -38,10 +38,7 @@ impl Levels {
             volumes.iter().map(Volume::taken_bytes).sum::<Result<u64>>()?.saturating_sub(coded)
                 >> 20;
         self.0.push([memory, descriptors, dead]);
-        let fill = 100.0 * fill_of(&fleet.launches[FIRST_SERVING])?;
-        Ok(format!(
-            "{fill:.0} % full, {memory} MiB of memory, {descriptors} descriptors, {dead} MiB dead"
-        ))
+        Ok(format!("{memory} MiB of memory, {descriptors} descriptors, {dead} MiB dead"))
     }
 
     pub(super) fn judge(&self, verdict: &mut Verdict) {
