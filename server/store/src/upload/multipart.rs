@@ -13,8 +13,8 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use super::completion::RACES_MAX;
 use super::{UploadLocation, Uploads, id_text, new_id};
 use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Written};
-use crate::bucket::quota::QuotaReservation;
+use crate::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Versioning, Written};
+use crate::bucket::quota::{QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::{Envelope, ObjectKey};
 use crate::error::{Error, Result};
 use crate::format::envelope::enveloped;
@@ -176,12 +176,26 @@ impl Uploads {
                 Some(envelope) => Some(self.keyring().unwrap_key(envelope).await?),
                 None => None,
             };
-            // Parts count once they are an object; what could never be one is refused at once.
-            let quota = routed.buckets().reserve_quota(names.quota, size).await?;
+            let quota = routed.reserve_part_quota(&names, size).await?;
             let part = names.part(number);
             let before = routed.registers().read_key(names.place.set, &part).await?;
             Ok((routed, PreparedPart { names, upload, part, before, object_key, quota }))
         }))
+    }
+
+    /// Rejects a part that would exceed the quota even as the whole object. Only the completion
+    /// checks the sum of the parts.
+    async fn reserve_part_quota(
+        &self,
+        names: &UploadLocation,
+        size: u64,
+    ) -> Result<Option<QuotaReservation>> {
+        let mut replaced = 0;
+        if names.quota.bytes_max.is_some() && names.versioning != Versioning::Enabled {
+            let head = self.registers().read_key(names.place.set, &names.object).await?;
+            replaced = replaced_bytes(names.versioning, head.live());
+        }
+        self.buckets().reserve_quota(names.quota, size.saturating_sub(replaced)).await
     }
 
     pub(super) fn commit_part<'a>(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use basalt_fixture::admin::{ROOT, answer, ask};
-use basalt_fixture::requests::{begin, complete, put_part};
+use basalt_fixture::requests::{begin, complete, keyed, put_part};
 use basalt_fixture::world::{refused, world};
 use basalt_store::testing::settle_all;
 use serde_json::json;
@@ -47,6 +47,35 @@ fn a_bucket_takes_what_its_quota_leaves() {
     assert_eq!(put("b", 1).status, 200);
     let strange = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=none"), b"{}");
     assert_eq!(strange.status, 404);
+}
+
+#[test]
+fn an_overwrite_in_parts_needs_only_the_difference_in_size() {
+    const SIZE: usize = 100_000;
+    let world = keyed();
+    world.store.uploads().limit_single_payloads(80_000);
+    let quota = json!({"size": SIZE, "quotatype": "hard"}).to_string();
+    let set = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=bucket"), quota.as_bytes());
+    assert_eq!(set.status, 200);
+    let put = |bytes: usize| world.ask("PUT", "/bucket/key", &[], &vec![7; bytes]);
+    assert_eq!(put(SIZE).status, 200, "the bucket is full now");
+    assert_eq!(put(SIZE).status, 200, "a large PUT replaces the object");
+    refused(&put(SIZE + 1), 400, "XMinioAdminBucketQuotaExceeded");
+
+    let upload = begin(&world, "key", &[]);
+    let part = |number, bytes: usize| put_part(&world, "key", &upload, number, &vec![8; bytes]);
+    refused(&part(1, SIZE + 1), 400, "XMinioAdminBucketQuotaExceeded");
+    let (one, two) = (part(1, SIZE), part(2, 1));
+    assert_eq!((one.status, two.status), (200, 200));
+    let parts = [(1, one.header("etag")), (2, two.header("etag"))];
+    refused(&complete(&world, "key", &upload, &parts), 400, "XMinioAdminBucketQuotaExceeded");
+    assert_eq!(complete(&world, "key", &upload, &parts[..1]).status, 200);
+
+    // A bucket with versioning keeps the old object.
+    let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert_eq!(world.ask("PUT", "/bucket?versioning", &[], enabled).status, 200);
+    let part = put_part(&world, "key", &begin(&world, "key", &[]), 1, b"part");
+    refused(&part, 400, "XMinioAdminBucketQuotaExceeded");
 }
 
 #[test]
