@@ -4,9 +4,11 @@
 //!
 //! Invariants: senders may be unauthenticated, so each node limits the number and total size of
 //! spooled bodies. They use at most half of the space that would otherwise be free on the file
-//! system. Space is reserved for bytes received, not for the declared length. No core blocks on the
-//! file system.
+//! system. One client gets at most three quarters of the bodies and of the space. A client is an
+//! address, because the access key is not verified yet. Space is reserved for bytes received, not
+//! for the declared length. No core blocks on the file system.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -43,10 +45,15 @@ struct Shared {
     bytes_max: u64,
     /// Counts the files if they are in memory.
     memory: SharedMemory,
-    /// The client of each body that waits.
-    bodies: Mutex<Vec<ClientAddress>>,
-    bytes: AtomicU64,
+    /// Has only the clients with a spooled body.
+    clients: Mutex<BTreeMap<ClientAddress, ClientUsage>>,
     failures: AtomicU64,
+}
+
+#[derive(Default, Debug)]
+struct ClientUsage {
+    bodies: usize,
+    bytes: u64,
 }
 
 impl Spool {
@@ -64,8 +71,7 @@ impl Spool {
             directory,
             bytes_max,
             memory,
-            bodies: Mutex::default(),
-            bytes: 0.into(),
+            clients: Mutex::default(),
             failures: 0.into(),
         }))
     }
@@ -84,12 +90,13 @@ impl Spool {
     }
 
     fn room_for(&self, client: ClientAddress) -> io::Result<SpoolReservation> {
-        let mut bodies = self.bodies();
-        let of_client = bodies.iter().filter(|other| **other == client).count();
-        if bodies.len() >= BODIES_MAX || of_client >= BODIES_PER_CLIENT_MAX {
+        let mut clients = self.clients();
+        let total: usize = clients.values().map(|usage| usage.bodies).sum();
+        let of_client = clients.get(&client).map_or(0, |usage| usage.bodies);
+        if total >= BODIES_MAX || of_client >= BODIES_PER_CLIENT_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        bodies.push(client);
+        clients.entry(client).or_default().bodies += 1;
         Ok(SpoolReservation {
             spool: self.clone(),
             client,
@@ -98,8 +105,8 @@ impl Spool {
         })
     }
 
-    fn bodies(&self) -> MutexGuard<'_, Vec<ClientAddress>> {
-        self.0.bodies.lock().expect("no code panics while it holds the lock")
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientAddress, ClientUsage>> {
+        self.0.clients.lock().expect("no code panics while it holds the lock")
     }
 
     fn refusal(&self, error: &io::Error) -> S3Error {
@@ -128,12 +135,6 @@ impl Spool {
     }
 }
 
-fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
-    let add = |before: u64| Some(before + more).filter(|sum| *sum <= limit);
-    let added = taken.fetch_update(Relaxed, Relaxed, add);
-    added.map(drop).map_err(|_| io::ErrorKind::QuotaExceeded.into())
-}
-
 /// The space reserved by one body, released on drop.
 struct SpoolReservation {
     spool: Spool,
@@ -142,12 +143,32 @@ struct SpoolReservation {
     memory: Charge,
 }
 
+impl SpoolReservation {
+    /// Reserves `more` bytes on a file system that has `free_bytes` left, and on which all bodies
+    /// together may use `bytes_max`.
+    fn grow(&mut self, more: u64, free_bytes: u64, bytes_max: u64) -> io::Result<()> {
+        let mut clients = self.spool.clients();
+        let total: u64 = clients.values().map(|usage| usage.bytes).sum();
+        let limit = bytes_max.min(free_bytes.midpoint(total));
+        let usage = clients.get_mut(&self.client).expect("the body was counted");
+        if total + more > limit || usage.bytes + more > limit - limit / 4 {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        usage.bytes += more;
+        self.bytes += more;
+        Ok(())
+    }
+}
+
 impl Drop for SpoolReservation {
     fn drop(&mut self) {
-        self.spool.0.bytes.fetch_sub(self.bytes, Relaxed);
-        let mut bodies = self.spool.bodies();
-        let place = bodies.iter().position(|client| *client == self.client);
-        bodies.swap_remove(place.expect("the body was counted"));
+        let mut clients = self.spool.clients();
+        let usage = clients.get_mut(&self.client).expect("the body was counted");
+        usage.bodies -= 1;
+        usage.bytes -= self.bytes;
+        if usage.bodies == 0 {
+            clients.remove(&self.client);
+        }
     }
 }
 
@@ -160,16 +181,14 @@ struct SpoolFile {
 
 impl SpoolFile {
     fn append(&mut self, piece: &[u8]) -> io::Result<()> {
-        let shared = &self.room.spool.0;
         let free = Space::of(&self.file)?.free_bytes;
-        let mut limit = shared.bytes_max.min(free.midpoint(shared.bytes.load(Relaxed)));
+        let mut bytes_max = self.room.spool.0.bytes_max;
         let is_in_memory = Kind::of(&self.file)?.is_memory();
         if is_in_memory {
-            limit = limit.min(MEMORY_BYTES_MAX);
+            bytes_max = bytes_max.min(MEMORY_BYTES_MAX);
         }
-        take(&shared.bytes, piece.len() as u64, limit)?;
         let end = self.room.bytes;
-        self.room.bytes += piece.len() as u64;
+        self.room.grow(piece.len() as u64, free, bytes_max)?;
         if is_in_memory {
             self.room.memory.resize(self.room.bytes);
         }

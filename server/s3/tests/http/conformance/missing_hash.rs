@@ -8,11 +8,13 @@ use basalt_s3::limits::spool::{PIECE_BYTES, Spool};
 use basalt_s3::testing::{ACCESS, ALICE, Pipe, TestRequest, bytes};
 use basalt_store::shared_memory::SharedMemory;
 
+const TOTAL: u64 = 4 * PIECE_BYTES as u64;
+/// One client's share of [`TOTAL`].
 const ROOM: usize = 3 * PIECE_BYTES;
 const LONG: usize = (64 << 10) + 1;
 
 fn world() -> World {
-    let spool = Spool::new(std::env::temp_dir(), ROOM as u64, SharedMemory::unlimited());
+    let spool = Spool::new(std::env::temp_dir(), TOTAL, SharedMemory::unlimited());
     let world = World::set_up(1, false, |settings| settings.spool = spool);
     assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
     world
@@ -92,4 +94,31 @@ fn strangers_take_bounded_room_and_hold_up_no_other_kind_of_upload() {
         world.simulation.run_for(Duration::from_secs(1));
         assert_eq!(world.send(&own, &data).status, 200, "their room is free again");
     }
+}
+
+#[test]
+fn one_client_leaves_temporary_space_for_the_others() {
+    let world = world();
+    let come_from = |host: u8| world.peer.set([192, 0, 2, host].into());
+    // Without its last byte, this body holds exactly one piece.
+    let (unfinished, data) = (bytes(PIECE_BYTES + 1), bytes(LONG));
+    let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_unsaid(&unfinished);
+    let own = put("/bucket/key").sign_unsaid(&data);
+
+    come_from(1);
+    let mut waiting: Vec<Pipe> =
+        (0..4).map(|_| send_but(1, &world, &stranger, &unfinished)).collect();
+    refused(&world.send(&own, &data), 503, "SlowDown");
+    come_from(2);
+    assert_eq!(world.send(&own, &data).status, 200);
+    world.simulation.run_for(Duration::from_secs(1));
+
+    // The node's total still applies.
+    waiting.push(send_but(1, &world, &stranger, &unfinished));
+    come_from(3);
+    refused(&world.send(&own, &data), 503, "SlowDown");
+    waiting.iter().for_each(Pipe::close);
+    world.simulation.run_for(Duration::from_secs(1));
+    come_from(1);
+    assert_eq!(world.send(&own, &data).status, 200, "the client's share is free again");
 }
