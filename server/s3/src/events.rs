@@ -87,7 +87,7 @@ impl Notifier {
         use Operation as O;
         let has_targets = self.targets.is_active();
         let may_have_targets =
-            has_targets || self.settings.are_unread() || self.settings.has_unusable_targets();
+            has_targets || self.settings.are_unread() || self.settings.are_undecodable();
         match request.operation {
             // These can do without the drives that have the settings, and wait for them only at a start.
             O::GetObject | O::HeadObject => has_targets,
@@ -104,7 +104,7 @@ impl Notifier {
         if self.settings.are_unread() {
             event_context.rules = Box::pin(self.rules_while_awaiting_settings(bucket)).await;
         }
-        if self.targets.is_active() || self.settings.has_unusable_targets() {
+        if self.targets.is_active() || self.settings.are_undecodable() {
             event_context.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
                 Err(failure) if failure.code == Code::NoSuchBucket => None,

@@ -10,12 +10,11 @@ mod compression;
 pub mod dynamic;
 mod usable;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_config::catalog;
 use basalt_config::environment::Environment;
 use basalt_config::stored::{SecretCipher, Stored, text};
 use basalt_engine::seam::{Clock, Moment, Random};
@@ -53,15 +52,7 @@ pub struct Settings {
     /// Set from the core's start until it has applied the stored settings.
     unread_since: Rc<Cell<Option<Moment>>>,
     has_read_value: Rc<Cell<bool>>,
-    unusable_targets: Rc<RefCell<UnusableTargets>>,
-}
-
-/// The stored event targets whose settings this core cannot use.
-#[derive(Default)]
-struct UnusableTargets {
-    names: Vec<String>,
-    /// The settings cannot be decoded, so they may define any target.
-    are_unknown: bool,
+    are_undecodable: Rc<Cell<bool>>,
 }
 
 impl Settings {
@@ -72,7 +63,7 @@ impl Settings {
             base_config,
             unread_since: Rc::default(),
             has_read_value: Rc::default(),
-            unusable_targets: Rc::default(),
+            are_undecodable: Rc::default(),
         }
     }
 
@@ -86,16 +77,9 @@ impl Settings {
         self.has_read_value.get()
     }
 
-    /// Whether the stored settings may define an event target that this core could not load.
-    pub fn has_unusable_targets(&self) -> bool {
-        let targets = self.unusable_targets.borrow();
-        targets.are_unknown || !targets.names.is_empty()
-    }
-
-    /// As [`Self::has_unusable_targets`], for one target.
-    pub fn is_unusable_target(&self, name: &str) -> bool {
-        let targets = self.unusable_targets.borrow();
-        targets.are_unknown || targets.names.iter().any(|target| target == name)
+    /// Whether this core cannot decode the stored settings, which may then define any event target.
+    pub fn are_undecodable(&self) -> bool {
+        self.are_undecodable.get()
     }
 
     /// Waits until the stored settings are applied, or until a timeout.
@@ -329,27 +313,20 @@ fn follow<'a>(
                 // If the keyring could not be read, the next poll tries again.
                 if !matches!(opened, Err(Error::Store(_))) {
                     let opened = opened.map_err(|error| format!("{error:?}"));
-                    let mut unusable = UnusableTargets::default();
-                    match opened.and_then(|stored| base_config.usable(&stored, &applied)) {
+                    let usable = opened.and_then(|stored| base_config.effective(&stored, &applied));
+                    settings.are_undecodable.set(usable.is_err());
+                    match usable {
                         Ok(usable) => {
                             for (item, reason) in usable.rejected {
                                 tracing::warn!("a stored setting has no effect: {item}: {reason}");
-                                if catalog::EVENT_TARGETS
-                                    .iter()
-                                    .any(|(name, _)| item.starts_with(name))
-                                {
-                                    unusable.names.push(item);
-                                }
                             }
                             applied = usable.stored;
                             apply(usable.config);
                         }
                         Err(reason) => {
                             tracing::warn!("the stored settings have no effect: {reason}");
-                            unusable.are_unknown = true;
                         }
                     }
-                    settings.unusable_targets.replace(unusable);
                     settings.has_read_value.set(true);
                     seen = value;
                     unread_since.set(None);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use basalt_config::catalog::{Section, Setting};
 use basalt_config::stored::Stored;
+use basalt_notify::webhook::Target;
 
 use crate::dynamic::{BaseConfig, DynamicConfig};
 
@@ -82,6 +83,20 @@ impl BaseConfig {
                 return Ok(Usable { stored: accepted, config, rejected });
             }
         }
+    }
+
+    /// As [`Self::usable`]. A rejected event target without previous values is included as one that
+    /// cannot deliver, because it may work on other nodes, or once its settings are corrected.
+    pub(crate) fn effective(&self, stored: &Stored, previous: &Stored) -> Result<Usable, String> {
+        let mut usable = self.usable(stored, previous)?;
+        let environment = self.environment.over(stored.as_variables());
+        for section in stored.sections().filter(|section| section.subsystem.is_of_events()) {
+            let (name, targets) = (section.name(), &mut usable.config.events);
+            if usable.rejected.contains_key(&name) && targets.iter().all(|it| it.name != name) {
+                targets.push(Target::invalid(&section, &environment));
+            }
+        }
+        Ok(usable)
     }
 
     /// The configuration after a change from `before` to `after`. Fails if the change is invalid, but not for

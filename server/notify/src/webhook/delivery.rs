@@ -38,6 +38,7 @@ const READS_MAX: u32 = 6;
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) const NO_BROKERS: &str = "this server was built without the feature `brokers`";
+pub(super) const INVALID_SETTINGS: &str = "the stored settings of the target are invalid";
 
 pub(super) struct DeliveryQueue {
     way: Rc<DeliveryState>,
@@ -427,7 +428,10 @@ impl DeliveryState {
             target @ Target { destination: Destination::Webhook(url), .. } => {
                 Some(outbound_request(target, url, documents))
             }
-            _ => None,
+            Target { destination: Destination::Broker(_), .. } => None,
+            Target { destination: Destination::Invalid, .. } => {
+                return Err((INVALID_SETTINGS.to_owned(), None));
+            }
         };
         let Some(request) = request else {
             let broker =

@@ -8,7 +8,7 @@ use basalt_transport::outbound::Transport;
 use futures_util::future::{Either, select};
 use http::Uri;
 
-use super::delivery::NO_BROKERS;
+use super::delivery::{INVALID_SETTINGS, NO_BROKERS};
 use super::target::{Destination, Target};
 use super::{Webhooks, queue_dir};
 
@@ -47,6 +47,7 @@ impl Webhooks {
                     )
                 })?;
             }
+            Destination::Invalid => return Err(INVALID_SETTINGS.to_owned()),
         }
         let Some(directory) = &target.directory else { return Ok(()) };
         let unusable = |cause: &str| {

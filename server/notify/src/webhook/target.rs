@@ -29,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Destination {
     Webhook(Uri),
     Broker(Arc<BrokerConfig>),
+    /// The target's stored settings are invalid on this node, so every delivery fails.
+    Invalid,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -179,6 +181,31 @@ impl Target {
         }))
     }
 
+    /// An event target that [`Self::decide`] rejects. It queues events like a target that is down,
+    /// within its own `queue_limit` if that is valid.
+    pub fn invalid(section: &Section<'_>, environment: &Environment) -> Self {
+        let get = |key: &str| {
+            let setting = section.subsystem.setting(key)?;
+            environment.get(&section.variable(setting))
+        };
+        let limit = get("queue_limit")
+            .and_then(|variable| variable.value.trim().parse::<usize>().ok())
+            .filter(|limit| *limit > 0);
+        Self {
+            name: section.name(),
+            destination: Destination::Invalid,
+            token: None,
+            batch: if section.subsystem.is_broker() { BROKER_BATCH } else { 1 },
+            queue: limit.unwrap_or(QUEUE_DOCUMENTS),
+            is_queue_configured: limit.is_some(),
+            directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
+            attempts: None,
+            pause: PAUSE,
+            timeout: TIMEOUT,
+            is_timeout_configured: false,
+        }
+    }
+
     /// The queue limit in bytes, for all cores together.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue.saturating_mul(QUEUE_BYTES_EACH).max(QUEUE_BYTES_MIN)
@@ -189,16 +216,18 @@ impl Target {
         match &self.destination {
             Destination::Webhook(url) => redacted(url),
             Destination::Broker(broker) => broker.origin(),
+            Destination::Invalid => "the target".to_owned(),
         }
     }
 
-    /// Scheme and host.
+    /// Scheme and host. Empty if the settings are invalid.
     pub fn origin(&self) -> String {
         match &self.destination {
             Destination::Webhook(url) => {
                 format!("{}://{}", url.scheme_str().unwrap_or_default(), host_and_port(url))
             }
             Destination::Broker(broker) => broker.origin(),
+            Destination::Invalid => String::new(),
         }
     }
 }

@@ -77,7 +77,7 @@ impl Notifier {
         let before = self.store.buckets().setting(bucket, SETTING).await?;
         self.require_targets().await?;
         // Without usable settings, only the stored rules show which other targets exist.
-        let stored = match self.settings.has_unusable_targets() {
+        let stored = match self.settings.are_undecodable() {
             true => self.kept_rules(bucket).await?,
             false => Rules::default(),
         };
@@ -104,9 +104,9 @@ impl Notifier {
         Ok(())
     }
 
-    /// A target that this node cannot load may work on other nodes, or once its settings are corrected.
+    /// Settings that this node cannot decode may define any target.
     pub(super) fn may_exist(&self, target: &str) -> bool {
-        self.targets.have(target) || self.settings.is_unusable_target(target)
+        self.targets.have(target) || self.settings.are_undecodable()
     }
 
     /// Fails while this core does not know the stored targets.

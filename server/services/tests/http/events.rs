@@ -12,6 +12,7 @@ use basalt_engine::units::{BlockCount, SetIndex};
 use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::{WITH_LOCK, begin, complete, content_md5, delete_all, put_part};
 use basalt_fixture::world::{Response, World, etag, payloads};
+use basalt_iam::identity::stored_settings::CURRENT;
 use basalt_jobs::{Jobs, Purge};
 use basalt_notify::events::Kind;
 use basalt_s3::testing::{NOW_MS, Pipe};
@@ -21,7 +22,7 @@ use basalt_transport::outbound;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const TARGET: &str = "notify_webhook:a";
 const ENDPOINTS: [(&str, &str); 2] = [
@@ -296,6 +297,40 @@ fn a_full_queue_drops_the_newest_events_and_a_removed_target_keeps_the_rest() {
     node.adjust(&ENDPOINTS);
     let oldest: Vec<_> = (0..20).map(|number| format!("Put {number:02}")).collect();
     assert_eq!(cluster.received_after(20), oldest);
+}
+
+/// Stores the target without validation, as a node with other variables or another release may.
+fn store_target(node: &World, endpoint: &str) {
+    let settings = json!({"notify_webhook:a": {"endpoint": endpoint, "queue_limit": "20"}});
+    let (store, text) = (node.store.clone(), Bytes::from(settings.to_string()));
+    node.simulation.block_on(&node.runtime, async move {
+        let before = store.values().get_for_update(CURRENT).await.expect("all drives are online");
+        store.values().update(before, Some(text)).await.expect("all drives are online");
+    });
+}
+
+#[test]
+fn a_target_with_invalid_settings_queues_writes_up_to_its_limit_and_reads() {
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.subscribe("bucket", &["a"], &["ObjectCreated:*", "ObjectAccessed:*"]), 200);
+    let node = cluster.start_node();
+    node.adjust(&[]);
+    store_target(&node, "no URL");
+    let (server, settings) = (node.server().clone(), node.server().settings().clone());
+    node.runtime.spawn(basalt_settings::follow_forever(settings, move |now| server.adjust(&now)));
+    cluster.wait(2);
+    for number in 0..30 {
+        done(&node, "PUT", &format!("/bucket/{number:02}"), "");
+        cluster.wait(1);
+    }
+    done(&node, "GET", "/bucket/00", "");
+    assert!(cluster.received_after(20).is_empty());
+
+    store_target(&node, "http://a.example");
+    let mut expected = vec!["Get 00".to_owned()];
+    expected.extend((0..20).map(|number| format!("Put {number:02}")));
+    assert_eq!(cluster.received_after(90), expected);
+    assert_eq!((queue_length(&node), node.counts().events[TARGET].skipped), (0, 10));
 }
 
 #[test]
