@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use basalt_engine::seam::Random;
 use basalt_engine::sim::SimDisk;
-use basalt_engine::units::{Epoch, SetIndex};
+use basalt_engine::units::{Epoch, Key, Keyspace, SetIndex};
 use basalt_jobs::Jobs;
-use basalt_store::List;
 use basalt_store::format::epoch;
+use basalt_store::{Deletion, List};
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::processes;
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -241,6 +241,16 @@ fn a_pool_that_is_added_afterwards_survives_a_second_loss() {
     });
 }
 
+/// Moves the added set's keys to it, and leaves their data on the first set.
+async fn move_keys(cluster: &ScriptedCluster) {
+    let store = cluster.store().for_records();
+    store.rebalancer().begin_moves().await.unwrap();
+    let begun = store.registers().current_assignment().await.unwrap();
+    store.rebalancer().open_move(&begun, &begun.moves()[0]).await.unwrap();
+    let open = store.registers().current_assignment().await.unwrap();
+    store.rebalancer().move_logs(&open.moves()[0], |_| ()).await.unwrap();
+}
+
 /// The keys are on the added set, and their data is still on the first.
 #[test]
 fn either_set_of_a_rebalance_can_be_given_up() {
@@ -251,11 +261,7 @@ fn either_set_of_a_rebalance_can_be_given_up() {
             cluster.restart().await;
             cluster.pass(10 * SECOND).await;
             let store = cluster.store().for_records();
-            store.rebalancer().begin_moves().await.unwrap();
-            let begun = store.registers().current_assignment().await.unwrap();
-            store.rebalancer().open_move(&begun, &begun.moves()[0]).await.unwrap();
-            let open = store.registers().current_assignment().await.unwrap();
-            store.rebalancer().move_logs(&open.moves()[0], |_| ()).await.unwrap();
+            move_keys(cluster).await;
 
             lose(cluster, lost);
             give_up(cluster, lost);
@@ -277,4 +283,68 @@ fn either_set_of_a_rebalance_can_be_given_up() {
             check_writable(cluster).await;
         });
     }
+}
+
+/// A set is added at the first restart. The purge is fast, and only the test rebalances.
+fn with_fast_purge() -> Setting {
+    let growth = Growth { sets: 1, after: 3600 * SECOND };
+    Setting { growth, purge_pause: Some(SECOND), ..Setting::default() }
+}
+
+async fn replace_added_set(cluster: &ScriptedCluster) {
+    lose(cluster, 1);
+    give_up(cluster, 1);
+    cluster.pass(15 * SECOND).await;
+}
+
+async fn delete(cluster: &ScriptedCluster, key: &str) {
+    let deletion = Deletion::of(Bytes::from(key.to_owned()));
+    cluster.store().objects().delete(BUCKET, &deletion).await.unwrap();
+}
+
+/// Waits until the added set has no record of a deleted key.
+async fn await_purge(cluster: &ScriptedCluster, key: &str) {
+    let store = cluster.store().for_records();
+    let incarnation = store.buckets().get(BUCKET).await.unwrap().incarnation;
+    let key = Key::new(Keyspace::Objects, incarnation, key.as_bytes());
+    let is_purged = async || {
+        let read = store.registers().read_key_here(SetIndex(1), &key).await;
+        read.is_ok_and(|read| read.head().is_none())
+    };
+    cluster.await_work("the purge", 120 * SECOND, is_purged).await;
+}
+
+/// Returns how many forwarding records a pass over the first set deletes, and how many fail.
+async fn release_data(cluster: &ScriptedCluster) -> (usize, usize) {
+    let rebalancer = cluster.store().for_records().rebalancer();
+    let pass = rebalancer.rebalance_payloads(SetIndex(0), |_| ()).await.unwrap();
+    (pass.ended as usize, pass.failed as usize)
+}
+
+#[test]
+fn deleting_a_lost_object_frees_its_data_on_the_source() {
+    tell(7, with_fast_purge(), async |cluster| {
+        fill(cluster).await;
+        cluster.restart().await;
+        cluster.pass(10 * SECOND).await;
+        move_keys(cluster).await;
+        let lost: Vec<_> = keys().filter(|key| set_of(cluster, key) == 1).collect();
+        delete(cluster, &lost[0]).await;
+        replace_added_set(cluster).await;
+        assert_eq!(release_data(cluster).await, (0, lost.len()));
+
+        let (_, deleted) = lost.split_last().unwrap();
+        for key in deleted {
+            delete(cluster, key).await;
+        }
+        // The purge overtakes the rebalance.
+        let mut others = (KEYS..1000).map(|key| key.to_string());
+        let other = others.find(|key| set_of(cluster, key) == 1).unwrap();
+        cluster.put(&other, NEW).await.unwrap();
+        delete(cluster, &other).await;
+        await_purge(cluster, &other).await;
+
+        assert_eq!(release_data(cluster).await, (deleted.len(), 1));
+        assert_eq!(listed(cluster).await, Ok(KEYS - lost.len()));
+    });
 }

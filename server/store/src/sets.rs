@@ -18,6 +18,7 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 
 use crate::api::StorageClass;
+use crate::format::epoch::first_term;
 pub use feature::Feature;
 use query::DriveLatencies;
 
@@ -286,6 +287,12 @@ impl ErasureSets {
     /// Whether the assignment of partitions can differ from the initial one.
     pub fn may_rebalance(&self) -> bool {
         self.state.has_several_pools || self.has_grown() || !self.state.removals.get().is_empty()
+    }
+
+    /// Whether `set` replaced a lost set, so that other sets may keep data of objects that it has
+    /// no record of.
+    pub fn may_lack_moved_keys(&self, set: SetIndex) -> bool {
+        self.may_rebalance() && first_term(self.epoch(set)) > 0
     }
 
     /// Whether sets were added after the deployment was formatted.

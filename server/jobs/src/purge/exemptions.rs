@@ -4,6 +4,8 @@
 //!   completion, however late, must learn whether its record was decided.
 //! - The keys of an upload's parts while a manifest lists their payloads. Drives use these keys to
 //!   distinguish the payloads from orphans.
+//! - For a day, the tombstone of an object that may have been lost with its set. The set that still
+//!   has the object's data must see it (`docs/internals/lost-sets.md`).
 //!
 //! Invariant: a key is kept if its check fails.
 
@@ -11,7 +13,8 @@ use std::collections::BTreeSet;
 
 use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
+use basalt_engine::seam::Clock;
+use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex, Slot};
 use basalt_store::error::Result;
 use basalt_store::format::upload::{State, Upload, object_key, upload_key};
 use basalt_store::register::range::Range;
@@ -20,6 +23,9 @@ use futures_util::stream::{self, StreamExt};
 
 use super::scan::PurgeableKey;
 use super::{IN_FLIGHT, Purger, start_of};
+
+/// Much longer than a rebalancing pass. After that the object only has to be deleted again.
+const LOST_OBJECT_TOMBSTONE_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Purger {
     /// Those of `keys`, which ascend in one keyspace, that may go.
@@ -47,7 +53,10 @@ impl Purger {
         let (first, last) = (&group[0].key, &group[group.len() - 1].key);
         Ok(match (first.space(), object_key(first)) {
             (Keyspace::Objects, _) => {
-                let kept = self.being_completed(set, first, last).await?;
+                let mut kept = self.being_completed(set, first, last).await?;
+                if self.store.sets().may_lack_moved_keys(set) {
+                    kept.extend(Box::pin(self.recently_deleted_while_absent(set, group)).await);
+                }
                 group.iter().map(|spent| !kept.contains(&spent.key)).collect()
             }
             (Keyspace::Parts, Some(object)) => {
@@ -61,6 +70,30 @@ impl Purger {
             }
             _ => vec![true; group.len()],
         })
+    }
+
+    /// The keys whose log is only a recent tombstone.
+    async fn recently_deleted_while_absent(
+        &self,
+        set: SetIndex,
+        group: &[PurgeableKey],
+    ) -> Vec<Key> {
+        let (now_ms, mut keys) = (self.store.runtime().wall().0, Vec::new());
+        for spent in group {
+            if spent.slot != Slot::first(spent.slot.generation) {
+                continue;
+            }
+            let is_kept = match self.store.registers().decide_head(set, &spent.key).await {
+                Ok(head) => head.is_some_and(|(_, record)| {
+                    now_ms.abs_diff(record.modified_ms()) < LOST_OBJECT_TOMBSTONE_MS
+                }),
+                Err(_) => true,
+            };
+            if is_kept {
+                keys.push(spent.key.clone());
+            }
+        }
+        keys
     }
 
     /// The objects from `first` to `last` to which an upload is being completed.

@@ -47,8 +47,8 @@ const FORWARDED_MAX: usize = 8192;
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
 pub(super) const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was given up and has no record of \
-    it, so its previous set keeps the data. Write the object again to free that data; see \
-    docs/operating/lost-set.md";
+    it, so its previous set keeps the data. Delete the object or write it again to free that data; \
+    see docs/operating/lost-set.md";
 
 /// The result of a scan over a set's forwarding records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]

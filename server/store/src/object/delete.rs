@@ -153,12 +153,27 @@ impl WritableKey {
         versioning: Versioning,
     ) -> Result<Deleted> {
         let Some(live) = before.live() else {
-            return missing(&condition).map(|()| Deleted::absent(None));
+            missing(&condition)?;
+            if before.head().is_none() && self.sets().may_lack_moved_keys(self.place.set) {
+                Box::pin(self.delete_lost_object(key, before)).await?;
+            }
+            return Ok(Deleted::absent(None));
         };
         condition.check(Some(live))?;
         let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
         self.registers().write_key(self.place.set, write.in_bucket(versioning)).await?;
         Ok(Deleted::default())
+    }
+
+    /// Starts the log of an absent key with a tombstone. The object may have been lost with its set,
+    /// and another set keeps its data until the key has a record (`docs/internals/lost-sets.md`).
+    async fn delete_lost_object(&self, key: Key, before: &KeyRead) -> Result<()> {
+        let write = Write::shared(key, self.registers().tombstone(), before);
+        match self.registers().write_key(self.place.set, write).await {
+            // The slot was taken or closed. The deletion takes effect when the key was read.
+            Err(Error::Busy) => Ok(()),
+            written => written,
+        }
     }
 
     /// Removes the null version by name where no versions were kept when the key was `read`.
