@@ -10,6 +10,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use basalt_config::topology::capacity;
 use basalt_engine::buffer::Buffer;
@@ -20,10 +21,12 @@ use rustix::fs::OFlags;
 
 use super::location::{LOCK_POLL_INTERVAL, LOCK_RELEASE_TIMEOUT};
 use super::{Fault, Loss, State};
+use crate::lost_set::CONSENT_LIFETIME;
 
 /// The block of a blank device that holds the replacement marker.
 pub const REPLACE_MARKER_BLOCK: BlockIndex = BlockIndex(1);
 const REPLACE_MARKER: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
+/// Followed by the time of marking, in milliseconds since 1970 (u64, little-endian).
 const LOST_SET_MARKER: &[u8] = b"Basalt: the erasure set of this drive is given up.\n";
 
 const LENGTH_MIN: BlockCount = BlockCount(64 << 20 >> 12);
@@ -126,8 +129,14 @@ impl Device {
         Ok(())
     }
 
+    /// Ignores a marker that has expired.
     pub(super) fn marked_loss(&self) -> Option<Loss> {
-        loss_in(&self.read(REPLACE_MARKER_BLOCK, BlockCount(1)).ok()?)
+        let block = self.read(REPLACE_MARKER_BLOCK, BlockCount(1)).ok()?;
+        if let Some(marked_ms) = set_marked_ms(&block) {
+            let age_ms = u128::from(now_ms().abs_diff(marked_ms));
+            return (age_ms <= CONSENT_LIFETIME.as_millis()).then_some(Loss::Set);
+        }
+        is_drive_marker(&block).then_some(Loss::Drive)
     }
 
     /// Durably writes the replacement marker.
@@ -137,7 +146,8 @@ impl Device {
             return Err(Fault::new("it now contains a drive", "leave it as it is"));
         }
         let mut block = Buffer::zeroed(BlockCount(1));
-        block[..marker(loss).len()].copy_from_slice(marker(loss));
+        let marker = marker(loss);
+        block[..marker.len()].copy_from_slice(&marker);
         claimed.write_all_at(&block, REPLACE_MARKER_BLOCK.offset_bytes()).map_err(unusable)?;
         claimed.sync_all().map_err(unusable)
     }
@@ -179,7 +189,7 @@ fn head_of(head: &[u8]) -> Result<State, String> {
     let is_ours = |at: BlockIndex, block: &[u8]| match at {
         // A partition table leaves the first bytes of its block as they were.
         BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
-        REPLACE_MARKER_BLOCK => loss_in(block).is_some(),
+        REPLACE_MARKER_BLOCK => is_drive_marker(block) || set_marked_ms(block).is_some(),
         _ => is_drive && COPIES.contains(&at),
     };
     match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block)) {
@@ -194,17 +204,29 @@ fn is_whole(superblock: &[u8]) -> bool {
     checksum == crc64(content).to_le_bytes()
 }
 
-fn marker(loss: Loss) -> &'static [u8] {
+fn marker(loss: Loss) -> Vec<u8> {
     match loss {
-        Loss::Drive => REPLACE_MARKER,
-        Loss::Set => LOST_SET_MARKER,
+        Loss::Drive => REPLACE_MARKER.to_vec(),
+        Loss::Set => [LOST_SET_MARKER, &now_ms().to_le_bytes()[..]].concat(),
     }
 }
 
-fn loss_in(block: &[u8]) -> Option<Loss> {
-    [Loss::Drive, Loss::Set]
-        .into_iter()
-        .find(|loss| block.strip_prefix(marker(*loss)).is_some_and(is_zero))
+fn is_drive_marker(block: &[u8]) -> bool {
+    block.strip_prefix(REPLACE_MARKER).is_some_and(is_zero)
+}
+
+/// The time of marking, if the block is the marker of a lost set.
+fn set_marked_ms(block: &[u8]) -> Option<u64> {
+    let (time, rest) = block.strip_prefix(LOST_SET_MARKER)?.split_first_chunk::<8>()?;
+    is_zero(rest).then_some(u64::from_le_bytes(*time))
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "devices are not simulated, and a command marks them"
+)]
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 fn is_zero(bytes: &[u8]) -> bool {
@@ -258,6 +280,25 @@ mod tests {
         for at in (0..REGION_END.0).map(BlockIndex) {
             let last = at.offset_bytes() as usize + BLOCK_BYTES - 1;
             assert_eq!(head(&[(4096, REPLACE_MARKER), (last, b"x")]), Err(data_at(at)));
+        }
+    }
+
+    #[test]
+    fn the_marker_of_a_lost_set_expires_after_a_day() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(LENGTH_MIN.bytes()).unwrap();
+        let now = file.metadata().unwrap().mtime();
+        let device = Device { path: PathBuf::new(), file, number: 0, length: LENGTH_MIN };
+        let write = |bytes: &[u8]| {
+            device.file.write_all_at(bytes, REPLACE_MARKER_BLOCK.offset_bytes()).unwrap();
+        };
+        write(LOST_SET_MARKER);
+        assert_eq!(device.marked_loss(), None, "its age is unknown");
+        for (hours, loss) in [(-1, Some(Loss::Set)), (23, Some(Loss::Set)), (25, None)] {
+            let marked_ms = (now - hours * 3600) * 1000;
+            write(&[LOST_SET_MARKER, &marked_ms.to_le_bytes()[..]].concat());
+            assert_eq!(device.marked_loss(), loss, "after {hours} hours");
+            assert_eq!(device.contents().ok(), Some(State::Blank), "it can be marked again");
         }
     }
 

@@ -19,7 +19,7 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// The marker at `path`, if there is one. A file that marks a set expires.
+    /// The marker at `path`, if there is one. The marker of a set expires.
     pub fn marked_at(path: &Path) -> Option<Self> {
         if is_device_path(path) {
             return Device::open(path).ok()?.marked_loss();
