@@ -38,6 +38,8 @@ pub struct Object {
     pub is_degraded: bool,
     /// Every drive replied or is blank.
     pub is_complete: bool,
+    /// Half the drives of a set are offline, so a version that only they have is left out.
+    pub may_lack_versions: bool,
     /// Empty if no drive has anything.
     pub files: Vec<(DriveId, KeyFiles)>,
 }
@@ -59,6 +61,7 @@ impl Object {
             let decision = set.decide()?;
             object.is_degraded |= decision.is_degraded;
             object.is_complete &= !set.votes.iter().any(Vote::is_open);
+            object.may_lack_versions |= set.may_hide_versions();
             object.add_files(layout, set, &decision.counted);
             if let Some(error) = set.unreadable()
                 && (decision.counted.is_empty() || matches!(error, Error::Unsupported(_)))

@@ -129,6 +129,11 @@ impl SetVotes {
         self.votes.iter().any(|vote| matches!(vote, Vote::Pending))
     }
 
+    /// Whether the drives that may still vote are enough for a version that no other drive has.
+    pub(crate) fn may_hide_versions(&self) -> bool {
+        2 * self.open() >= self.votes.len()
+    }
+
     /// Whether a successful decision would hold whatever the pending drives reply.
     pub(crate) fn has_enough_replies(&self) -> bool {
         !self.is_pending() || self.open() < self.votes.len().div_ceil(2)

@@ -15,7 +15,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk};
 use basalt_engine::units::SetIndex;
-use basalt_minio::testing::{Generator, MemoryFiles, keys, layout};
+use basalt_minio::testing::{Generator, MemoryFiles, TestDrives, keys, layout};
 use basalt_minio::{DriveError, DriveId};
 use basalt_store::minio::{FileRemover, Phase, Removal};
 use basalt_store::testing::minio::{import, object_files, removal_steps, wrapping_keys};
@@ -55,6 +55,7 @@ impl FileRemover for Remover {
 struct TakenOver {
     store: Store,
     minio: Generator,
+    readers: Rc<TestDrives<MemoryFiles>>,
     remover: Rc<Remover>,
     tier: Rc<RefCell<BTreeMap<String, Bytes>>>,
     disks: Vec<SimDisk>,
@@ -74,7 +75,8 @@ fn run_on(layout: basalt_minio::Layout, test: impl AsyncFnOnce(TakenOver) + 'sta
     minio.inline_limit = 1_000;
     let remover = Rc::new(Remover { drives: minio.drives(), steps_left: Cell::new(usize::MAX) });
     let (store, tier) = (world.store.clone(), Rc::<RefCell<BTreeMap<_, _>>>::default());
-    store.minio().attach(minio.deployment().0, remover.clone());
+    let (deployment, readers) = minio.deployment();
+    store.minio().attach(deployment, remover.clone());
     store.keyring().wrap_with(wrapping_keys());
     let objects = tier.clone();
     store.payload_io().set_tier_transport(Rc::new(move |_, request| {
@@ -94,7 +96,7 @@ fn run_on(layout: basalt_minio::Layout, test: impl AsyncFnOnce(TakenOver) + 'sta
         import(&store, &[(PLAIN, Versioning::Unset), (VERSIONED, Versioning::Enabled)])
             .await
             .unwrap();
-        Box::pin(test(TakenOver { store, minio, remover, tier, disks })).await;
+        Box::pin(test(TakenOver { store, minio, readers, remover, tier, disks })).await;
     });
 }
 

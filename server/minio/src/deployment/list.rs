@@ -118,8 +118,7 @@ impl Merge<'_> {
             if !votes.has_enough_replies() {
                 return Err(votes.unavailable());
             }
-            may_lack_keys |=
-                2 * votes.votes.iter().filter(|it| it.is_open()).count() >= votes.votes.len();
+            may_lack_keys |= votes.may_hide_versions();
         }
         // Only keys that every walk has passed can be decided.
         let ends = self.walks().filter_map(|(_, walk)| walk.next.as_ref());

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Fields, Lineage, ObjectLockState, Record};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId};
-use basalt_minio::Version;
+use basalt_minio::{Object, Version};
 use basalt_net::wire::message::VERSION_MINIO_ORDER;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -46,6 +46,7 @@ impl RoutedKey {
             }
             let minio = self.objects().minio();
             let found = minio.deployment()?.lookup(&bucket.name, key.name()).await;
+            let found = found.and_then(require_all_versions);
             // Conversion may have removed files during the lookup.
             let read = self.registers().read_key(self.place.set, key).await?;
             if !awaits_import(&read) || found.is_err() && !minio.is_unconverted().await? {
@@ -241,6 +242,15 @@ impl WritableKey {
             }
         }
     }
+}
+
+/// Conversion would take a version that the import has missed for deleted, and remove its files.
+fn require_all_versions(found: Object) -> basalt_minio::Result<Object> {
+    if found.may_lack_versions {
+        let reason = "half the drives of an erasure set that may have the key are offline";
+        return Err(basalt_minio::Error::Unavailable(reason.to_owned()));
+    }
+    Ok(found)
 }
 
 fn missing_versions() -> Error {

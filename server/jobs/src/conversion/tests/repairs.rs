@@ -1,8 +1,8 @@
 //! Damaged files, and files that an operator repairs after the takeover.
 
 use basalt_engine::units::SetIndex;
-use basalt_minio::TierObject;
-use basalt_minio::testing::{Put, layout, plain_layout};
+use basalt_minio::testing::{Health, Put, layout, plain_layout};
+use basalt_minio::{DriveId, TierObject};
 use basalt_store::Error;
 use basalt_store::minio::Phase;
 use basalt_store::testing::minio::{list_all, list_all_versions, object_files, put, read};
@@ -158,5 +158,28 @@ fn doubtful_remains_keep_only_the_files_on_their_drives() {
         (0..2).for_each(|drive| assert!(test.drive(drive).remove_tree("versioned/key")));
         test.convert().await;
         assert!(read(&test.store, VERSIONED, "key", None).await.unwrap().1 == content(9_001));
+    });
+}
+
+/// The key's log stays writable, as it does if it is in another pool than the files.
+#[test]
+fn a_version_on_the_offline_half_of_a_set_survives_a_change_of_its_key() {
+    run(async |mut test| {
+        let half = Put { positions: Some(vec![0, 1]), ..Put::new("old").versioned() };
+        let old = name(&test.minio.put(VERSIONED, "key", &half));
+        test.minio.put(VERSIONED, "other", &Put::new("other"));
+        let set_health = |health: Health| {
+            for position in 0..2 {
+                test.readers.set_health(DriveId { set: 0, position }, health);
+            }
+        };
+        set_health(Health::Offline);
+        assert_eq!(read(&test.store, VERSIONED, "other", None).await.unwrap().1, "other");
+        let refused = put(&test.store, VERSIONED, "key", "new".into()).await;
+        set_health(Health::Online);
+        put(&test.store, VERSIONED, "key", "new".into()).await.unwrap();
+        test.convert().await;
+        assert_eq!(read(&test.store, VERSIONED, "key", old).await.unwrap().1, "old");
+        assert!(matches!(refused, Err(Error::Minio(basalt_minio::Error::Unavailable(_)))));
     });
 }
