@@ -1,5 +1,7 @@
 //! Lists the keys whose files are kept, and retries them.
 
+use std::cell::Cell;
+
 use basalt_minio::{Entry, ListQuery};
 use basalt_store::error::Result;
 use basalt_store::minio::kept::{FOLDER, Finding, Stored, name_of};
@@ -88,7 +90,9 @@ impl SetConversion {
                     Box::pin(self.hide_directories(&source, std::slice::from_ref(key))).await?;
                 }
                 // After a crash, the remains must not look like damage.
-                let removing = |_| {
+                let is_first = Cell::new(false);
+                let removing = |old: Option<Stored>| {
+                    is_first.set(old.is_some_and(|old| old.finding != Finding::Unremovable));
                     Ok(Stored {
                         bucket: bucket.to_owned(),
                         key: key.to_vec(),
@@ -97,6 +101,9 @@ impl SetConversion {
                     })
                 };
                 minio.update(&name_of((bucket, key)), removing).await?;
+                if is_first.get() {
+                    Box::pin(converter.count_retried((bucket, &key[..]), &found)).await?;
+                }
             }
             found.files
         };

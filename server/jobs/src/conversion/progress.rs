@@ -12,9 +12,12 @@ use basalt_store::register::write::Write;
 use serde::{Deserialize, Serialize};
 
 use super::Converter;
+use super::removal::hash;
 
 /// The rate is averaged over about this long.
 const RATE_WINDOW_MS: u64 = 60_000;
+/// How often a count is repeated because the set's worker has saved its progress meanwhile.
+const RACES_MAX: usize = 16;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Pass {
@@ -146,6 +149,32 @@ impl Converter {
             return Ok(());
         }
         self.save(set, &mut Progress { obstacle, recent: Default::default(), ..stored }).await
+    }
+
+    /// Counts a kept key that a retry has converted, on the first set with its files.
+    pub(super) async fn count_retried(
+        &self,
+        (bucket, key): (&str, &[u8]),
+        found: &Object,
+    ) -> Result<()> {
+        let Some(set) = found.files.iter().map(|(drive, _)| SetIndex(drive.set)).min() else {
+            return Ok(());
+        };
+        for _ in 0..RACES_MAX {
+            let mut progress = self.progress(set).await?;
+            // A pass has counted the keys whose files it is removing.
+            if progress.bucket == bucket
+                && progress.removing.as_ref().is_some_and(|it| it.hashes.contains(&hash(key)))
+            {
+                return Ok(());
+            }
+            progress.converted.add(Amount::of(found));
+            match self.save(set, &mut progress).await {
+                Err(Error::PreconditionFailed) => {}
+                saved => return saved,
+            }
+        }
+        Err(Error::Busy)
     }
 
     /// Fails if another node has saved its progress since this was read.

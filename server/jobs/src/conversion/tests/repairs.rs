@@ -183,3 +183,21 @@ fn a_version_on_the_offline_half_of_a_set_survives_a_change_of_its_key() {
         assert!(matches!(refused, Err(Error::Minio(basalt_minio::Error::Unavailable(_)))));
     });
 }
+
+#[test]
+fn a_kept_key_is_counted_once_when_it_is_converted() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new(content(9_000)));
+        let mut paths = object_files(&test.drive(0)).into_iter();
+        let part = paths.find(|path| path.ends_with(b"part.1")).unwrap();
+        for _ in ["damage", "repair"] {
+            (0..4).for_each(|drive| assert!(test.drive(drive).corrupt(&part, 40)));
+            test.remover.steps_left.set(1);
+            assert_eq!(test.try_to_convert().await.kept_keys, 1);
+        }
+        test.remover.steps_left.set(usize::MAX);
+        test.convert().await;
+        let status = test.store.converter().status().await.unwrap();
+        assert_eq!((status.converted_keys, status.converted_bytes), (1, 9_000), "{status}");
+    });
+}
