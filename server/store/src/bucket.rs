@@ -28,7 +28,6 @@ use basalt_engine::units::{Incarnation, OperationId};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 
-use crate::api::ListVersions;
 use crate::api::bucket_config::{Lock, RulesRevision};
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
@@ -40,7 +39,6 @@ use crate::list::{Lister, ListerState};
 use crate::minio::Minio;
 use crate::register::bucket_record::{bucket_key, writer_of};
 use crate::register::cluster::{Consistency, RecordRead};
-use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::sets::{ErasureSets, Feature};
 use crate::shared_read::{LEASE_EXPIRY, PerBucket};
@@ -423,14 +421,7 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             if self.minio().backs(name, incarnation) {
-                let (bucket, prefix) = (name.to_owned(), Default::default());
-                let list = ListVersions { bucket, prefix, delimiter: None, after: None, limit: 1 };
-                let unreadable = SkippedItems::new("bucket deletion");
-                let listing = self
-                    .lister()
-                    .list_versions_with_minio(incarnation, (list, false), Some(&unreadable))
-                    .await?;
-                return Ok(listing.entries.is_empty() && unreadable.count() == 0);
+                return self.lister().is_empty_with_minio(name, incarnation).await;
             }
             let scan = async || {
                 let (lister, mut sets) = (self.lister(), self.sets().indexes());

@@ -124,7 +124,8 @@ impl SetConversion {
                 limit: 1,
             };
             let page = minio.deployment()?.list(&query).await?;
-            if matches!(page.entries.first(), Some(Entry::Key(first, _)) if first == key || is_too_long(key))
+            if page.may_lack_keys
+                || matches!(page.entries.first(), Some(Entry::Key(first, _)) if first == key || is_too_long(key))
             {
                 return Ok(false);
             }

@@ -107,7 +107,8 @@ impl Converter {
     /// Whether the end of the conversion would make a key look absent that may exist.
     async fn is_unreadable(&self, bucket: &str, key: &[u8]) -> Result<bool> {
         let found = self.store.minio().deployment()?.lookup(bucket, key).await;
-        let may_exist = found.map_or(true, |found| !found.versions.is_empty());
+        let may_exist =
+            found.map_or(true, |found| found.may_lack_versions || !found.versions.is_empty());
         Ok(may_exist && awaits_import(&self.store.minio().read_log(bucket, key).await?))
     }
 

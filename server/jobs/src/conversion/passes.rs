@@ -195,6 +195,9 @@ impl SetConversion {
         };
         let page = self.converter.store.minio().deployment()?.list(&query).await?;
         assert!(page.entries.len() <= PAGE_KEYS);
+        if page.may_lack_keys {
+            return Err(needs_all_drives(self.set));
+        }
         // Paths that are too long are reported and passed by their beginning.
         let cut = |key: Bytes| key.slice(..key.len().min(OBJECT_KEY_BYTES_MAX + 1));
         let keys = page.entries.into_iter().filter_map(|entry| match entry {

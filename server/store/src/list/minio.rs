@@ -5,6 +5,7 @@
 
 mod skipping;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use basalt_engine::record::Record;
@@ -43,7 +44,7 @@ impl Lister {
     }
 
     /// A page that `may_end_early` can be short or empty although the listing continues.
-    pub(crate) fn list_versions_with_minio(
+    pub(super) fn list_versions_with_minio(
         &self,
         bucket: Incarnation,
         (list, may_end_early): (ListVersions, bool),
@@ -53,6 +54,28 @@ impl Lister {
         Box::pin(async move {
             let merge = Merge::new(self, bucket, list, may_end_early).await;
             Merge { has_all_versions: true, skip_log, ..merge }.run().await
+        })
+    }
+
+    /// Whether the bucket certainly has no version. Conversion removes a deleted bucket's files.
+    pub(crate) fn is_empty_with_minio(
+        &self,
+        name: &str,
+        bucket: Incarnation,
+    ) -> LocalBoxFuture<'_, Result<bool>> {
+        let (name, prefix) = (name.to_owned(), Bytes::new());
+        let list = ListVersions { bucket: name, prefix, delimiter: None, after: None, limit: 1 };
+        Box::pin(async move {
+            let unreadable = SkippedItems::new("bucket deletion");
+            let merge = Merge::new(self, bucket, list, false).await;
+            let mut merge =
+                Merge { has_all_versions: true, skip_log: Some(unreadable.clone()), ..merge };
+            let is_empty = merge.run().await?.entries.is_empty() && unreadable.count() == 0;
+            if is_empty && merge.may_lack_keys.get() {
+                let reason = "half the drives of an erasure set that may have keys are offline";
+                return Err(basalt_minio::Error::Unavailable(reason.to_owned()).into());
+            }
+            Ok(is_empty)
         })
     }
 }
@@ -65,6 +88,8 @@ struct Merge<'a> {
     has_all_versions: bool,
     skip_log: Option<SkippedItems>,
     skipping: Skipping,
+    /// Offline drives may have hidden keys from a page of the files.
+    may_lack_keys: Cell<bool>,
 }
 
 /// What one of MinIO's keys or folders contributes.
@@ -96,10 +121,18 @@ impl<'a> Merge<'a> {
         may_end_early: bool,
     ) -> Self {
         let skipping = Skipping::load(lister, &list.bucket, may_end_early).await;
-        Self { lister, bucket, list, has_all_versions: false, skip_log: None, skipping }
+        Self {
+            lister,
+            bucket,
+            list,
+            has_all_versions: false,
+            skip_log: None,
+            skipping,
+            may_lack_keys: Cell::new(false),
+        }
     }
 
-    fn run(mut self) -> LocalBoxFuture<'a, Result<VersionListing>> {
+    fn run(&mut self) -> LocalBoxFuture<'_, Result<VersionListing>> {
         Box::pin(async move {
             let listing = self.rounds().await;
             self.skipping.save();
@@ -223,6 +256,7 @@ impl<'a> Merge<'a> {
         found: &mut Vec<Contribution>,
     ) -> Result<Option<After>> {
         let (page, mut stretch) = self.skipping.list(query).await?;
+        self.may_lack_keys.update(|may_lack| may_lack || page.may_lack_keys);
         let resolve = async |entry: Entry| (behind(&entry), self.resolve(entry).await);
         let mut resolved = stream::iter(page.entries).map(resolve).buffered(READS_IN_FLIGHT);
         while let Some((position, one)) = resolved.next().await {

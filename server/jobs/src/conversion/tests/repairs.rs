@@ -8,7 +8,7 @@ use basalt_store::minio::Phase;
 use basalt_store::testing::minio::{list_all, list_all_versions, object_files, put, read};
 use basalt_store::testing::settle_all;
 
-use super::{PLAIN, VERSIONED, content, name, run, run_on};
+use super::{PLAIN, TakenOver, VERSIONED, content, name, run, run_on};
 use crate::{Jobs, Purge};
 
 #[test]
@@ -161,22 +161,46 @@ fn doubtful_remains_keep_only_the_files_on_their_drives() {
     });
 }
 
-/// The key's log stays writable, as it does if it is in another pool than the files.
+/// Affects only MinIO's files. Basalt's records stay writable, as they do in another pool.
+fn set_half(test: &TakenOver, health: Health) {
+    (0..2).for_each(|position| test.readers.set_health(DriveId { set: 0, position }, health));
+}
+
+#[test]
+fn a_key_on_the_offline_half_of_a_set_keeps_its_bucket() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put { positions: Some(vec![0, 1]), ..Put::new("data") });
+        set_half(&test, Health::Offline);
+        let refused = test.store.buckets().delete(PLAIN).await;
+        assert!(matches!(refused, Err(Error::Minio(basalt_minio::Error::Unavailable(_)))));
+        set_half(&test, Health::Online);
+        test.convert().await;
+        assert_eq!(read(&test.store, PLAIN, "key", None).await.unwrap().1, "data");
+    });
+}
+
+#[test]
+fn conversion_waits_for_a_key_on_the_offline_half_of_a_set() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put { positions: Some(vec![0, 1]), ..Put::new("data") });
+        set_half(&test, Health::Offline);
+        assert_ne!(test.try_to_convert().await.phase, Phase::Converted);
+        set_half(&test, Health::Online);
+        test.convert().await;
+        assert_eq!(read(&test.store, PLAIN, "key", None).await.unwrap().1, "data");
+    });
+}
+
 #[test]
 fn a_version_on_the_offline_half_of_a_set_survives_a_change_of_its_key() {
     run(async |mut test| {
         let half = Put { positions: Some(vec![0, 1]), ..Put::new("old").versioned() };
         let old = name(&test.minio.put(VERSIONED, "key", &half));
         test.minio.put(VERSIONED, "other", &Put::new("other"));
-        let set_health = |health: Health| {
-            for position in 0..2 {
-                test.readers.set_health(DriveId { set: 0, position }, health);
-            }
-        };
-        set_health(Health::Offline);
+        set_half(&test, Health::Offline);
         assert_eq!(read(&test.store, VERSIONED, "other", None).await.unwrap().1, "other");
         let refused = put(&test.store, VERSIONED, "key", "new".into()).await;
-        set_health(Health::Online);
+        set_half(&test, Health::Online);
         put(&test.store, VERSIONED, "key", "new".into()).await.unwrap();
         test.convert().await;
         assert_eq!(read(&test.store, VERSIONED, "key", old).await.unwrap().1, "old");
