@@ -7,7 +7,7 @@ use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{Epoch, Key, Keyspace, SetIndex};
 use basalt_jobs::Jobs;
 use basalt_store::format::epoch;
-use basalt_store::{Deletion, List};
+use basalt_store::{Deletion, List, VersionName};
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::processes;
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -334,9 +334,12 @@ fn deleting_a_lost_object_frees_its_data_on_the_source() {
         assert_eq!(release_data(cluster).await, (0, lost.len()));
 
         let (_, deleted) = lost.split_last().unwrap();
-        for key in deleted {
+        for key in &deleted[1..] {
             delete(cluster, key).await;
         }
+        let by_version =
+            Deletion { version: Some(VersionName::Null), ..Deletion::of(lost[0].clone().into()) };
+        cluster.store().objects().delete(BUCKET, &by_version).await.unwrap();
         // The purge overtakes the rebalance.
         let mut others = (KEYS..1000).map(|key| key.to_string());
         let other = others.find(|key| set_of(cluster, key) == 1).unwrap();

@@ -78,22 +78,17 @@ impl Purger {
         set: SetIndex,
         group: &[PurgeableKey],
     ) -> Vec<Key> {
-        let (now_ms, mut keys) = (self.store.runtime().wall().0, Vec::new());
-        for spent in group {
-            if spent.slot != Slot::first(spent.slot.generation) {
-                continue;
-            }
-            let is_kept = match self.store.registers().decide_head(set, &spent.key).await {
-                Ok(head) => head.is_some_and(|(_, record)| {
-                    now_ms.abs_diff(record.modified_ms()) < LOST_OBJECT_TOMBSTONE_MS
-                }),
-                Err(_) => true,
-            };
-            if is_kept {
-                keys.push(spent.key.clone());
-            }
-        }
-        keys
+        let now_ms = self.store.runtime().wall().0;
+        let is_recent =
+            |record: &Record| now_ms.abs_diff(record.modified_ms()) < LOST_OBJECT_TOMBSTONE_MS;
+        let if_kept = async |spent: &PurgeableKey| {
+            let head = self.store.registers().decide_head(set, &spent.key).await;
+            let is_kept = head.map_or(true, |head| head.is_some_and(|(_, it)| is_recent(&it)));
+            is_kept.then(|| spent.key.clone())
+        };
+        let first = group.iter().filter(|spent| spent.slot == Slot::first(spent.slot.generation));
+        let kept: Vec<_> = stream::iter(first).map(if_kept).buffered(IN_FLIGHT).collect().await;
+        kept.into_iter().flatten().collect()
     }
 
     /// The objects from `first` to `last` to which an upload is being completed.

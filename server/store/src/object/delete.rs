@@ -170,8 +170,8 @@ impl WritableKey {
     async fn delete_lost_object(&self, key: Key, before: &KeyRead) -> Result<()> {
         let write = Write::shared(key, self.registers().tombstone(), before);
         match self.registers().write_key(self.place.set, write).await {
-            // The slot was taken or closed. The deletion takes effect when the key was read.
-            Err(Error::Busy) => Ok(()),
+            // The key was absent when it was read, so the deletion is correct without a tombstone.
+            Err(Error::Busy | Error::Unavailable { .. } | Error::Full { .. }) => Ok(()),
             written => written,
         }
     }
@@ -191,7 +191,8 @@ impl WritableKey {
                 return self.remove_version(&key, read, name, deletion, deleter, None).await;
             }
             let Some(live) = read.live() else {
-                return missing(&deletion.condition).map(|()| Deleted::absent(None));
+                let condition = deletion.condition.clone();
+                return self.delete_only_version(key, &read, condition, versioning).await;
             };
             deletion.condition.check(Some(live))?;
             let unchanged = Condition::Record(live.operation());
