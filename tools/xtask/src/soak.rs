@@ -30,6 +30,8 @@ const SHAPE: Shape = Shape { nodes: 4, drives: 2, parity: 3 };
 const FIRST_SERVING: usize = 2;
 const VOLUME_BYTES: u64 = 1536 << 20;
 const FILL: f64 = 0.9;
+/// Every node must have a drive that is this full.
+const FILL_MIN: f64 = 0.6;
 const OVERWRITERS: u64 = 4;
 /// The rate of each, once the drives are nearly full.
 const OVERWRITE_BYTES_PER_SECOND: f64 = (2 << 20) as f64;
@@ -99,10 +101,11 @@ struct Load {
 }
 
 impl Load {
-    /// The fill of the cluster's fullest drive. Drives fill unevenly, because an object that is
-    /// written while some are slow or offline gets fewer and larger shards.
-    fn fill(&self) -> f64 {
-        self.fills.iter().map(|bits| f64::from_bits(bits.load(Relaxed))).fold(0.0, f64::max)
+    /// The least and the greatest of the nodes' fills. They differ because an object that is written
+    /// while some drives are slow or offline gets fewer and larger shards.
+    fn fill_range(&self) -> (f64, f64) {
+        let fills = self.fills.iter().map(|bits| f64::from_bits(bits.load(Relaxed)));
+        fills.fold((1.0, 0.0), |(least, most), fill| (fill.min(least), fill.max(most)))
     }
 
     /// A node that is down keeps its last fill.
@@ -151,8 +154,10 @@ fn soak(
             let fault = inject(&mut fleet, &features, faults)?;
             let live: u64 = load.live_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum();
             let sample = levels.sample(&fleet, &volumes, live)?;
-            let (elapsed, fill) = (began.elapsed().as_secs(), 100.0 * load.fill());
-            println!("{elapsed} of {} s: {fault}; {fill:.0} % full, {sample}", length.as_secs());
+            let (elapsed, (least, most)) = (began.elapsed().as_secs(), load.fill_range());
+            let fill = format!("{:.0} to {:.0} % full", 100.0 * least, 100.0 * most);
+            println!("{elapsed} of {} s: {fault}; {fill}, {sample}", length.as_secs());
+            ensure!(least >= FILL_MIN, "the nodes fill too unevenly: {fill}");
             faults += 1;
         }
         Ok(faults)
@@ -219,7 +224,7 @@ fn fill_of(node: &Launch) -> Result<f64> {
 fn overwrite(node: &Launch, seed: u64, number: u64, load: &Load) -> Result<()> {
     let mut client = Overwriter::new(node, seed, number, 4 << 10..12 << 20);
     while !load.is_over.load(Relaxed) {
-        let (fill, began) = (fill_of(node)?.max(load.fill()), Instant::now());
+        let (fill, began) = (fill_of(node)?.max(load.fill_range().1), Instant::now());
         load.is_filled.fetch_or(fill >= FILL, Relaxed);
         if fill > FILL + 0.01 {
             client.delete_newest()?;
