@@ -28,6 +28,7 @@ use levels::Levels;
 const SHAPE: Shape = Shape { nodes: 4, drives: 2, parity: 3 };
 /// Faults hit the nodes before this one, which own the background work. Clients use the others.
 const FIRST_SERVING: usize = 2;
+const FULL_MINUTES: u64 = 60;
 const VOLUME_BYTES: u64 = 1536 << 20;
 const FILL: f64 = 0.9;
 /// Every node must have a drive that is this full.
@@ -44,7 +45,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 #[derive(Args)]
 pub(crate) struct Options {
     /// Length of the run, once the drives are filled
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = FULL_MINUTES)]
     minutes: u64,
     /// Test this program instead of building the server
     #[arg(long, value_name = "PROGRAM")]
@@ -76,7 +77,7 @@ pub(crate) fn phase(program: &Path, folder: &Path, seed: u64, minutes: u64) -> V
     let (mut verdict, mut levels) = (Verdict::default(), Levels::default());
     let outcome = soak(program, folder, seed, Duration::from_secs(60 * minutes), &mut levels);
     verdict.check("no request fails and background work goes on", outcome);
-    levels.judge(&mut verdict);
+    levels.judge(minutes, &mut verdict);
     verdict
 }
 

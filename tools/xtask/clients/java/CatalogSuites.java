@@ -205,7 +205,7 @@ public class CatalogSuites {
       if (hasPassed) {
         System.out.println("PASS " + name);
       } else if (EXCEPTIONS.containsKey(method)) {
-        System.out.println("SKIPPED: " + name + ", because " + EXCEPTIONS.get(method));
+        System.out.println("EXCLUDED: " + name + ", because " + EXCEPTIONS.get(method));
       } else {
         String reason = result.getThrowable().map(Throwable::toString).orElse("").replaceAll("\\s+", " ");
         System.out.println("FAIL " + name + ": " + reason.substring(0, Math.min(reason.length(), 600)));

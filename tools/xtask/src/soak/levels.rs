@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 
-use super::{FIRST_SERVING, SHAPE};
+use super::{FIRST_SERVING, FULL_MINUTES, SHAPE};
 use crate::fleet::Fleet;
 use crate::proc;
 use crate::verdict::Verdict;
@@ -41,11 +41,15 @@ impl Levels {
         Ok(format!("{memory} MiB of memory, {descriptors} descriptors, {dead} MiB dead"))
     }
 
-    pub(super) fn judge(&self, verdict: &mut Verdict) {
+    /// A run of `minutes` that should have had enough faults fails if it had too few.
+    pub(super) fn judge(&self, minutes: u64, verdict: &mut Verdict) {
         if self.0.len() < SAMPLES_MIN {
-            return println!(
-                "SKIPPED: levels. They need {SAMPLES_MIN} faults, or about half an hour."
-            );
+            let reason =
+                format!("they need {SAMPLES_MIN} faults, and the run had {}", self.0.len());
+            return match minutes >= FULL_MINUTES {
+                true => verdict.check("the levels are judged", Err(anyhow!(reason))),
+                false => println!("this short run does not judge the levels: {reason}"),
+            };
         }
         for (at, name) in RESOURCES.iter().enumerate() {
             let series = Vec::from_iter(self.0.iter().map(|sample| sample[at]));
@@ -65,9 +69,20 @@ fn levelled(series: &[u64]) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn too_few_faults_fail_only_a_run_of_full_length() {
+        for (faults, minutes, failed) in [(17, 60, 1), (17, 6, 0), (18, 60, 0)] {
+            let mut verdict = Verdict::default();
+            Levels(vec![[1; 3]; faults]).judge(minutes, &mut verdict);
+            assert_eq!(verdict.failed, failed, "{faults} faults in {minutes} minutes");
+        }
+    }
+
     #[test]
     fn warming_up_passes_and_a_leak_does_not() {
-        assert!(super::levelled(&[10, 60, 100, 104, 98, 107]).is_ok());
-        assert!(super::levelled(&[100, 110, 120, 130, 140, 150]).is_err());
+        assert!(levelled(&[10, 60, 100, 104, 98, 107]).is_ok());
+        assert!(levelled(&[100, 110, 120, 130, 140, 150]).is_err());
     }
 }
