@@ -17,8 +17,9 @@ use crate::verdict::Verdict;
 use blame::Blame;
 use steps::{Queue, Step};
 
-/// A step that takes longer hangs. The slowest is the simulation, on the CPU that other steps leave.
-const LIMIT: Duration = Duration::from_secs(60 * 60);
+/// A step that takes longer hangs. The slowest are those that get only the CPU that others leave.
+const SHORT_LIMIT: Duration = Duration::from_secs(60 * 60);
+const FULL_LIMIT: Duration = Duration::from_secs(4 * 60 * 60);
 /// A check that cannot run on this machine prints this to standard output, followed by the reason.
 const SKIPPED: &str = "SKIPPED: ";
 
@@ -50,19 +51,23 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         [Queue::Build, Queue::Early, Queue::Load, Queue::Waiting, Queue::Background]
             .map(|queue| Mutex::new(steps.extract_if(.., |step| step.queue == queue).collect()));
     let start = Instant::now();
-    let mut results = side_by_side([&[&build], &[&early]]);
+    let limit = if options.full { FULL_LIMIT } else { SHORT_LIMIT };
+    let mut results = side_by_side([&[&build], &[&early]], limit);
     // After a failed build, the other steps would test an outdated server.
     if !results.iter().any(|result| result.name == "build" && result.verdict.failed > 0) {
-        results.extend(side_by_side([&[&load, &background], &[&waiting], &[&background]]));
+        results.extend(side_by_side([&[&load, &background], &[&waiting], &[&background]], limit));
     }
     Ok(report(&results, start.elapsed(), options.no_skips))
 }
 
 /// Starts a thread for each list of queues. It runs their steps one at a time, until the queues are empty.
-fn side_by_side<const N: usize>(lists: [&[&Mutex<VecDeque<Step>>]; N]) -> Vec<StepResult> {
+fn side_by_side<const N: usize>(
+    lists: [&[&Mutex<VecDeque<Step>>]; N],
+    limit: Duration,
+) -> Vec<StepResult> {
     let run_all = |queues: &[&Mutex<VecDeque<Step>>]| {
         let next = || queues.iter().find_map(|it| it.lock().expect("not poisoned").pop_front());
-        Vec::from_iter(std::iter::from_fn(next).map(run_step))
+        Vec::from_iter(std::iter::from_fn(next).map(|step| run_step(step, limit)))
     };
     thread::scope(|scope| {
         let threads = lists.map(|queues| scope.spawn(move || run_all(queues)));
@@ -116,7 +121,7 @@ fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
 }
 
 /// Counts the checks that the step reports as passed and failed. A step that reports none counts as one check.
-fn run_step(Step { name, queue, mut command, missing }: Step) -> StepResult {
+fn run_step(Step { name, queue, mut command, missing }: Step, limit: Duration) -> StepResult {
     let mut result = StepResult { name, skipped: Vec::from_iter(missing), ..StepResult::default() };
     if !result.skipped.is_empty() {
         return result;
@@ -126,7 +131,7 @@ fn run_step(Step { name, queue, mut command, missing }: Step) -> StepResult {
     if matches!(queue, Queue::Early | Queue::Background) {
         command::lower_priority(&mut command);
     }
-    let status = command::lines(&mut command, LIMIT, |line| {
+    let status = command::lines(&mut command, limit, |line| {
         println!("[{}] {line}", result.name);
         result.blame.read(line);
         result.skipped.extend(line.split_once(SKIPPED).map(|(_, reason)| reason.to_owned()));
@@ -169,8 +174,8 @@ mod tests {
     #[test]
     fn a_skip_fails_the_run_only_with_no_skips() {
         let results = [
-            run_step(shell("echo 'test a ... SKIPPED: no root'")),
-            run_step(Step { missing: Some("no Go".to_owned()), ..shell("exit 1") }),
+            run_step(shell("echo 'test a ... SKIPPED: no root'"), SHORT_LIMIT),
+            run_step(Step { missing: Some("no Go".to_owned()), ..shell("exit 1") }, SHORT_LIMIT),
         ];
         assert_eq!(report(&results, Duration::ZERO, false).failed, 0);
         assert_eq!(report(&results, Duration::ZERO, true).failed, 2);
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_step_that_exits_with_an_error_fails_whatever_it_printed() {
-        let result = run_step(shell("echo '3 passed, 0 failed'; exit 1"));
+        let result = run_step(shell("echo '3 passed, 0 failed'; exit 1"), SHORT_LIMIT);
         assert_eq!((result.verdict.passed, result.verdict.failed), (3, 1));
     }
 }
