@@ -19,6 +19,7 @@ pub struct MinioStub {
     pub tier: Option<String>,
     pub encryption: Option<Encryption>,
     /// Responses give the SSE-KMS key by its name instead of its ARN, as MinIO did in plain-file mode.
+    /// It is stored only with SSE-KMS, and must otherwise be false.
     pub has_bare_key_id: bool,
     /// Only with SSE-C.
     pub sealed_key: Option<SealedKey>,

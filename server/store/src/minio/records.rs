@@ -165,8 +165,9 @@ pub fn stub_of(bucket: &str, version: &Version) -> MinioStub {
     MinioStub {
         bucket: bucket.to_owned(),
         tier: version.tier.as_ref().map(|object| object.tier.clone()),
+        has_bare_key_id: version.is_plain_file()
+            && matches!(encryption, Some(Encryption::Master { .. })),
         encryption,
-        has_bare_key_id: version.is_plain_file(),
         sealed_key,
         converted: None,
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Spawn, Storage};
 use basalt_engine::units::DriveIndex;
-use basalt_minio::testing::Put;
+use basalt_minio::testing::{Encryption, Put};
 use basalt_store::Error;
 use basalt_store::minio::Phase;
 use basalt_store::testing::drop_bucket_record;
@@ -266,6 +266,26 @@ fn a_directory_that_a_removal_has_emptied_is_no_object() {
         assert_eq!(list_all(&test.store, PLAIN, None, 9).await.unwrap().len(), 1);
         test.convert().await;
         assert_eq!(read(&test.store, PLAIN, "a/b/", None).await, Err(Error::NoSuchKey));
+    });
+}
+
+#[test]
+fn compressed_and_encrypted_plain_files_are_converted() {
+    run_on(basalt_minio::testing::plain_layout(), async |mut test| {
+        let encodings =
+            [("s2", None), ("s3", Some(Encryption::S3)), ("kms", Some(Encryption::Kms))];
+        for (key, encryption) in encodings {
+            let is_compressed = encryption.is_none();
+            test.minio.put(
+                PLAIN,
+                key,
+                &Put { is_compressed, encryption, ..Put::new(content(9_000)) },
+            );
+        }
+        test.convert().await;
+        for key in ["s2", "s3", "kms"] {
+            assert_eq!(read(&test.store, PLAIN, key, None).await.unwrap().1, content(9_000));
+        }
     });
 }
 
