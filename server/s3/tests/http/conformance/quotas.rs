@@ -39,6 +39,8 @@ fn a_bucket_takes_what_its_quota_leaves() {
     assert_eq!(set(13), 200);
     assert_eq!(complete(&world, "parts", &upload, &parts).status, 200);
 
+    // Drives count an object once they have its certificate, which follows the response.
+    world.simulation.run_for(Duration::from_secs(1));
     let account_info = ask(&world, ROOT, "GET", "accountinfo").document;
     let bucket = &account_info["Buckets"][0];
     assert_eq!((&bucket["size"], &bucket["objects"]), (&json!(13 * MIB), &json!(3)));
