@@ -1,4 +1,6 @@
-//! Passes the commit of the sources to the compiler, as `BASALT_COMMIT`.
+//! Passes the commit of the sources to the compiler, as `SOURCE_COMMIT`.
+//!
+//! `cargo run` also passes the variable to the server, which warns about unknown names with `BASALT_`.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +17,7 @@ fn main() {
         }
     }
     let commit = rev_parse(&["HEAD"]).unwrap_or_else(|| ARCHIVED.to_owned());
-    println!("cargo::rustc-env=BASALT_COMMIT={}", commit.get(..12).unwrap_or("unknown"));
+    println!("cargo::rustc-env=SOURCE_COMMIT={}", commit.get(..12).unwrap_or("unknown"));
 }
 
 /// Asks this repository only, not one in whose folder the sources were unpacked.

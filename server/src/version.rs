@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use basalt_engine::level::NEWEST_FORMAT;
 
-pub(crate) const COMMIT: &str = env!("BASALT_COMMIT");
+pub(crate) const COMMIT: &str = env!("SOURCE_COMMIT");
 pub(crate) const DRIVE_FORMAT: u16 = NEWEST_FORMAT;
 
 pub(crate) fn full() -> &'static str {

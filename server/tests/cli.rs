@@ -19,11 +19,23 @@ fn help_is_as_reviewed() {
         "after a review: basalt server --help </dev/null | cat > server/tests/help-server.txt"
     );
     let version = text(&cluster.run(&["--version"], &[]).stdout);
-    let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("BASALT_COMMIT"));
+    let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_COMMIT"));
     assert_eq!(
         version.trim(),
         format!("basalt {release} (commit {commit}, drive formats up to 7)")
     );
+}
+
+/// `cargo run` sets the variables of the build script for the program too.
+#[test]
+fn a_start_through_cargo_warns_about_no_variable() {
+    let settings = include_str!("../build.rs").split("cargo::rustc-env=").skip(1);
+    let variables = Vec::from_iter(settings.map(|it| (it.split_once('=').unwrap().0, "1")));
+    assert!(!variables.is_empty());
+    let mut cluster = Cluster::new(BASALT, 1).with(&variables);
+    cluster.start(&["d1"]);
+    let log = cluster.stop(0);
+    assert!(variables.iter().all(|(name, _)| !log.contains(name)), "{log}");
 }
 
 #[test]
