@@ -372,7 +372,7 @@ impl<'a> Merge<'a> {
             Err(error @ Error::Minio(basalt_minio::Error::KeyService(_))) => Err(error),
             // Leaving the key out would turn a passing fault into a wrong listing.
             Err(error) => Err(Error::TakeoverDelayed(format!(
-                "{} cannot be listed: {error}; check the drives, and that the server's user owns the key's files",
+                "the key {} cannot be listed: {error}; check the drives, and that the server's user owns the key's files",
                 String::from_utf8_lossy(key)
             ))),
             Ok(entries) => Ok(entries),
