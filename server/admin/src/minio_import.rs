@@ -115,6 +115,7 @@ pub fn check<'a>(
                 .is_some_and(|it| it.compression.is_some()),
             found: plan.counts(),
             space: estimate::space(&scan.sets, drives),
+            empty_drives: Vec::new(),
             time,
             objects: scan.counts,
             scan_seconds: scan.elapsed.as_secs_f64(),

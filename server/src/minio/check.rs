@@ -187,6 +187,7 @@ async fn examine(
     };
     let report = minio_import::check(&runtime, &minio, &setup, &survey.space, &progress).await;
     let mut report = report.map_err(|error| interrupted(error.to_string()))?;
+    report.empty_drives = survey.blank.into_values().collect();
     for (node, answer) in router.call_all(Call::Audit).await {
         match answer {
             Ok(Answer::Audit(paths)) => report.add_inaccessible(&node, paths),

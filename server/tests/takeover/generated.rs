@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::cluster::{CONFIRM, Cluster, fail, succeed, text};
 use crate::steps::{self, FENCED, Killer, REVERTED};
 
-const OBJECTS: usize = 40;
+pub(crate) const OBJECTS: usize = 40;
 pub(crate) const MASTER_KEY: &str = "MINIO_KMS_SECRET_KEY";
 
 fn key(index: usize) -> String {

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 mod cluster;
+mod empty_drives;
 mod format;
 mod generated;
 mod images;

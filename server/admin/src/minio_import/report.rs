@@ -18,6 +18,8 @@ pub struct Report {
     pub objects: ObjectCounts,
     pub scan_seconds: f64,
     pub space: Vec<SetSpace>,
+    /// A takeover treats these as the replacements of lost drives.
+    pub empty_drives: Vec<String>,
     pub time: TimeEstimate,
     /// Identities and settings that are not imported, and do not prevent the takeover.
     pub left_behind: Vec<Finding>,
@@ -64,6 +66,14 @@ impl Display for Report {
             self.found,
             self.objects
         )?;
+        if !self.empty_drives.is_empty() {
+            writeln!(
+                f,
+                "EMPTY drives: {}\n  Their shards count as lost, and MinIO's original drives cannot \
+                 join after the takeover.\n  If those still exist, mount them and run the check again.\n",
+                self.empty_drives.join(", ")
+            )?;
+        }
         writeln!(f, "Space for conversion, on each drive:")?;
         self.space.iter().try_for_each(|set| writeln!(f, "  {set}"))?;
         writeln!(f, "\n{}", self.time)?;

@@ -137,7 +137,8 @@ impl<'a> Contents<'a> {
                 format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
                 "to take over the whole deployment in place, run `basalt minio check` with these \
                  arguments, stop MinIO, and start with --confirm minio or BASALT_CONFIRM=minio. \
-                 MinIO cannot use the drives then, until `basalt minio revert` returns them. See \
+                 MinIO cannot use the drives then, until `basalt minio revert` returns them. A \
+                 drive that was absent during a takeover cannot join later: keep its files. See \
                  docs/getting-started/migration.md",
             )
         })

@@ -1,7 +1,7 @@
 //! Examines the directories before a takeover, and decides whether they are one complete MinIO
 //! deployment that matches the command line. Nothing is written.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
@@ -163,7 +163,8 @@ pub struct CommandLine<'a> {
 #[derive(Debug)]
 pub struct Survey {
     pub minio: Description,
-    pub blank: BTreeSet<Slot>,
+    /// The names of the empty drives, whose shards count as lost.
+    pub blank: BTreeMap<Slot, String>,
     pub space: Vec<(DriveId, FileSystemShare)>,
 }
 
@@ -222,7 +223,7 @@ pub fn decide(
     };
     Ok(Some(Survey {
         minio: Description { layout: Layout { deployment, kind, pools }, sets, master_keys },
-        blank: blank.map(|(slot, _)| *slot).collect(),
+        blank: blank.map(|(slot, _)| (*slot, given.name(*slot).to_owned())).collect(),
         space: drives.iter().map(|it| (id(it), share(it))).collect(),
     }))
 }

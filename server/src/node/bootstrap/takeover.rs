@@ -101,7 +101,7 @@ pub(super) async fn prepare(
     if let Err(Obstacle::Refused(refusal)) = &checked {
         router.call_all(Call::Conclude(refusal.clone().into())).await;
     }
-    let Some(Survey { minio, .. }) = checked? else { return Ok(()) };
+    let Some(Survey { minio, blank, .. }) = checked? else { return Ok(()) };
     plan.deployment = tagged(plan.deployment);
     let kind = minio.layout.kind;
     let marker = Marker { deployment: plan.deployment.to_string(), stage: Stage::Fenced, minio };
@@ -110,6 +110,13 @@ pub(super) async fn prepare(
         return Err(Obstacle::Unavailable(format!("fencing failed: {}", failures.join("; "))));
     }
     tracing::info!("MinIO is fenced off the drives; `basalt minio revert` returns them");
+    for drive in blank.values() {
+        tracing::warn!(
+            drive,
+            "empty drive replaces one of MinIO's, whose shards count as lost; if that drive still \
+             exists, see docs/getting-started/migration.md before you convert"
+        );
+    }
     if kind == Kind::Erasure {
         runtime.sleep(FENCE_DELAY).await;
     }
@@ -166,7 +173,7 @@ pub(crate) fn preview(
     router: &Rc<Router>,
     survey: &Survey,
 ) -> Deployment {
-    let drives =
-        MinioDrives::preview(Rc::clone(router), survey.minio.clone(), survey.blank.clone());
+    let blank = survey.blank.keys().copied().collect();
+    let drives = MinioDrives::preview(Rc::clone(router), survey.minio.clone(), blank);
     config.minio.deployment(runtime, survey.minio.layout.clone(), drives)
 }
