@@ -5,6 +5,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from datetime import datetime
 
 from answers import BROKEN, ENDLESS, Answers
 from client import Fields
@@ -88,6 +89,10 @@ def flat_listing(answers: Answers, question: str) -> Fields:
     return answers[re.sub("'prefix': .*", "'prefix': '', 'delimiter': '', 'max-keys': '1000'}", question)]
 
 
+def all_versions(answers: Answers, bucket: str) -> Fields:
+    return answers.get(f"LIST {bucket} { {'versions': '', 'prefix': '', 'delimiter': '', 'max-keys': '1000'} }", {})
+
+
 def expected_entries(change: Change) -> list[str]:
     """The entries of the flat listing that have the question's prefix and no delimiter after it."""
     query = parse(change.question)[2]
@@ -107,6 +112,19 @@ def is_unreadable(change: Change) -> bool:
         return has_failed
     status = change.basalt["status"]
     return has_failed and (status.startswith("2") or (status.startswith("5") and not change.minio["status"].startswith("2")))
+
+
+def is_unreadable_without_key(change: Change) -> bool:
+    """MinIO's HEAD fails before it notices the missing SSE-C key. Basalt asks for the key, and then serves what MinIO lists."""
+    if not change.question.startswith("HEAD") or (change.name, *change.values) != ("status", "500", "400"):
+        return False
+    path, query = change.subject()
+    _, bucket, key = path.split("/", 2)
+    reads = [change.related(change.found, "HEAD", " with checksum"), change.related(change.found, "boto3")]
+    entry = f"Version {key} {query.get('versionId') or reads[0].get('x-amz-version-id', 'null')}"
+    size, etag = (all_versions(change.expected, bucket).get(f"{entry} {member}") for member in ["/Size", "/ETag"])
+    wanted = {"status": "200", "content-length": size, "etag": etag, "x-amz-server-side-encryption-customer-algorithm": "AES256"}
+    return size == "0" and all(wanted.items() <= read.items() for read in reads)
 
 
 def is_tampered(read: Fields) -> bool:
@@ -190,7 +208,7 @@ def is_of_damaged_copy(change: Change) -> bool:
     if "x-amz-server-side-encryption-customer-algorithm" not in head or change.expected["release"]["date"] >= "2024-12":
         return False
     _, bucket, key = path.split("/", 2)
-    listing = change.expected[f"LIST {bucket} { {'versions': '', 'prefix': '', 'delimiter': '', 'max-keys': '1000'} }"]
+    listing = all_versions(change.expected, bucket)
     if change.name.endswith("/Size"):
         return change.values == ("0", head["content-length"])
     is_listed_empty = listing.get(f"Version {key} {query.get('versionId')} /Size") == "0" != head["content-length"]
@@ -219,7 +237,9 @@ def is_range_of_nothing(change: Change) -> bool:
 
 def is_stored_size(change: Change) -> bool:
     if "'uploadId'" in change.question:
-        return change.values[1] is not None and change.values[1] == change.expected[f"sent {change.question}"].get(change.name)
+        # The probes of a policy also have an upload ID, but no parts.
+        sent = change.expected.get(f"sent {change.question}", {})
+        return change.values[1] is not None and change.values[1] == sent.get(change.name)
     is_part_size = change.name.startswith("/ObjectParts/") and change.name.endswith("/Size")
     size = int(change.minio.get("/ObjectSize", 0))
     return is_part_size and sum(of_parts(change.minio, "Size")) != sum(of_parts(change.basalt, "Size")) == size
@@ -257,6 +277,40 @@ def is_extra_entry(change: Change) -> bool:
     return prefixes(change.basalt) == wanted
 
 
+def is_misordered(change: Change) -> bool:
+    """MinIO's listing contradicts its own times and HEAD. Basalt's must follow those."""
+    kind, bucket, query = parse(change.question)
+    if kind != "LIST" or change.expected["release"]["date"] >= "2024-12":
+        return False
+    versions = all_versions(change.expected, bucket)
+
+    def position(entry: str) -> tuple[str, float]:
+        time = versions.get(f"Version {entry} /LastModified") or versions[f"DeleteMarker {entry} /LastModified"]
+        return entry.rpartition(" ")[0], -datetime.fromisoformat(time).timestamp()
+
+    if change.name == "order of keys":
+        listed = entries(change.minio)
+        return "versions" in query and set(listed) <= set(entries(versions)) and entries(change.basalt) == sorted(listed, key=position)
+    field = re.fullmatch(r"(\w+) (.*) (\S*) (/\S+)", change.name)
+    if not field:
+        return False
+    tag, key, _, member = field.groups()
+    head = change.expected.get(f"HEAD /{bucket}/{key} {{}} with checksum", {})
+    current = head.get("x-amz-version-id")
+    if versions.get(f"Version {key} {current} /IsLatest") != "false":
+        return False
+    if tag != "Contents":
+        pattern = rf"\w+ {re.escape(key)} \S* /IsLatest"
+        latest = [name for name, value in change.basalt.items() if value == "true" and re.fullmatch(pattern, name)]
+        return member == "/IsLatest" and change.values[1] in ("true", "false") and latest == [f"Version {key} {current} /IsLatest"]
+    members = ["/ETag", "/LastModified", "/Size", "/StorageClass"]
+    if any(change.basalt.get(f"Contents {key}  {name}") != versions.get(f"Version {key} {current} {name}") for name in members):
+        return False
+    if member.startswith("/UserMetadata/"):
+        return change.values[1] == head.get(member.removeprefix("/UserMetadata/").lower())
+    return member in members
+
+
 def is_upload_class(change: Change) -> bool:
     return "'uploadId'" in change.question and change.values == ("STANDARD", "REDUCED_REDUNDANCY")
 
@@ -270,6 +324,7 @@ def is_folder_etag(change: Change) -> bool:
 # docs/reference/minio-takeover.md has the same list.
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
+    "MinIO cannot describe an SSE-C version that it wrote": is_unreadable_without_key,
     "MinIO reports that a version which it wrote was tampered with": is_of_tampered,
     "MinIO cannot unseal the key of a version that it wrote": is_sealed,
     "MinIO omits a checksum, its type, a listed object's SSE-KMS key or expires, a size of 0, or that it refuses tags for a delete marker": is_omitted,
@@ -283,6 +338,7 @@ FAULTS: dict[str, Callable[[Change], bool]] = {
     "if part numbers have gaps, MinIO sends the checksum of another part and never ends the list of parts": follows_from_gaps,
     "MinIO sends part 1 of a multipart object's copy with the checksum of the source's first part": is_of_source_part,
     "MinIO lists an entry twice or without end, or lists a prefix whose keys are all deleted": is_extra_entry,
+    "older releases of MinIO can list versions out of order, and another one as current than they serve": is_misordered,
     "MinIO reports every unfinished upload as STANDARD": is_upload_class,
     "MinIO does not decrypt the ETag of an encrypted folder": is_folder_etag,
 }

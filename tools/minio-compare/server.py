@@ -1,6 +1,8 @@
 """The clients of one node: the raw client for any identity, and the SDKs for root."""
 
+import base64
 import functools
+import hashlib
 import ssl
 from pathlib import Path
 from typing import Any
@@ -16,8 +18,13 @@ MASTER_KEY = "compare-key"
 REGION = "us-east-1"
 
 
+def add_content_md5(request: Any, **_: object) -> None:
+    """MinIO's releases before 2025 refuse a DeleteObjects that has only boto3's default checksum."""
+    request.headers["Content-MD5"] = base64.b64encode(hashlib.md5(request.body).digest()).decode()
+
+
 class Server:
-    """The SDKs have their defaults, except that they do not retry."""
+    """The SDKs have their defaults, except for `add_content_md5` and that they do not retry."""
 
     def __init__(self, address: str, ca: Path) -> None:
         self.address, self.url, self.ca = address, f"https://{address}", ca
@@ -34,6 +41,7 @@ class Server:
     def boto_client(self) -> Any:
         config = botocore.config.Config(retries={"total_max_attempts": 1}, proxies={}, read_timeout=120)
         session = boto3.Session(USER, SECRET, region_name=REGION)
+        session.events.register("before-sign.s3.DeleteObjects", add_content_md5)
         return session.client("s3", endpoint_url=self.url, verify=str(self.ca), config=config)
 
     def boto(self) -> Any:

@@ -13,7 +13,9 @@ use super::install::Installed;
 use crate::verdict::Verdict;
 use crate::{command, server};
 
-const LIMIT: Duration = Duration::from_secs(1800);
+/// A comparison that takes longer hangs. In a test run it shares the CPUs with other steps.
+const SHORT_LIMIT: Duration = Duration::from_secs(30 * 60);
+const FULL_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// The versions of conda-forge's `minio-server`, and how the full form deploys each.
 /// The short form uses the first.
 const RELEASES: [(&str, &str); 4] = [
@@ -69,6 +71,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Installed::Absent(reason) => bail!("{reason}"),
     };
     let server = fs::canonicalize(server::program(options.server.as_deref())?)?;
+    let limit = if options.short { SHORT_LIMIT } else { FULL_LIMIT };
     let mut verdict = Verdict::default();
     let mut run = |script: &str, release: &str, arguments: String| -> Result<()> {
         println!("{script} with MinIO {release}: {arguments}");
@@ -85,7 +88,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
             ["PATH", "TMPDIR"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))),
         );
         program.env("HOME", prefix(release)).env("AWS_EC2_METADATA_DISABLED", "true");
-        let status = command::lines(&mut program, LIMIT, |line| println!("{line}"))?;
+        let status = command::lines(&mut program, limit, |line| println!("{line}"))?;
         verdict += Verdict::of(status.success());
         Ok(())
     };
