@@ -20,7 +20,7 @@ pub struct CoreRole {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placement {
-    /// The CPUs that each core may run on: exactly one, unless a CPU quota applies.
+    /// The CPUs that each core may run on: exactly one, unless the CPUs are probably shared.
     pub affinity: Vec<CpuSet>,
     /// The core for the connections whose packets arrive on each CPU. Empty if too few cores have
     /// a receive queue.
@@ -40,8 +40,8 @@ pub fn place(machine: &Machine, roles: &[CoreRole]) -> Placement {
     let receiving: CpuSet = machine.interfaces.iter().flat_map(Interface::receiving_cpus).collect();
     let nodes: Vec<_> = roles.iter().map(|role| majority_node(role.drives.clone())).collect();
     let chosen = choose_cpus(&machine.cpus, &receiving, roles, &nodes);
-    if machine.quota.is_some() && roles.len() < machine.cpus.len() {
-        // Other containers use these CPUs too, and other Basalt nodes would choose the same ones.
+    if is_probably_shared(machine, roles.len()) {
+        // Other processes use these CPUs too, and other Basalt nodes would choose the same ones.
         // Only the kernel knows which are idle, so a core is bound to its drives' NUMA node at most.
         let loosely = |(own, node): (&Cpu, &Option<NumaNode>)| {
             let near = machine.cpus.iter().filter(|cpu| node.is_none() || cpu.node == own.node);
@@ -58,6 +58,12 @@ pub fn place(machine: &Machine, roles: &[CoreRole]) -> Placement {
         queue_cores.clear();
     }
     Placement { affinity: chosen.iter().map(|cpu| [cpu.id].into()).collect(), queue_cores }
+}
+
+/// Whether a quota applies, or the machine has room for a second node with as many `cores`.
+fn is_probably_shared(machine: &Machine, cores: usize) -> bool {
+    let physical_cores = CpuSet::from_iter(machine.cpus.iter().map(|cpu| cpu.physical_core));
+    (machine.quota.is_some() && cores < machine.cpus.len()) || 2 * cores <= physical_cores.len()
 }
 
 /// The drawbacks of a CPU for a core, the most serious first.

@@ -72,6 +72,14 @@ fn under_a_quota_cores_are_bound_to_a_node_at_most() {
 }
 
 #[test]
+fn small_nodes_on_one_machine_are_not_pinned_to_the_same_cpus() {
+    let placement = place(&Tree::new(TWO_SOCKETS).machine(), &roles("1 ?", 4));
+    assert_eq!(placement.affinity, [8..16, 0..16, 0..16, 0..16].map(CpuSet::from_iter));
+    let machine = Machine::read(&Tree::new("").files, &[0, 1].into());
+    assert_eq!(place(&machine, &roles("??", 1)).affinity, [CpuSet::from([0, 1])]);
+}
+
+#[test]
 fn connections_follow_queues_only_if_nearly_every_core_has_one() {
     let mut roles = roles("0 0 1 1", 16);
     let tree = Tree::new(TWO_SOCKETS).with("proc/irq/{114..115}/effective_affinity_list = 0");
