@@ -38,8 +38,11 @@ pub(crate) const LAST_RESORT: Duration = Duration::from_secs(1);
 /// Runs of shards that a drive which rests may have been sent and not written: others would only lie in memory.
 /// It is left out of new payloads then.
 const RUNS_MISSED_MAX: u32 = 32;
-/// Longest pause after meeting a higher ballot, for each round met so far.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The window of the random back-off grows by at least this with each lost ballot.
+const BACKOFF_STEP: Duration = Duration::from_millis(5);
+/// How often the round trip time is doubled for that window, and the limit of the result.
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait for an answer that could be done without, of a drive that writes.
 pub(crate) const HEDGE_DELAY_MAX: Duration = Duration::from_millis(50);
@@ -51,6 +54,13 @@ fn hedge_delay_min(work: LatencyClass) -> Duration {
         LatencyClass::Look | LatencyClass::ReadSmall | LatencyClass::ReadLarge => 2,
         LatencyClass::Step | LatencyClass::WriteSmall | LatencyClass::WriteLarge => 5,
     })
+}
+
+/// The longest back-off after `lost` ballots. A competitor needs two or three undisturbed round
+/// trips to win, so proposers that retry sooner keep outbidding each other.
+fn backoff_window(lost: u32, round_trip: Duration) -> Duration {
+    let scaled = round_trip * (1 << lost.min(BACKOFF_DOUBLINGS_MAX));
+    scaled.min(BACKOFF_MAX).max(BACKOFF_STEP * lost)
 }
 
 /// A core's estimates of drive latency.
@@ -449,7 +459,8 @@ impl ErasureSets {
                 }
                 Step::Pause => {
                     round += 1;
-                    let limit = PAUSE.as_micros() as u64 * round;
+                    let round_trip = self.runtime().now().since(asked.sent);
+                    let limit = backoff_window(round, round_trip).as_micros() as u64;
                     let pause = Duration::from_micros(self.runtime().random_u64() % limit);
                     self.runtime().sleep(pause).await;
                     step = machine.retry();

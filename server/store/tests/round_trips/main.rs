@@ -1,6 +1,7 @@
 //! Counts the round trips and drive requests of PUTs and GETs on a simulated set of 12+4 drives, and
 //! checks the paths that save round trips under faults.
 
+mod contention;
 mod get;
 mod put;
 mod read_copies;
