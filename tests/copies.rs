@@ -130,6 +130,30 @@ fn nothing_is_proposed_while_the_drives_of_the_copies_are_gone() {
     assert!(!proposal.may_be_accepted());
 }
 
+/// Returns the step after the four drives without a copy have promised.
+fn without_the_drives_of_the_copies(proposal: &mut Proposal) -> Step<Result<(), ProposalError>> {
+    proposal.start();
+    let [.., last] = [2, 3, 4, 5].map(|drive| proposal.on_reply(DriveIndex(drive), promised()));
+    last
+}
+
+#[test]
+fn the_drives_of_the_copies_get_the_full_deadline() {
+    let step = without_the_drives_of_the_copies(&mut proposal(6, false));
+    assert!(matches!(step, Step::Wait), "{step:?}");
+}
+
+#[test]
+fn a_proposal_is_retried_if_a_drive_of_its_copies_has_promised_a_higher_ballot() {
+    let mut proposal = proposal(6, false);
+    without_the_drives_of_the_copies(&mut proposal);
+    proposal.on_reply(DriveIndex(0), promised());
+    let refusal = Refusal::Promised(Ballot { round: 1, proposer: 8 });
+    let step =
+        proposal.on_reply(DriveIndex(1), Reply::Refused { refusal, digest: Default::default() });
+    assert!(matches!(step, Step::Pause), "{step:?}");
+}
+
 /// Any proposer that finds a possibly chosen record proposes it again.
 #[test]
 fn a_copy_that_was_read_wrong_is_not_proposed_again() {
@@ -187,6 +211,16 @@ fn a_write_whose_slot_nobody_remembers_is_not_known() {
     }
     let step = update.on_reply(DriveIndex(3), passed(3, 9));
     assert!(matches!(step, Step::Done(Outcome::Ended(ProposalError::Unknown))), "{step:?}");
+}
+
+#[test]
+fn a_write_asks_a_read_quorum_who_won_its_slot() {
+    let mut update = update();
+    update.start();
+    assert!(matches!(update.on_reply(DriveIndex(0), passed(3, 9)), Step::Wait));
+    let failed = Reply::Failed(basalt_engine::Error::Unavailable { reason: "offline" });
+    assert!(matches!(update.on_reply(DriveIndex(2), failed), Step::Wait));
+    assert!(matches!(update.on_reply(DriveIndex(1), passed(3, 9)), Step::Linger));
 }
 
 #[test]

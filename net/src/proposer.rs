@@ -394,8 +394,16 @@ impl Proposal {
             Phase::Fast => named,
             _ => named & self.promised(),
         };
-        if !quorum::payload_rule(&own.record, self.context.set, at, true) {
-            return if last { self.give_up(needed) } else { Step::Linger };
+        let suffice = |drives| quorum::payload_rule(&own.record, self.context.set, drives, true);
+        if !suffice(at) {
+            // An outbid proposal waits only briefly: its next ballot may not need the late drives.
+            let is_outbid = self.answers.any(Answer::Outbid);
+            return match () {
+                () if !last && !is_outbid && suffice(named) => Step::Wait,
+                () if !last => Step::Linger,
+                () if is_outbid => Step::Pause,
+                () => self.give_up(needed),
+            };
         }
         self.then = to;
         self.phase = Phase::Stage;

@@ -105,6 +105,9 @@ impl Proposal {
         let (slot, record) = self.passed.clone().expect("checked by the caller");
         if slot == self.slot || last || !self.may_be_accepted() {
             Step::Done(Err(ProposalError::Passed(slot, record)))
+        } else if self.working().len() < self.context.quorums.read {
+            // The drives that decided the slot may all be among the others.
+            Step::Wait
         } else {
             Step::Linger
         }
@@ -166,7 +169,7 @@ impl Proposal {
 
     /// Ends the proposal for lack of a quorum, and reports whether its outcome is unknown.
     pub(super) fn give_up(&self, needed: usize) -> Step {
-        let working = (self.answers.answered() - self.answers.of(Answer::Failed)).len();
+        let working = self.working().len();
         Step::Done(Err(match () {
             () if self.may_be_accepted() => ProposalError::Unknown,
             () if self.answers.any(Answer::BucketClosing) => ProposalError::BucketClosing,
@@ -183,6 +186,11 @@ impl Proposal {
 
     pub(super) fn promised(&self) -> DriveSet {
         self.answers.of(Answer::Promised)
+    }
+
+    /// The drives that have answered without failing.
+    fn working(&self) -> DriveSet {
+        self.answers.answered() - self.answers.of(Answer::Failed)
     }
 
     /// The drives that were asked and have not answered.
