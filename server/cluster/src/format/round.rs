@@ -15,7 +15,9 @@ use futures_util::future::{Either, LocalBoxFuture, join_all, select};
 
 use super::command_line::{Planner, Reports, ShorterLine};
 use super::initialize::BootstrapRound;
-use super::{Decision, LayoutMismatch, LocationContents, Plan};
+use super::{
+    BootstrapWait, Decision, FormatReason, LayoutMismatch, LocationContents, Plan, reported_sets,
+};
 
 /// How a node reaches all nodes, including itself.
 pub trait Calls {
@@ -57,6 +59,15 @@ impl Rounds {
         let served = self.served_positions().await;
         let reports = self.reports(&found, served.clone());
         self.offer_views(reports.shorter_lines());
+        // This node reports none of its drives while it runs a command of the coordinator.
+        let mut paths = found.iter().flatten().zip(self.nodes.iter().flatten());
+        if paths.any(|path| path == (&LocationContents::Unreached, &self.this)) {
+            let occasion = match usize::from(reported_sets(&found, |_| true).founded) {
+                founded if (1..found.len()).contains(&founded) => FormatReason::NewPool,
+                _ => FormatReason::FirstStart,
+            };
+            return Ok((Decision::Wait(BootstrapWait::Founder(occasion)), found));
+        }
         if reports.lists_new_sets() {
             let states = self.pool_states().await;
             let is_rolling = states.iter().any(|(_, state)| {
@@ -92,7 +103,27 @@ impl Rounds {
     }
 
     /// The contents of every path on the command line.
+    ///
+    /// Sets may be formed between the first and the last answer, and the early answers would then
+    /// look like lost drives. The query is therefore repeated until it shows no newly formed set.
     pub(crate) async fn identify(&self, ticket: BootstrapRound) -> Vec<Vec<LocationContents>> {
+        let may_be_outdated = |contents: &LocationContents| match contents {
+            LocationContents::Blank => true,
+            LocationContents::Ours(identity) => !identity.is_of_formed_set(),
+            LocationContents::Unusable(_) | LocationContents::Unreached => false,
+        };
+        let mut formed_before = 0;
+        loop {
+            let found = self.query_paths(ticket).await;
+            let formed = reported_sets(&found, |_| true).formed;
+            if formed <= formed_before || !found.iter().flatten().any(may_be_outdated) {
+                return found;
+            }
+            formed_before = formed;
+        }
+    }
+
+    async fn query_paths(&self, ticket: BootstrapRound) -> Vec<Vec<LocationContents>> {
         let unreached = |nodes: &Vec<NodeIndex>| vec![LocationContents::Unreached; nodes.len()];
         let mut found: Vec<Vec<LocationContents>> = self.nodes.iter().map(unreached).collect();
         for (node, answer) in self.call_from(SetIndex(0), &Call::Identify { ticket }).await {

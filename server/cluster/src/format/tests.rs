@@ -285,3 +285,4 @@ fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
 mod command_line;
 mod missing_sets;
 mod pools;
+mod rounds;
