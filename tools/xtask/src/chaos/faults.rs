@@ -231,8 +231,14 @@ impl Storm<'_> {
         for node in died {
             field.register.node_died(node);
         }
-        let gap = failures.longest_gap(ended, |way| !hit.contains(&way));
-        ensure!(gap < GAP_LIMIT, "{what}: another node paused for {} ms", gap.as_millis());
+        let (gap, paused) = failures.longest_gap(ended, |way| !hit.contains(&way));
+        ensure!(
+            gap < GAP_LIMIT,
+            "{what}: node {} paused for {} ms; failed there: {}",
+            paused + 1,
+            gap.as_millis(),
+            failures.causes(|way| way == paused)
+        );
         self.fleet.ensure_alive()?;
         let through = cycle as usize % self.fleet.shape.nodes;
         self.field.verify_through(through).with_context(|| format!("after {what}"))?;

@@ -102,11 +102,17 @@ impl Failures {
         way.last = now;
     }
 
-    /// The longest time up to `end` without a success through one of the nodes that `counts`.
-    pub(crate) fn longest_gap(&self, end: Instant, counts: impl Fn(usize) -> bool) -> Duration {
+    /// The longest time up to `end` without a success through one of the nodes that `counts`,
+    /// and that node.
+    pub(crate) fn longest_gap(
+        &self,
+        end: Instant,
+        counts: impl Fn(usize) -> bool,
+    ) -> (Duration, usize) {
         let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let counted = progress.iter().filter(|(way, _)| counts(**way));
-        let gaps = counted.map(|(_, way)| way.gap.max(end.saturating_duration_since(way.last)));
+        let gaps = counted
+            .map(|(node, way)| (way.gap.max(end.saturating_duration_since(way.last)), *node));
         gaps.max().unwrap_or_default()
     }
 
