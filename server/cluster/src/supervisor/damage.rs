@@ -53,10 +53,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 %damage,
                 "drive is damaged: its journal or index lost acknowledged state. It serves only \
                  shard reads, and is reread periodically in case the error was transient. Lost \
-                 index pages are rebuilt at once. A lost journal or manifest is repaired after \
-                 {} s if all other drives of its set are healthy. If the drive is too full for \
-                 a second index, put an empty drive in its place. Check the health of its \
-                 device",
+                 index pages are rebuilt at once. A lost journal or manifest is repaired at the \
+                 first reread after {} s if all other drives of its set are healthy. If the \
+                 drive is too full for a second index, put an empty drive in its place. Check \
+                 the health of its device",
                 grace_period.as_secs()
             );
         }
