@@ -99,6 +99,7 @@ impl Speaker {
 /// A request that has reached a drive, and the state that the drive had reported before.
 pub struct Asked {
     drive: DriveId,
+    generation: u32,
     key: Key,
     what: What,
     said: Said,
@@ -149,7 +150,7 @@ impl InvariantChecker {
         };
         let said = self.said.get(&(drive, key.clone())).cloned().unwrap_or_default();
         let said = self.without_purged(set, key, said);
-        Some(Asked { drive, key: key.clone(), what, said })
+        Some(Asked { drive, generation: speaker.generation, key: key.clone(), what, said })
     }
 
     /// Forgets a drive's earlier replies once it has rebuilt its index. It may have lost promises
@@ -247,7 +248,15 @@ impl InvariantChecker {
             return;
         }
         self.answers += 1;
-        let said = self.without_purged(speaker.set, &asked.key, asked.said.clone());
+        let said = match reply {
+            // The drive has rejoined without its keys while the request was waiting.
+            Reply::Digest(digest)
+                if !speaker.voting && steady(digest.generation) > steady(asked.generation) =>
+            {
+                Said::default()
+            }
+            _ => self.without_purged(speaker.set, &asked.key, asked.said.clone()),
+        };
         match (reply, &asked.what) {
             (Reply::Digest(digest) | Reply::Refused { digest, .. }, _) => {
                 self.note_digest(speaker, &asked.key, &said, digest);
