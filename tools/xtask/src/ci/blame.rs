@@ -40,9 +40,12 @@ impl Blame {
         }
     }
 
+    /// The servers' long log lines come first, so that a short tail still names the failed check.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let more = (self.left_out > 0).then(|| format!("and {} more lines", self.left_out));
-        self.lines.iter().cloned().chain(more).chain(self.rerun.clone())
+        let mut lines = self.lines.clone();
+        lines.sort_by_key(|line| !line.starts_with("  ! log "));
+        lines.into_iter().chain(more).chain(self.rerun.clone())
     }
 }
 
@@ -66,6 +69,11 @@ mod tests {
             "seed 7; to run it again: cargo xtask chaos --seed 7",
         ];
         assert_eq!(blamed(output), expected);
+    }
+
+    #[test]
+    fn a_failed_check_follows_the_logs_of_the_servers() {
+        assert_eq!(blamed("FAIL a: no\n  ! log n1: WARN"), ["  ! log n1: WARN", "FAIL a: no"]);
     }
 
     #[test]
