@@ -202,6 +202,24 @@ fn passed(sequence: u32, operation: u128) -> Reply {
 }
 
 #[test]
+fn a_decided_write_completes_its_copies_on_a_drive_that_outbid_it() {
+    let found = FoundHead { head: None, generation: 1, answered: DriveSet::EMPTY };
+    let mut update = Update::new(ground(4), key(), value(1), &found, |_| WriteIntent::Write);
+    update.start();
+    let refusal = Refusal::Promised(Ballot { round: 1, proposer: 8 });
+    update.on_reply(DriveIndex(1), Reply::Refused { refusal, digest: Default::default() });
+    let accepted = || Reply::Accepted { has_shards: true };
+    let others = [0, 2, 3].map(DriveIndex);
+    let [.., step] = others.map(|drive| update.on_reply(drive, promised()));
+    assert_eq!(sent_to(step, is_accept), [0, 2, 3]);
+    let [.., step] = others.map(|drive| update.on_reply(drive, accepted()));
+    assert!(sent_to(step, |request| matches!(request, Request::Learn { .. })).contains(&1));
+    // The copy on drive 0 is already counted.
+    let step = update.on_reply(DriveIndex(1), accepted());
+    assert!(matches!(step, Step::Done(Outcome::Written(_))), "{step:?}");
+}
+
+#[test]
 fn a_write_whose_slot_nobody_remembers_is_not_known() {
     let mut update = update();
     update.start();

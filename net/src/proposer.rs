@@ -342,7 +342,8 @@ impl Proposal {
         let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let (key, fresh) = (self.key.clone(), self.fresh);
         let with_copy = drives_with_copy(&value.record);
-        self.send(asked, |drive| Request::Accept {
+        let outbid = self.answers.of(Answer::Outbid) - asked;
+        let step = self.send(asked, |drive| Request::Accept {
             epoch,
             key: key.clone(),
             slot,
@@ -351,7 +352,10 @@ impl Proposal {
             record: value.record.clone(),
             copy: value.copy.as_ref().filter(|_| with_copy.contains(drive)).cloned(),
             fresh,
-        })
+        });
+        // These drives would refuse the record as they refused the promise.
+        outbid.iter().for_each(|drive| self.answers.insert(drive, Answer::Outbid));
+        step
     }
 
     /// Proposes `value` to the drives that have promised or have not replied yet.

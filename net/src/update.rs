@@ -93,8 +93,8 @@ enum Stage {
     Confirming(Confirming),
 }
 
-/// The stage after another proposer decided this record: its shards are made durable and counted
-/// before the write succeeds.
+/// The stage after this record was decided by another proposer, or in a race with one: its shards
+/// are made durable and counted before the write succeeds.
 #[derive(Clone)]
 struct Confirming {
     slot: Slot,
@@ -118,7 +118,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
             }
             Stage::Confirming(Confirming { slot, .. }) => {
                 let slot = *slot;
-                self.confirm(slot)
+                self.confirm(slot, DriveSet::EMPTY)
             }
         }
     }
@@ -406,19 +406,17 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
                 return Step::Done(Outcome::Ended(ProposalError::Unknown));
             }
             if record.operation() == self.own.record.operation() {
-                return self.confirm(slot);
+                // Only the acceptances of the ballot that decided the record cannot be replaced.
+                let holders = self.certificate().map_or(DriveSet::EMPTY, |_| self.complete_on());
+                return self.confirm(slot, holders);
             }
             self.head = Some((slot, record));
             self.try_next()
         })
     }
 
-    fn confirm(&mut self, slot: Slot) -> Step {
-        self.stage = Stage::Confirming(Confirming {
-            slot,
-            holders: DriveSet::EMPTY,
-            answered: DriveSet::EMPTY,
-        });
+    fn confirm(&mut self, slot: Slot, holders: DriveSet) -> Step {
+        self.stage = Stage::Confirming(Confirming { slot, holders, answered: DriveSet::EMPTY });
         let record = &self.own.record;
         if !record.needs_payload() {
             return Step::Done(Outcome::Written(slot));

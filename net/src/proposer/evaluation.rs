@@ -24,20 +24,13 @@ impl Proposal {
         let count = (accepted & counting).len();
         self.decided |= count >= needed;
         if self.decided {
-            return match self.payload_rule(last) || !self.proposes_own() {
-                true => Step::Done(Ok(())),
-                false if last => Step::Done(Err(ProposalError::Unknown)),
-                false => Step::Wait,
-            };
+            return self.judge_decided(last);
         }
         if self.passed.is_some() {
             return self.judge_passed(last);
         }
         if count + (self.open() & counting).len() >= needed {
-            // A classic round needs fewer drives than ballot 0. Once enough have accepted for one,
-            // wait only briefly for the rest.
-            let is_enough = accepted.len() >= self.context.quorums.accept;
-            return if is_enough { Step::Linger } else { Step::Wait };
+            return self.wait_for_late_drives(accepted);
         }
         // This ballot can no longer win. A new classic ballot may, if enough drives are available.
         let may_win = accepted | self.answers.of(Answer::Outbid) | self.open();
@@ -50,6 +43,34 @@ impl Proposal {
             return self.give_up(self.context.quorums.accept);
         }
         if self.phase == Phase::Fast { self.retry() } else { Step::Pause }
+    }
+
+    /// Waits only briefly if a new classic ballot could win without the late drives, which may
+    /// hang. It can count on the drives that have `agreed`, and on those that have outbid this one.
+    fn wait_for_late_drives(&self, agreed: DriveSet) -> Step {
+        let responsive = agreed | self.answers.of(Answer::Outbid);
+        if responsive.len() >= self.context.quorums.accept { Step::Linger } else { Step::Wait }
+    }
+
+    /// Counts the shards of a decided record. A drive that another proposer reached first does not
+    /// report its shard, so the caller may have to recount, as if that proposer had decided the slot.
+    fn judge_decided(&self, last: bool) -> Step {
+        if !self.proposes_own() || self.payload_rule(false) {
+            return Step::Done(Ok(()));
+        }
+        let possible_holders =
+            self.complete_on() | self.answers.of(Answer::Outbid) | self.answers.of(Answer::Passed);
+        let may_recount =
+            quorum::payload_rule(self.record(), self.context.set, possible_holders, false);
+        match (may_recount, last) {
+            (true, false) => Step::Linger,
+            (true, true) => {
+                Step::Done(Err(ProposalError::Passed(self.slot, self.record().clone())))
+            }
+            (false, false) => Step::Wait,
+            (false, true) if self.payload_rule(true) => Step::Done(Ok(())),
+            (false, true) => Step::Done(Err(ProposalError::Unknown)),
+        }
     }
 
     pub(super) fn judge_promises(&mut self, last: bool) -> Step {
@@ -92,10 +113,11 @@ impl Proposal {
 
     /// Waits while `needed` promises are still `possible`. Otherwise backs off if outbid, or fails.
     pub(super) fn wait_for_promises(&mut self, possible: usize, needed: usize) -> Step {
-        match possible >= needed {
-            true => Step::Wait,
-            false if self.answers.any(Answer::Outbid) => Step::Pause,
-            false => self.give_up(needed),
+        match (possible >= needed, self.answers.any(Answer::Outbid)) {
+            (true, true) => self.wait_for_late_drives(self.promised()),
+            (true, false) => Step::Wait,
+            (false, true) => Step::Pause,
+            (false, false) => self.give_up(needed),
         }
     }
 

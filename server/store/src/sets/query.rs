@@ -414,7 +414,7 @@ impl ErasureSets {
     ) -> (E::Outcome, DriveQuery) {
         let mut asked = DriveQuery::nothing(set, self.runtime().now());
         let mut until = WaitUntil::Answered(asked.sent);
-        let mut round = 0;
+        let (mut round, mut round_trip) = (0, Duration::ZERO);
         let ask = |requests| match waiter {
             Waiter::Insistent => self.send_required(set, requests),
             Waiter::Client | Waiter::Upkeep => self.ask(set, requests),
@@ -459,7 +459,6 @@ impl ErasureSets {
                 }
                 Step::Pause => {
                     round += 1;
-                    let round_trip = self.runtime().now().since(asked.sent);
                     let limit = backoff_window(round, round_trip).as_micros() as u64;
                     let pause = Duration::from_micros(self.runtime().random_u64() % limit);
                     self.runtime().sleep(pause).await;
@@ -474,7 +473,10 @@ impl ErasureSets {
                 continue;
             }
             step = match self.next_until(&mut asked, &mut until, waiter).await {
-                Some((drive, reply)) => machine.on_reply(drive, reply),
+                Some((drive, reply)) => {
+                    round_trip = self.runtime().now().since(asked.sent);
+                    machine.on_reply(drive, reply)
+                }
                 None => {
                     self.note_late(&asked);
                     machine.on_deadline()

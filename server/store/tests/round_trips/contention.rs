@@ -1,9 +1,13 @@
-//! Proposals finish when many cores race for one key, however slow the drives are.
+//! Proposals finish when many cores race for one key, even if drives are slow or hang.
 
+use std::future::pending;
 use std::time::Duration;
 
+use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Random};
+use basalt_engine::units::Ballot;
 use basalt_store::api::{Condition, Put, StorageClass};
+use basalt_store::sets::query::STEP_DEADLINE;
 use basalt_store::{BytesSource, Error, Store};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -11,12 +15,18 @@ use futures_util::future::join_all;
 use crate::set::{BUCKET, Set, get, on_new_set, put};
 
 static KEY: Bytes = Bytes::from_static(b"key");
+/// One size is stored with the record, and the other as shards.
+const SIZES: [u64; 2] = [100, 9000];
 
-fn delay_randomly(set: &Set, round_trip: Duration) {
+/// The first `hung` drives never reply.
+fn delay_randomly(set: &Set, round_trip: Duration, hung: u8) {
     let runtime = set.runtime.clone();
     let delay =
         async move || runtime.sleep(round_trip * (runtime.random_u64() % 1000) as u32 / 1000).await;
-    set.inject(async move |_, drive, request| {
+    set.inject(async move |index, drive, request| {
+        if index.0 < hung {
+            return pending().await;
+        }
         delay().await;
         let reply = drive.handle(request).await;
         delay().await;
@@ -37,29 +47,67 @@ async fn replace(store: &Store, body: Bytes, condition: Condition) -> Result<(),
     Box::pin(store.objects().put(put, &mut BytesSource::new(body))).await.map(drop)
 }
 
+/// Checks that one of several conditional writes wins, and that the others learn that.
+async fn race(set: &Set, store: &Store, writers: usize, bytes: u64) {
+    let etag = store.objects().head(BUCKET, &KEY, None).await.expect("found").etag;
+    let write = async |_| {
+        let body = set.random_body(bytes);
+        match replace(&set.store(), body.clone(), Condition::Matches(etag.to_string())).await {
+            Ok(()) => Some(body),
+            Err(Error::PreconditionFailed) => None,
+            Err(error) => panic!("{writers} writers of {bytes} bytes: {error}"),
+        }
+    };
+    let written = Vec::from_iter(join_all((0..writers).map(write)).await.into_iter().flatten());
+    assert_eq!(written.len(), 1);
+    get(store, "key", &written[0]).await;
+}
+
 #[test]
 fn one_of_many_conditional_writes_wins_and_the_others_learn_that() {
     for round_trip in [1, 20, 300].map(Duration::from_millis) {
+        println!("round trips of {round_trip:?}");
         on_new_set(async move |set, store| {
             put(&store, "key", &set.random_body(1)).await;
-            delay_randomly(&set, round_trip);
-            // One size is stored with the record, and the other as shards.
-            for bytes in [100, 9000].repeat(2) {
-                let etag = store.objects().head(BUCKET, &KEY, None).await.expect("found").etag;
-                let write = async |_| {
-                    let body = set.random_body(bytes);
-                    let condition = Condition::Matches(etag.to_string());
-                    match replace(&set.store(), body.clone(), condition).await {
-                        Ok(()) => Some(body),
-                        Err(Error::PreconditionFailed) => None,
-                        Err(error) => panic!("round trips of {round_trip:?}: {error}"),
-                    }
-                };
-                let written =
-                    Vec::from_iter(join_all((0..16).map(write)).await.into_iter().flatten());
-                assert_eq!(written.len(), 1);
-                get(&store, "key", &written[0]).await;
+            delay_randomly(&set, round_trip, 0);
+            for bytes in SIZES.repeat(2) {
+                race(&set, &store, 16, bytes).await;
             }
         });
     }
+}
+
+#[test]
+fn racing_writes_do_not_wait_for_hung_drives() {
+    for hung in [7, 4, 1] {
+        on_new_set(async move |set, store| {
+            delay_randomly(&set, Duration::from_millis(2), hung);
+            put(&store, "key", &set.random_body(1)).await;
+            for bytes in SIZES.repeat(12) {
+                let start = set.runtime.now();
+                race(&set, &store, 3, bytes).await;
+                let took = set.runtime.now().since(start);
+                assert!(took < STEP_DEADLINE, "{hung} hung drives, {bytes} bytes: {took:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_timeout_does_not_lengthen_the_back_off() {
+    on_new_set(async |set, store| {
+        let refuse = |refusal| Reply::Refused { refusal, digest: Default::default() };
+        set.inject(async move |index, drive, request| match request {
+            Request::Accept { ballot, .. } if ballot.is_fast() => refuse(Refusal::Taken),
+            Request::Prepare { ballot, .. } if ballot.round == 1 => match index.0 {
+                0 => refuse(Refusal::Promised(Ballot { round: 2, ..ballot })),
+                _ => pending().await,
+            },
+            request => drive.handle(request).await,
+        });
+        let start = set.runtime.now();
+        replace(&store, set.random_body(100), Condition::None).await.expect("written");
+        let after_timeout = set.runtime.now().since(start) - STEP_DEADLINE;
+        assert!(after_timeout < Duration::from_millis(50), "{after_timeout:?}");
+    });
 }
