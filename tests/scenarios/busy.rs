@@ -11,7 +11,7 @@ use basalt_cluster::workers::healing::Healer;
 use basalt_engine::drive::Drive;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
-use basalt_engine::units::SetIndex;
+use basalt_engine::units::{Ballot, DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_store::Deletion;
 use basalt_tests::world::processes;
 use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -104,6 +104,39 @@ fn a_drive_that_hangs_alone_is_fenced_alone_and_comes_back() {
         disk(node, 2).release();
         node.pass(SECOND).await;
         assert_eq!(stayed(&before, &drives(node)), [true; DRIVES], "it was not opened anew");
+    });
+}
+
+#[test]
+fn requests_in_flight_fail_when_a_hung_drive_is_fenced() {
+    with_node(async |node| {
+        node.put("empty", 0).await.expect("it can be written");
+        let (store, set) = (node.store(), SetIndex(0));
+        let object = store.objects().object(BUCKET, &"empty".into(), None, false).await;
+        let object = object.expect("it is found");
+        // The second hang shows that the drive's return has reset the signal.
+        for hang in 0..2 {
+            let key = |number| Key::new(Keyspace::Objects, object.key.bucket(), &[hang, number]);
+            let map = drives(node)[2].as_ref().expect("it is online").map();
+            let (epoch, slot, base) = (map.epoch, Slot::first(map.generation.max(1)), None);
+            let ballot = Ballot { round: 1, proposer: 1 };
+            let accept = |key| {
+                let record = object.record.clone();
+                Request::Accept { epoch, key, slot, ballot, base, record, copy: None, fresh: true }
+            };
+            let prepare = Request::Prepare { epoch, key: key(0), slot, ballot, base };
+            disk(node, 2).stall();
+            let mut sent = [prepare, accept(key(1)), accept(key(2))]
+                .map(|request| store.sets().mailbox().send(set, vec![(DriveIndex(2), request)]));
+            node.pass(2 * SECOND).await;
+            assert!(sent.iter_mut().all(|replies| replies.try_next().is_none()));
+            node.pass(3 * SECOND).await;
+            for reply in sent.map(|mut replies| replies.try_next()) {
+                assert!(matches!(reply, Some((_, Reply::Failed(_)))), "{reply:?}");
+            }
+            disk(node, 2).release();
+            node.pass(5 * SECOND).await;
+        }
     });
 }
 

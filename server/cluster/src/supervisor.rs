@@ -10,6 +10,7 @@
 
 mod accept_queue;
 mod damage;
+mod in_flight;
 mod index_repair;
 mod joining;
 pub mod liveness;
@@ -134,6 +135,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     is_reporting: Cell<bool>,
     index_repair: index_repair::IndexRepair,
     set_replacement: set_replacement::SetReplacement,
+    silence: in_flight::SilenceSignal,
     meter: Meter,
 }
 
@@ -187,6 +189,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             is_reporting: Cell::new(false),
             index_repair: Default::default(),
             set_replacement: Default::default(),
+            silence: Default::default(),
             meter: Meter::default(),
         })
     }
@@ -289,9 +292,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Served::Now(reply) => reply,
             Served::Accepted(drive, pending) => {
                 let _waits = self.meter.waits(Kind::Journal, &self.runtime);
-                self.finish(&drive, pending).await
+                self.reply_or_fail(self.finish(&drive, pending)).await
             }
-            Served::Later(reply) => reply.await,
+            Served::Later(reply) => self.run_or_fail(reply).await,
         }
     }
 
@@ -517,6 +520,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             drive.is_untouched().await
         });
         *self.state.borrow_mut() = State::Silent(drive.clone());
+        self.silence.raise();
         self.meter.count_timeout();
         self.log_fenced(SILENT);
         for _ in 0..POLLS_KEPT {

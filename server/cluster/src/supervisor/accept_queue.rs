@@ -47,7 +47,9 @@ impl<B: DriveLocation, R: Runtime> AcceptQueue<B, R> {
     pub fn serve(&self, request: Request, to: &ReplyTo) -> DriveResponse {
         match Rc::clone(&self.supervisor).serve(request) {
             Served::Now(reply) => DriveResponse::Now(reply),
-            Served::Later(reply) => DriveResponse::Later(reply),
+            Served::Later(reply) => {
+                DriveResponse::Later(Rc::clone(&self.supervisor).run_or_fail(reply))
+            }
             Served::Accepted(drive, pending) => {
                 let since = self.supervisor.meter.begin_wait(&self.supervisor.runtime);
                 self.replies.borrow_mut().push_back(QueuedReply {
@@ -87,7 +89,8 @@ impl<B: DriveLocation, R: Runtime> AcceptQueue<B, R> {
             });
             let QueuedReply { drive, pending, since, to } = oldest.await;
             let _waits = meter.end_wait_on_drop(Kind::Journal, since, runtime);
-            to.send(*position, self.supervisor.finish(&drive, pending).await);
+            let reply = self.supervisor.finish(&drive, pending);
+            to.send(*position, self.supervisor.reply_or_fail(reply).await);
         }
     }
 }

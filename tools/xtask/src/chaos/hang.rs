@@ -23,8 +23,8 @@ use crate::verdict::Verdict;
 
 const BUCKET: &str = "hang";
 const KEYS: usize = 128;
-/// A drive is probed once a second, and may take three seconds to answer. A request that needs it,
-/// because another drive is late as well, may wait for the five seconds of a protocol step.
+/// A drive is looked at once a second, and may take three seconds to answer. A request that needs it, because
+/// another drive is late as well, waits until it is fenced and no longer.
 const FENCE_LIMIT: Duration = Duration::from_secs(8);
 const RETURN_LIMIT: Duration = Duration::from_secs(30);
 const START_LIMIT: Duration = Duration::from_secs(30);
