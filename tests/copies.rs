@@ -180,6 +180,18 @@ fn a_copy_that_was_read_wrong_is_not_proposed_again() {
 }
 
 #[test]
+fn an_adopted_record_is_also_proposed_to_a_drive_whose_promise_was_late() {
+    let mut proposal = Proposal::new(ground(4), key(), Slot::first(1), None, None, false);
+    proposal.start();
+    for drive in (0..3).map(DriveIndex) {
+        let accepted = Some((Ballot::FAST, value(1).record));
+        proposal.on_reply(drive, Reply::Promised { accepted, copy: None });
+    }
+    assert!(matches!(proposal.on_deadline(), Step::CheckPayload(_)));
+    assert_eq!(sent_to(proposal.on_payload(true), is_accept), [0, 1, 2, 3]);
+}
+
+#[test]
 fn other_bytes_under_the_name_of_a_write_leave_its_outcome_open() {
     let other = Record::encode(&Fields { modified_ms: 5, ..value(1).record.fields() });
     let mut proposal = proposal(4, false);

@@ -21,7 +21,8 @@ pub enum Step<T> {
     /// Send these requests and wait. Replies to earlier requests are still delivered.
     SendMore(Vec<(DriveIndex, Request)>),
     /// Another writer's staged record may have been chosen. Check whether k shards of each of its
-    /// payloads are reachable, and report that with [`Exchange::on_payload`].
+    /// payloads are reachable, and report that with [`Exchange::on_payload`], or call
+    /// [`Exchange::retry`].
     CheckPayload(Record),
     /// A drive has promised a higher ballot. Back off for a random time, then call
     /// [`Exchange::retry`].

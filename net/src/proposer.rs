@@ -328,8 +328,11 @@ impl Proposal {
     }
 
     fn send(&mut self, asked: DriveSet, request: impl Fn(DriveIndex) -> Request) -> Step {
+        // Drives that refused the promise would also refuse the later phases of this ballot.
+        let outbid = self.answers.of(Answer::Outbid) - asked;
         self.asked = asked;
         self.answers.clear();
+        outbid.iter().for_each(|drive| self.answers.insert(drive, Answer::Outbid));
         Step::Send(asked.iter().map(|drive| (drive, request(drive))).collect())
     }
 
@@ -342,8 +345,7 @@ impl Proposal {
         let (epoch, slot, ballot, base) = (self.context.epoch, self.slot, self.ballot, self.base);
         let (key, fresh) = (self.key.clone(), self.fresh);
         let with_copy = drives_with_copy(&value.record);
-        let outbid = self.answers.of(Answer::Outbid) - asked;
-        let step = self.send(asked, |drive| Request::Accept {
+        self.send(asked, |drive| Request::Accept {
             epoch,
             key: key.clone(),
             slot,
@@ -352,20 +354,19 @@ impl Proposal {
             record: value.record.clone(),
             copy: value.copy.as_ref().filter(|_| with_copy.contains(drive)).cloned(),
             fresh,
-        });
-        // These drives would refuse the record as they refused the promise.
-        outbid.iter().for_each(|drive| self.answers.insert(drive, Answer::Outbid));
-        step
+        })
     }
 
-    /// Proposes `value` to the drives that have promised or have not replied yet.
+    /// Proposes `value` to the drives that have not refused. One whose promise was late may have to
+    /// replace another that has hung since.
     fn propose(&mut self) -> Step {
-        let asked = self.promised_or_open();
+        let asked = self.promised_or_open() | self.answers.of(Answer::Failed);
         self.phase = Phase::Accept;
         self.send_accepts(asked)
     }
 
-    /// The drives to which a classic ballot proposes its record.
+    /// The drives to which a classic ballot proposes its own record. A failed drive is left out,
+    /// because it would count as a possible holder, and turn a certain failure into an unknown one.
     fn promised_or_open(&self) -> DriveSet {
         let (promised, ProposalContext { quorums, voting, .. }) = (self.promised(), &self.context);
         assert_eq!(self.phase, Phase::Prepare, "a classic ballot proposes one record");

@@ -415,6 +415,7 @@ impl ErasureSets {
         let mut asked = DriveQuery::nothing(set, self.runtime().now());
         let mut until = WaitUntil::Answered(asked.sent);
         let (mut round, mut round_trip) = (0, Duration::ZERO);
+        let mut unreachable = None;
         let ask = |requests| match waiter {
             Waiter::Insistent => self.send_required(set, requests),
             Waiter::Client | Waiter::Upkeep => self.ask(set, requests),
@@ -454,7 +455,13 @@ impl ErasureSets {
                 }
                 Step::CheckPayload(record) => {
                     let within_reach = self.is_within_reach(&record).await;
-                    step = machine.on_payload(within_reach);
+                    let operation = record.operation();
+                    step = if within_reach || unreachable.replace(operation) == Some(operation) {
+                        machine.on_payload(within_reach)
+                    } else {
+                        // A new ballot shows whether the record was overwritten and freed meanwhile.
+                        machine.retry()
+                    };
                     continue;
                 }
                 Step::Pause => {

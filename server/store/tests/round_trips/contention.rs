@@ -6,13 +6,13 @@ use std::time::Duration;
 use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::Ballot;
-use basalt_store::api::{Condition, Put, StorageClass};
+use basalt_store::api::Condition;
 use basalt_store::sets::query::STEP_DEADLINE;
-use basalt_store::{BytesSource, Error, Store};
+use basalt_store::{Error, Store};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::set::{BUCKET, Set, get, on_new_set, put};
+use crate::set::{BUCKET, Set, get, on_new_set, put, try_put};
 
 static KEY: Bytes = Bytes::from_static(b"key");
 /// One size is stored with the record, and the other as shards.
@@ -34,25 +34,13 @@ fn delay_randomly(set: &Set, round_trip: Duration, hung: u8) {
     });
 }
 
-async fn replace(store: &Store, body: Bytes, condition: Condition) -> Result<(), Error> {
-    let put = Put {
-        bucket: BUCKET.into(),
-        key: KEY.clone(),
-        size: body.len() as u64,
-        class: StorageClass::Standard,
-        metadata: Vec::new(),
-        tags: Vec::new(),
-        condition,
-    };
-    Box::pin(store.objects().put(put, &mut BytesSource::new(body))).await.map(drop)
-}
-
 /// Checks that one of several conditional writes wins, and that the others learn that.
 async fn race(set: &Set, store: &Store, writers: usize, bytes: u64) {
     let etag = store.objects().head(BUCKET, &KEY, None).await.expect("found").etag;
     let write = async |_| {
         let body = set.random_body(bytes);
-        match replace(&set.store(), body.clone(), Condition::Matches(etag.to_string())).await {
+        match try_put(&set.store(), "key", body.clone(), Condition::Matches(etag.to_string())).await
+        {
             Ok(()) => Some(body),
             Err(Error::PreconditionFailed) => None,
             Err(error) => panic!("{writers} writers of {bytes} bytes: {error}"),
@@ -106,7 +94,7 @@ fn a_timeout_does_not_lengthen_the_back_off() {
             request => drive.handle(request).await,
         });
         let start = set.runtime.now();
-        replace(&store, set.random_body(100), Condition::None).await.expect("written");
+        try_put(&store, "key", set.random_body(100), Condition::None).await.expect("written");
         let after_timeout = set.runtime.now().since(start) - STEP_DEADLINE;
         assert!(after_timeout < Duration::from_millis(50), "{after_timeout:?}");
     });

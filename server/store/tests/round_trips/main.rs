@@ -3,6 +3,7 @@
 
 mod contention;
 mod get;
+mod hung_drive;
 mod put;
 mod read_copies;
 mod set;

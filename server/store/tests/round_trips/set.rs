@@ -1,4 +1,4 @@
-//! A set of 12+4 simulated drives whose mailbox counts requests and can inject faults.
+//! A set of simulated drives, by default 12+4, whose mailbox counts requests and can inject faults.
 //!
 //! Round trips are counted by causality, not by time: a request belongs to the round trip after the
 //! latest one of which a reply had arrived when it was sent.
@@ -17,14 +17,13 @@ use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
 use basalt_store::api::{Body, Condition, Put, Source, StorageClass};
 use basalt_store::{
-    BytesSource, ClassParity, Deployment, LOST_AFTER, ObjectBody, PART_BYTES_MIN, Store,
+    BytesSource, ClassParity, Deployment, Error, LOST_AFTER, ObjectBody, PART_BYTES_MIN, Store,
 };
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 pub(crate) const BUCKET: &str = "bucket";
 pub(crate) const KIB: u64 = 1024;
-const DRIVES: u8 = 16;
 const DEPLOYMENT: DeploymentId = DeploymentId(7);
 /// Lets concurrent tasks send their requests before the first reply arrives.
 const NETWORK_DELAY: Duration = Duration::from_micros(200);
@@ -37,7 +36,7 @@ pub(crate) struct Set {
     pub(crate) runtime: SimRuntime,
     /// Applies to stores that are created later. Off by default, so that repeated GETs read shards.
     pub(crate) has_read_copies: bool,
-    disks: Vec<SimDisk>,
+    pub(crate) disks: Vec<SimDisk>,
     drives: Vec<SimDrive>,
     serve: Rc<RefCell<Rc<Serve>>>,
     round_trips: Rc<Cell<u32>>,
@@ -112,12 +111,12 @@ fn serve_normally() -> Rc<Serve> {
 }
 
 impl Set {
-    async fn format(runtime: SimRuntime) -> Self {
+    async fn format(runtime: SimRuntime, count: u8) -> Self {
         let member = |position| Member { drive: DriveId(u128::from(position) + 1), voting: true };
         let map =
-            SetMap { epoch: Epoch(1), generation: 0, drives: (0..DRIVES).map(member).collect() };
+            SetMap { epoch: Epoch(1), generation: 0, drives: (0..count).map(member).collect() };
         let (mut disks, mut drives) = (Vec::new(), Vec::new());
-        for position in 0..DRIVES {
+        for position in 0..count {
             let disk = SimDisk::new(position.into(), BlockCount(1 << 18));
             disk.set_latency(Latency { slow_ppm: 0, ..Latency::default() });
             let options = FormatOptions {
@@ -164,7 +163,10 @@ impl Set {
             has_several_pools: false,
             removed: Default::default(),
             maps: vec![self.drives[0].map()],
-            parity: vec![ClassParity { standard: 4, reduced_redundancy: 1 }],
+            parity: vec![ClassParity {
+                standard: 4.min(self.drives.len() as u8 / 2),
+                reduced_redundancy: 1,
+            }],
             part_bytes_min: PART_BYTES_MIN,
             lost_after: LOST_AFTER,
             admitted_bytes_max,
@@ -218,10 +220,14 @@ impl Set {
 }
 
 pub(crate) fn on_new_set(test: impl AsyncFnOnce(Set, Store) + 'static) {
-    let simulation = Simulation::new(1);
+    on_set_of(16, 1, test);
+}
+
+pub(crate) fn on_set_of(drives: u8, seed: u64, test: impl AsyncFnOnce(Set, Store) + 'static) {
+    let simulation = Simulation::new(seed);
     let runtime = simulation.group();
     simulation.block_on(&runtime.clone(), async move {
-        let set = Set::format(runtime).await;
+        let set = Set::format(runtime, drives).await;
         let store = set.store();
         store.buckets().create(BUCKET).await.expect("created");
         test(set, store).await;
@@ -233,16 +239,30 @@ pub(crate) async fn put(store: &Store, key: &str, body: &Bytes) {
 }
 
 pub(crate) async fn put_from(store: &Store, key: &str, size: u64, mut body: impl Source) {
-    let put = Put {
+    let request = put_request(key, size, Condition::None);
+    Box::pin(store.objects().put(request, &mut body)).await.expect("stored");
+}
+
+pub(crate) async fn try_put(
+    store: &Store,
+    key: &str,
+    body: Bytes,
+    condition: Condition,
+) -> Result<(), Error> {
+    let request = put_request(key, body.len() as u64, condition);
+    Box::pin(store.objects().put(request, &mut BytesSource::new(body))).await.map(drop)
+}
+
+fn put_request(key: &str, size: u64, condition: Condition) -> Put {
+    Put {
         bucket: BUCKET.into(),
         key: key.to_owned().into(),
         size,
         class: StorageClass::Standard,
         metadata: Default::default(),
         tags: Default::default(),
-        condition: Condition::default(),
-    };
-    Box::pin(store.objects().put(put, &mut body)).await.expect("stored");
+        condition,
+    }
 }
 
 pub(crate) async fn open(store: &Store, key: &str, range: std::ops::Range<usize>) -> ObjectBody {
