@@ -32,7 +32,7 @@ impl Default for SilenceSignal {
 impl SilenceSignal {
     pub(super) fn raise(&self) {
         let (sender, receiver) = oneshot::channel();
-        self.receiver.replace(receiver.shared());
+        drop(self.receiver.replace(receiver.shared()));
         self.sender.set(sender);
     }
 }
