@@ -406,7 +406,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
                 return Step::Done(Outcome::Ended(ProposalError::Unknown));
             }
             if record.operation() == self.own.record.operation() {
-                // Only the acceptances of the ballot that decided the record cannot be replaced.
+                // Acceptances count only if their ballot decided the record. Others may be replaced.
                 let holders = self.certificate().map_or(DriveSet::EMPTY, |_| self.complete_on());
                 return self.confirm(slot, holders);
             }
