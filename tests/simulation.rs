@@ -395,7 +395,12 @@ fn seeds_that_were_found_stay_good() {
         let (Some(kind), Some(seed)) = (words.next(), words.next()) else { panic!("{line}") };
         let seed: u64 = seed.parse().expect("a seed is a number");
         println!("{line}");
+        runs += 1;
         match kind {
+            "bit-rot" => {
+                check_bit_rot(seed);
+                continue;
+            }
             "node" => world::run(seed),
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
@@ -409,7 +414,6 @@ fn seeds_that_were_found_stay_good() {
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),
         };
-        runs += 1;
     }
     assert!(runs > 0, "the list is empty");
 }
@@ -624,16 +628,17 @@ fn stale_caches_and_a_special_first_set_are_noticed() {
     }
 }
 
+fn check_bit_rot(seed: u64) {
+    let wrong = bit_rot::run(seed, true);
+    assert!(wrong.is_empty(), "not whole again:\n{}", wrong.join("\n"));
+}
+
 /// Payloads suffer bit rot and a drive is rolled back, while no client reads.
 #[test]
 fn what_nobody_reads_is_mended() {
     trace();
-    let check = |seed| {
-        let wrong = bit_rot::run(seed, true);
-        assert!(wrong.is_empty(), "not whole again:\n{}", wrong.join("\n"));
-    };
     let name = "-p basalt-tests --test simulation what_nobody_reads_is_mended";
-    check_seeds_on_all_cores(name, scaled(DECAYING), check, drop);
+    check_seeds_on_all_cores(name, scaled(DECAYING), check_bit_rot, drop);
 }
 
 /// With `BASALT_TRACE=1` the log of the node is printed.

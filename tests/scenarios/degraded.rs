@@ -220,9 +220,10 @@ fn a_drive_that_is_overwritten_with_an_old_copy_while_it_is_open_is_healed() {
         overwrite(story, 3, OBJECT_BYTES + 1).await;
         let (owner, host) = story.shared.hosts()[&(SET, DriveIndex(0))].clone();
         let drive = host.drive().expect("it is online");
-        story.shared.observer.excuse(drive.id());
+        let id = drive.id();
         owner.spawn(async move { drive.checkpoint().await.expect("the drive is well") });
         story.pass(SECOND).await;
+        story.shared.observer.excuse(id);
         disk.overwrite_with(&snapshot);
         story.pass(60 * SECOND).await;
         assert!(

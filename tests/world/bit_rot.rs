@@ -102,9 +102,11 @@ async fn story(
     let (node, set_position) =
         (machine.node_of(0, forgetful), (SetIndex(0), DriveIndex(forgetful as u8)));
     let hosts = shared.hosts();
-    shared.observer.excuse(hosts[&set_position].1.drive().expect("it is at rest").id());
+    let id = hosts[&set_position].1.drive().expect("it is at rest").id();
     let (sets, watermark) = watermark_of(&hosts[&set_position].1).await;
     processes::kill(&machine, &shared, node, false);
+    // Any request before the kill would make the observer record the drive's newer state again.
+    shared.observer.excuse(id);
     disk.swap(&disk.take_recording().image_at(0, 1));
     // The drive keeps its watermark, as if it had lost only its last writes. Otherwise the rollback
     // would be detected when it opens.
