@@ -1,6 +1,6 @@
 //! Checks that the simulation detects bugs. Each canary is a typical implementation mistake,
 //! injected as data (wrong quorums or falsified messages), and must be detected within ten thousand
-//! seeds.
+//! seeds, or five of a scripted scenario.
 
 #![expect(clippy::print_stdout, reason = "what was found is the result of these tests")]
 
@@ -25,8 +25,10 @@ use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::{Options, Ran, late_mounts, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
+/// A scenario provokes its fault on purpose, and one of its seeds can take half a minute.
+const SCENARIO_SEEDS: u64 = 5;
 /// Seeds that last detected a rarely triggered canary. They are tried first.
-const FOUND_LAST: [(&str, u64); 1] = [("a bucket that is opened again only once", 312)];
+const FOUND_LAST: [(&str, u64); 1] = [("a bucket that is opened again only once", 950)];
 
 type Adjust = fn(&mut Options);
 
@@ -40,7 +42,7 @@ fn find(
 ) {
     let adjust = without_generations(adjust);
     let mistaken = |seed| run_with(seed, tamper(), quorums, adjust);
-    find_failure(name, mistaken, |seed| run_with(seed, None, Quorums::of, adjust));
+    find_failure(name, SEEDS, mistaken, |seed| run_with(seed, None, Quorums::of, adjust));
 }
 
 /// As [`find`], in a cluster.
@@ -52,7 +54,7 @@ fn find_in_cluster(
 ) {
     let adjust = without_generations(adjust);
     let mistaken = |seed| run_cluster_with(seed, tamper(), quorums, adjust);
-    find_failure(name, mistaken, |seed| run_cluster_with(seed, None, Quorums::of, adjust));
+    find_failure(name, SEEDS, mistaken, |seed| run_cluster_with(seed, None, Quorums::of, adjust));
 }
 
 /// Disables generations unless a canary enables them: falsified maps would be detected at the first
@@ -64,13 +66,13 @@ fn without_generations(adjust: Adjust) -> impl Fn(&mut Options) + Copy {
     }
 }
 
-fn find_failure(name: &str, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -> Ran) {
+fn find_failure(name: &str, seeds: u64, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -> Ran) {
     let last = FOUND_LAST.iter().find(|(known, _)| *known == name).map(|(_, seed)| *seed);
-    let found = last.into_iter().chain(0..SEEDS).find_map(|seed| {
+    let found = last.into_iter().chain(0..seeds).find_map(|seed| {
         let noticed = panic_of(|| mistaken(seed))?;
         panic_of(|| right(seed)).is_none().then_some((seed, noticed))
     });
-    let Some((seed, noticed)) = found else { panic!("{name}: not found in {SEEDS} seeds") };
+    let Some((seed, noticed)) = found else { panic!("{name}: not found in {seeds} seeds") };
     let noticed = match noticed.downcast_ref::<String>() {
         Some(text) => text,
         None => noticed.downcast_ref::<&str>().copied().unwrap_or_default(),
@@ -457,6 +459,7 @@ fn a_bucket_that_is_opened_again_only_once() {
 fn every_empty_place_taken_for_a_new_drive() {
     find_failure(
         "every empty place taken for a new drive",
+        SEEDS,
         late_mounts::run_hasty,
         late_mounts::run,
     );
@@ -475,6 +478,7 @@ fn a_clock_that_is_off() {
     };
     find_failure(
         "a clock that is ten minutes off",
+        SEEDS,
         |seed| run(seed, 600_000),
         |seed| run(seed, 200_000),
     );
@@ -535,7 +539,7 @@ fn a_purge_without_generations() {
 /// As [`find`], in a scenario of a degraded set.
 fn find_in_scenario(name: &str, tamper: impl Fn() -> Option<Rc<dyn Tamper>>, scenario: Scenario) {
     let run = |seed, tamper| degraded::run(seed, scenario, tamper);
-    find_failure(name, |seed| run(seed, tamper()), |seed| run(seed, None));
+    find_failure(name, SCENARIO_SEEDS, |seed| run(seed, tamper()), |seed| run(seed, None));
 }
 
 /// Healing sees no unsettled key unless no client has written since it last asked that drive.

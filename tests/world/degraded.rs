@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::workers::purge::PAUSE;
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimDisk};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
@@ -288,12 +288,27 @@ async fn read_on(story: &ScriptedCluster, node: usize) -> usize {
     unavailable
 }
 
+/// The status of every online drive.
+async fn statuses(story: &ScriptedCluster) -> Vec<DriveStatus> {
+    let mut statuses = Vec::new();
+    for drive in story.shared.hosts().values().filter_map(|(_, host)| host.drive()) {
+        match drive.handle(Request::Status).await {
+            Reply::Status(status) => statuses.push(*status),
+            other => panic!("an online drive has no status: {other:?}"),
+        }
+    }
+    statuses
+}
+
 async fn outage(story: &ScriptedCluster, prng: &mut Prng) {
     const WRITES: usize = 600;
     const LIVE: usize = 5;
     /// The limit on a drive's key count at the end. Each write leaves a tombstone, which is purged
     /// within three passes of the purge worker, so fewer than half of them may remain.
     const KEYS_MAX: u64 = WRITES as u64 / 2;
+    /// The limit on a drive's shards after each write: more than a whole copy of every live object.
+    /// Successful writes alone prove too little, because eviction also frees deleted objects.
+    const PAYLOAD_BYTES_MAX: u64 = 3_000_000;
     let places = &story.machine.places[0];
     let place = &places[prng.index(places.len())];
     put_all(story, "deleted", OBJECT_BYTES).await;
@@ -314,11 +329,15 @@ async fn outage(story: &ScriptedCluster, prng: &mut Prng) {
             delete(story, &format!("churn/{}", number - LIVE)).await;
         }
         story.pass(3 * SECOND).await;
+        for DriveStatus { payload_bytes, free_bytes, .. } in statuses(story).await {
+            tracing::debug!(number, payload_bytes, free_bytes, "drive usage during the outage");
+            assert!(
+                payload_bytes < PAYLOAD_BYTES_MAX,
+                "space is not freed: a drive has {payload_bytes} bytes of shards at write {number}"
+            );
+        }
     }
-    for drive in story.shared.hosts().values().filter_map(|(_, host)| host.drive()) {
-        let Reply::Status(status) = drive.handle(Request::Status).await else {
-            panic!("no status")
-        };
+    for status in statuses(story).await {
         assert!(status.keys < KEYS_MAX, "tombstones pile up: a drive has {} keys", status.keys);
     }
 

@@ -87,7 +87,7 @@ const SHORT_FORMS: &[(&str, &str)] = &[
         "--skip a_locked_null_version_outlasts --skip no_request_fails_and_no_write_is_repeated",
     ),
     ("unit", "--skip no_leap_passes_a_row --skip concurrent_increments_apply_once"),
-    ("canaries", "--skip for_an_offline_drive --skip a_drive_that_does_not_purge"),
+    ("canaries", "--skip tombstones_that_wait --skip a_drive_that_does_not_purge"),
     ("drive", "--skip nothing_of_long_shards --skip nothing_of_small_objects"),
     ("model", "--skip reductions --skip walking_canaries"),
     ("scenarios", "--skip a_put_waits_for_a_node --skip a_node_that_stays_away"),
