@@ -2,8 +2,11 @@
 //! one, then decide the record with the stub. A transition can stop at any point, and several can
 //! run concurrently.
 
+use std::time::Duration;
+
 use basalt_engine::record::{Fields, Layout, PayloadForm};
-use basalt_engine::units::{Key, Keyspace};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_store::api::Bucket;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::envelope::envelope_of;
@@ -26,6 +29,7 @@ use super::reference::{self, TierReference};
 const CHUNKS_PER_TIER_CHUNK: u16 = 128;
 /// Times that a tier reference is written again because another write came in between.
 const RACES_MAX: usize = 16;
+const REFERENCE_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 impl Tiering {
     /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
@@ -118,9 +122,12 @@ impl Tiering {
             self.store.objects().write_routed(bucket, key, leave).await
         };
         let outcome = attempt.await;
-        if outcome.is_err() {
-            // A sweep may have gone by it while tier chunks were still on their way.
-            store_reference().await?;
+        // A sweep may have removed the reference while tier chunks were still being sent.
+        if outcome.is_err()
+            && let Err(error) = store_reference().await
+        {
+            self.store_reference_later(tier_reference, on_set.map(|(_, source)| source));
+            return Err(error);
         }
         // Once the version has another record, its payloads and these chunks may have been freed.
         if matches!(outcome, Err(Error::Tier { .. } | Error::Unreadable { .. }))
@@ -130,6 +137,28 @@ impl Tiering {
             return Err(Error::PreconditionFailed);
         }
         outcome
+    }
+
+    /// Retries until there is a quorum, because only this node may still know of the chunks.
+    /// `source` is `None` for a reference that is a cluster record.
+    fn store_reference_later(&self, reference: TierReference, source: Option<OperationId>) {
+        let tiering = self.clone();
+        self.store.runtime().spawn(async move {
+            loop {
+                tiering.store.runtime().sleep(REFERENCE_RETRY_PAUSE).await;
+                // The key may have moved to another set.
+                let set = tiering.store.registers().place(&reference.bucket, &reference.key).set;
+                let stored = match source {
+                    Some(source) => tiering.store_set_reference((set, source), &reference).await,
+                    None => tiering.store_cluster_reference(&reference).await.map(drop),
+                };
+                let Err(error) = stored else { return };
+                tracing::debug!(key = ?reference.key, %error, "could not store a tier reference");
+                if !error.lacks_write_quorum() && error != Error::Busy {
+                    return;
+                }
+            }
+        });
     }
 
     /// Rewrites the existing tier reference, or stores this one if there is none. Returns the

@@ -209,3 +209,32 @@ fn release_0_2_0_finds_a_reference_that_it_cannot_decode_and_no_task_that_is_due
         }
     });
 }
+
+#[test]
+fn a_chunk_that_arrives_after_the_sweep_is_removed_once_the_quorum_is_back() {
+    for sets in [1, 2] {
+        on_sets(sets, async move |tested| {
+            let store = &tested.store;
+            tested.put(&bytes(100), 0).await;
+            let (operation, tier) = (tested.head(None).await.operation, TIER.to_owned());
+            let due = DueTransition { key: KEY.clone(), name: VersionName::Null, operation, tier };
+            let bucket = store.buckets().get(BUCKET).await.unwrap();
+            let overtake = async || {
+                let sent = tested.tier.tier_chunks.borrow().clone();
+                tested.delete(None).await;
+                tested.sweep().await;
+                assert!(tested.tier_chunks() == 0 && !tested.needs_tier().await);
+                // A repeated request arrives, from a node that has no quorum.
+                tested.tier.tier_chunks.replace(sent);
+                (0..sets).for_each(|set| switch_off(store, set.into()));
+                Err(Error::Busy)
+            };
+            Box::pin(store.tiering().transition(&bucket, &due, overtake)).await.unwrap_err();
+            store.runtime().sleep(Duration::from_secs(60)).await;
+            store.test_mailbox().off.take();
+            store.runtime().sleep(Duration::from_secs(60)).await;
+            tested.sweep().await;
+            assert_eq!(tested.tier_chunks(), 0);
+        });
+    }
+}
