@@ -292,3 +292,22 @@ fn a_write_that_counts_its_copies_hears_of_a_newer_map() {
     let step = by_another.on_reply(DriveIndex(0), newer());
     assert!(matches!(step, Step::Done(Outcome::Ended(ProposalError::OtherMap(_)))), "{step:?}");
 }
+
+/// The first step of a write that follows `value(1)` with another record of `version`.
+fn first_step_after_version_1(drives: usize, version: u128) -> Step<Outcome> {
+    let Value { record, copy } = value(2);
+    let record = Record::encode(&Fields { version: VersionId(version), ..record.fields() });
+    let head = Some((Slot::first(1), value(1).record));
+    let found = FoundHead { head, generation: 1, answered: DriveSet::all(drives) };
+    let own = Value { record, copy };
+    Update::new(ground(drives), key(), own, &found, |_| WriteIntent::Write).start()
+}
+
+#[test]
+fn an_update_stores_its_copies_first_unless_every_quorum_has_two() {
+    for drives in 3..=6 {
+        assert_eq!(sent_to(first_step_after_version_1(drives, 1), is_copy), [0, 1]);
+        assert_eq!(sent_to(first_step_after_version_1(drives, 2), is_accept).len(), drives);
+    }
+    assert_eq!(sent_to(first_step_after_version_1(2, 1), is_accept), [0, 1]);
+}

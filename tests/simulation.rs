@@ -410,6 +410,8 @@ fn seeds_that_were_found_stay_good() {
             "evicting" => evicting(seed),
             "catalog" => services::run_catalog(seed, None),
             "services" => services::run(seed),
+            "tiers" => services::run_tiers(seed),
+            "lost-versions" => with_losses(seed),
             "late" => late_mounts::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),
@@ -418,24 +420,26 @@ fn seeds_that_were_found_stay_good() {
     assert!(runs > 0, "the list is empty");
 }
 
+fn with_losses(seed: u64) -> Ran {
+    world::run_with(seed, None, Quorums::of, |options| {
+        options.drives = if seed.is_multiple_of(2) { 3 } else { 4 };
+        options.sets = 1;
+        options.parity = 1;
+        options.workload.clients = 5;
+        options.workload.operations = 16;
+        options.workload.pause = Duration::from_millis(100);
+        options.workload.bytes_max = 300_000;
+        options.faults = vec![Fault::Unplug, Fault::Exchange, Fault::PowerCut];
+        options.strikes = 6;
+        options.strike_interval = Duration::from_millis(200);
+    })
+}
+
 /// Drives are replaced during writes to degraded sets, which destroys some unacknowledged data. It
 /// must be declared lost, and the cluster must converge.
 #[test]
 fn what_is_lost_is_decided_so() {
-    let totals = hold("what_is_lost_is_decided_so", LOSSES, |seed| {
-        world::run_with(seed, None, Quorums::of, |options| {
-            options.drives = if seed % 2 == 0 { 3 } else { 4 };
-            options.sets = 1;
-            options.parity = 1;
-            options.workload.clients = 5;
-            options.workload.operations = 16;
-            options.workload.pause = Duration::from_millis(100);
-            options.workload.bytes_max = 300_000;
-            options.faults = vec![Fault::Unplug, Fault::Exchange, Fault::PowerCut];
-            options.strikes = 6;
-            options.strike_interval = Duration::from_millis(200);
-        })
-    });
+    let totals = hold("what_is_lost_is_decided_so", LOSSES, with_losses);
     assert!(totals.all.lost > 0 || totals.seeds < LOSSES, "nothing was ever lost");
 }
 

@@ -11,6 +11,8 @@
 //!   is known to be permanently lost ([`Proposal::despite_loss`]);
 //! - no quorum decides a co-staged record without a copy: if the drives that get no copy could form
 //!   a quorum, the copies are made durable before the record is proposed;
+//! - no quorum replaces the copies of an existing version with fewer than a write needs to be
+//!   acknowledged ([`Proposal::after`]);
 //! - nothing is proposed at a classic ballot unless W drives have promised, because a record that
 //!   cannot win would only remain as an abandoned proposal;
 //! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays
@@ -29,7 +31,7 @@ use std::hash::{Hash, Hasher};
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request, SetMap, SmallShard};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Ballot, DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
+use basalt_engine::units::{Ballot, DriveIndex, Epoch, Key, Keyspace, OperationId, SetIndex, Slot};
 
 use crate::exchange::{self, Exchange, Parts};
 use crate::quorum::{self, Quorums};
@@ -108,6 +110,8 @@ pub struct Proposal {
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
+    /// Whether `own` is a new record of the version that it follows, such as a metadata update.
+    keeps_version: bool,
     /// A bridge (a tombstone that closes the key's log), set if a generation change has closed the
     /// slot to new records. It is proposed in place of `own`, unless the promises show that an
     /// earlier record may have been chosen.
@@ -200,7 +204,7 @@ impl Parts for Proposal {
         #[rustfmt::skip]
         let Self {
             context, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
-            answers, accepted_once, passed, decided, then, lost, bridge,
+            answers, accepted_once, passed, decided, then, lost, bridge, keeps_version,
         } = self;
         context.hash_part(drive, into);
         match drive {
@@ -209,7 +213,7 @@ impl Parts for Proposal {
                 (to, answers.part(drive)).hash(into);
             }
             None => {
-                (key, slot, base, own, bridge, value, phase, ballot).hash(into);
+                (key, slot, base, own, keeps_version, bridge, value, phase, ballot).hash(into);
                 (fresh, round_met, rounds, accepted_once, passed, decided, lost).hash(into);
             }
         }
@@ -236,6 +240,7 @@ impl Proposal {
             phase: if fast && own.is_some() { Phase::Fast } else { Phase::Prepare },
             value: own.clone(),
             own,
+            keeps_version: false,
             ballot: Ballot::FAST,
             then: DriveSet::EMPTY,
             lost: None,
@@ -249,6 +254,17 @@ impl Proposal {
             passed: None,
             decided: false,
         }
+    }
+
+    /// Declares the record of the preceding slot. If `own` describes the same version, its copies
+    /// hold acknowledged data, which must survive the loss of a drive even if this write fails.
+    #[must_use]
+    pub(crate) fn after(self, head: Option<&Record>) -> Self {
+        // A cluster record is rewritten only if it has replicas on other sets. That must also work
+        // on full drives, which accept system records but stage nothing.
+        let pair = head.zip(self.own.as_ref()).filter(|_| self.key.space() != Keyspace::System);
+        let keeps_version = pair.is_some_and(|(head, own)| head.version() == own.record.version());
+        Self { keeps_version, ..self }
     }
 
     /// Declares that the payload of `operation` was lost with drives that are no longer in the map.
@@ -375,9 +391,9 @@ impl Proposal {
         (self.asked & promised) | self.open()
     }
 
-    /// Proposes `own` to the drives `to`. If they can form a quorum without any drive that gets a
-    /// copy, the copies are stored first. Otherwise the record could be decided and supersede its
-    /// predecessor while no drive has its payload. `last` means that no more promises will arrive.
+    /// Proposes `own` to the drives `to`. If a quorum can have too few drives that get a copy, the
+    /// copies are stored first. Otherwise the record could be decided and supersede its predecessor
+    /// while its payload is not safe. `last` means that no more promises will arrive.
     fn propose_own(&mut self, to: DriveSet, last: bool) -> Step {
         let own = self.own.clone().expect("the caller has something to propose");
         self.value = Some(own.clone());
@@ -390,7 +406,15 @@ impl Proposal {
             return self.propose_to(to);
         };
         let named = to & layout.drives();
-        if (to - named).len() < needed {
+        let every_quorum_has_copies = if self.keeps_version {
+            // Another proposer may finish this proposal, with any W drives.
+            let copies =
+                quorum::shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards);
+            (self.all() - layout.drives()).len() + copies <= self.context.quorums.accept
+        } else {
+            (to - named).len() < needed
+        };
+        if every_quorum_has_copies {
             return self.propose_to(to);
         }
         // At a classic ballot, stage only on drives that promised: any other drive may drop the

@@ -381,7 +381,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             false => self.own.clone(),
         };
         let (context, key) = (self.context.clone(), self.key.clone());
-        let mut proposal = Proposal::new(context, key, slot, base, Some(own), fast);
+        let head = self.head.as_ref().map(|(_, record)| record);
+        let mut proposal = Proposal::new(context, key, slot, base, Some(own), fast).after(head);
         let step = proposal.start();
         self.stage = Stage::Proposing(proposal);
         self.on_proposal_step(step)

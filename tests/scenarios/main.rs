@@ -28,6 +28,7 @@ mod revocations;
 mod secret_rotation;
 mod skipped_items;
 mod slow_clients;
+mod small_updates;
 mod truncated;
 mod unrecoverable;
 

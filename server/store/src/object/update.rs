@@ -67,7 +67,7 @@ impl WritableKey {
         let place = self.place;
         // Drives that do not answer are not waited for once more.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let mut unread = None;
+        let (mut unread, mut has_moved_copies) = (None, false);
         for _ in 0..ATTEMPTS {
             let head = self.registers().read_head(place.set, key, place.first_drive, true).await?;
             let version = match name {
@@ -117,6 +117,7 @@ impl WritableKey {
                 }
                 copy => copy?,
             };
+            let may_move_copies = copy.is_some() && !has_moved_copies;
             let write = match is_marker {
                 // No condition holds of a marker.
                 true => Write::shared(at, Record::encode(&fields), before),
@@ -129,6 +130,13 @@ impl WritableKey {
                 // Other writes went first, and it is unknown whether this change took effect in
                 // between. The caller would only retry.
                 Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}
+                // A drive of the copies may have just failed. The next attempt chooses others.
+                Err(Error::Unavailable { .. })
+                    if may_move_copies && self.runtime().now() < patience =>
+                {
+                    has_moved_copies = true;
+                    self.registers().forget_online_drives(place.set);
+                }
                 outcome => return outcome.map(|()| shown),
             }
         }

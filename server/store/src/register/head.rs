@@ -149,6 +149,11 @@ impl Registers {
         Ok(Box::pin(self.read_key_noting_drives(set, key)).await?.answered)
     }
 
+    /// Makes the next write ask which drives are online.
+    pub(crate) fn forget_online_drives(&self, set: SetIndex) {
+        self.state.all_online_at[usize::from(set.0)].set(None);
+    }
+
     fn is_healthy(&self, set: SetIndex) -> bool {
         let usable = self.sets().voting_drives(set) - self.sets().backed_off(set);
         usable == DriveSet::all(self.sets().drive_count(set))
