@@ -311,3 +311,19 @@ fn an_update_stores_its_copies_first_unless_every_quorum_has_two() {
     }
     assert_eq!(sent_to(first_step_after_version_1(2, 1), is_accept), [0, 1]);
 }
+
+#[test]
+fn an_update_stages_only_its_own_copies_if_another_part_is_on_other_drives() {
+    let Value { record, copy } = value(2);
+    let mut reused = Layout { payload: PayloadId(3), part: 2, ..record.payload(0) };
+    reused.order[..2].copy_from_slice(&[2, 3]);
+    let payloads = vec![Layout { part: 1, ..record.payload(0) }, reused];
+    let fields = Fields { version: VersionId(1), size: 8, payloads, ..record.fields() };
+    let own = Value { record: Record::encode(&fields), copy };
+    let head = Some((Slot::first(1), value(1).record));
+    let found = FoundHead { head, generation: 1, answered: DriveSet::all(4) };
+    let mut update = Update::new(ground(4), key(), own, &found, |_| WriteIntent::Write);
+    assert_eq!(sent_to(update.start(), is_copy), [0, 1]);
+    update.on_reply(DriveIndex(0), Reply::Done);
+    assert_eq!(sent_to(update.on_reply(DriveIndex(1), Reply::Done), is_accept).len(), 4);
+}

@@ -423,7 +423,7 @@ impl Proposal {
             Phase::Fast => named,
             _ => named & self.promised(),
         };
-        let suffice = |drives| quorum::payload_rule(&own.record, self.context.set, drives, true);
+        let suffice = |drives| quorum::copy_rule(&own.record, self.context.set, drives, true);
         if !suffice(at) {
             // An outbid proposal waits only briefly: its next ballot may not need the late drives.
             let is_outbid = self.answers.any(Answer::Outbid);
@@ -456,7 +456,7 @@ impl Proposal {
         let record = &self.own.as_ref().expect("its copies were staged").record;
         let durable = self.answers.of(Answer::Staged);
         match () {
-            () if quorum::payload_rule(record, self.context.set, durable, last) => {
+            () if quorum::copy_rule(record, self.context.set, durable, last) => {
                 self.propose_to(self.then)
             }
             () if last => self.give_up(self.context.quorums.accept),

@@ -1,7 +1,7 @@
 //! The arithmetic of the slot protocol: quorums for records, the possibly-chosen test, and how many
 //! shards an acknowledgement needs. Symbols and proofs: docs/internals/protocol.md.
 
-use basalt_engine::record::Record;
+use basalt_engine::record::{Layout, Record};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Ballot, DriveIndex, SET_DRIVES_MAX, SetIndex};
 
@@ -51,13 +51,21 @@ impl Quorums {
 /// record. If no more replies will arrive (`last`), the degraded minimum suffices. A payload on
 /// another set is skipped, because it was durable there before a record here could list it.
 pub fn payload_rule(record: &Record, set: SetIndex, holders: DriveSet, last: bool) -> bool {
-    !record.needs_payload()
-        || record.payloads().filter(|layout| layout.set == set.0).all(|layout| {
-            let durable = (layout.drives() & holders).len();
-            let (data, parity) = (layout.data_shards, layout.parity_shards);
-            durable >= shards_to_acknowledge(data, parity)
-                || (last && durable >= shards_to_acknowledge_degraded(data, parity))
-        })
+    !record.needs_payload() || record.payloads().all(|one| has_enough(&one, set, holders, last))
+}
+
+/// The [`payload_rule`] for the copies that are sent with the record, which are of its first
+/// payload. Any further payloads are durable already, and may be on other drives.
+pub(crate) fn copy_rule(record: &Record, set: SetIndex, holders: DriveSet, last: bool) -> bool {
+    !record.needs_payload() || has_enough(&record.payload(0), set, holders, last)
+}
+
+fn has_enough(layout: &Layout, set: SetIndex, holders: DriveSet, last: bool) -> bool {
+    let durable = (layout.drives() & holders).len();
+    let (data, parity) = (layout.data_shards, layout.parity_shards);
+    layout.set != set.0
+        || durable >= shards_to_acknowledge(data, parity)
+        || (last && durable >= shards_to_acknowledge_degraded(data, parity))
 }
 
 /// How many shards an acknowledged write must be able to lose.
