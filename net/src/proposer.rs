@@ -12,7 +12,7 @@
 //! - no quorum decides a co-staged record without a copy: if the drives that get no copy could form
 //!   a quorum, the copies are made durable before the record is proposed;
 //! - no quorum replaces the copies of an existing version with fewer than a write needs to be
-//!   acknowledged ([`Proposal::after`]);
+//!   acknowledged, except in system keys ([`Proposal::after`]);
 //! - nothing is proposed at a classic ballot unless W drives have promised, because a record that
 //!   cannot win would only remain as an abandoned proposal;
 //! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays
