@@ -77,6 +77,9 @@ impl ClusterRecords {
         consistency: Consistency,
     ) -> LocalBoxFuture<'a, Result<RecordRead>> {
         Box::pin(async move {
+            // Why an interrupted change could not be finished. The read then waits for every set,
+            // because the copies that it has not seen may still prove a value.
+            let mut failure: Option<Error> = None;
             for attempt in 0..READS_MAX {
                 let members = self.members().await?;
                 if self.sets().count() == 1 {
@@ -95,10 +98,14 @@ impl ClusterRecords {
                     self.all_members(members)
                 };
                 let query = |set| self.read_copy(set, key);
+                let can_complete = |copies: &[SetCopy]| {
+                    failure.is_none()
+                        && self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
+                };
                 let suffice = |copies: &[SetCopy]| {
                     states(self.sets(), members, copies).current().is_some()
                         && consistency.allows(members, copies.len())
-                        || self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
+                        || can_complete(copies)
                 };
                 let gathered = self.gather(targets, &query, &suffice).await;
                 let copies = &gathered.replies;
@@ -111,24 +118,26 @@ impl ClusterRecords {
                 {
                     return Ok(RecordRead::new(copies, current, Consistency::Linearizable));
                 }
-                let error = match self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
-                {
+                let error = match can_complete(copies) {
                     true => self.complete(key).await.err(),
-                    false => Some(gathered.error()),
+                    false => failure.clone().or_else(|| Some(gathered.error())),
                 };
                 let Some(error) = error else { continue };
                 let is_copied_once = match copies.first().filter(|_| members.is_changing()) {
                     Some(copy) => self.is_copied_once(copy.set, members).await?,
                     None => false,
                 };
-                return match (consistency, states.acknowledged(is_copied_once)) {
+                let has_heard_all = copies.len() + gathered.errors.len()
+                    >= self.sets().member_sets(members).count();
+                match (consistency, states.acknowledged(is_copied_once)) {
                     (Consistency::Acknowledged, Some(state)) => {
                         let record = String::from_utf8_lossy(key.name());
                         tracing::debug!(%record, %error, "using a record whose newest value is unknown");
-                        Ok(RecordRead::new(copies, state, consistency))
+                        return Ok(RecordRead::new(copies, state, consistency));
                     }
-                    _ => Err(error),
-                };
+                    _ if has_heard_all || failure.is_some() => return Err(error),
+                    _ => failure = Some(error),
+                }
             }
             Err(Error::Busy)
         })

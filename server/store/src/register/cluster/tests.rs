@@ -27,6 +27,12 @@ fn take_offline(store: &Store, sets: &[u8]) {
     store.test_mailbox().off.replace(drives.map(DriveIndex).collect());
 }
 
+/// Leaves half of each set's drives online.
+fn make_all_read_only(store: &Store) {
+    let drives = 0..store.sets().count() as u8 * DRIVES;
+    store.test_mailbox().off.replace(drives.step_by(2).map(DriveIndex).collect());
+}
+
 async fn set(store: &Store, name: &str, value: Option<Bytes>) -> Result<()> {
     store.values().update(store.values().get_for_update(name).await?, value).await
 }
@@ -121,6 +127,25 @@ fn a_set_that_missed_changes_is_outvoted_and_then_repaired() {
         take_offline(&store, &[1, 2]);
         assert_eq!(other.values().list("word/").await, expected);
     });
+}
+
+#[test]
+fn a_change_that_one_set_missed_is_read_while_all_sets_are_read_only() {
+    for sets in 3..=5 {
+        run(&TestStore::with_sets(1, sets).upgraded(), async move |store, other| {
+            set(&store, "word/a", Some("old".into())).await.unwrap();
+            take_offline(&store, &[0]);
+            set(&store, "word/a", Some("new".into())).await.unwrap();
+            make_all_read_only(&store);
+            assert!(matches!(set(&store, "word/a", None).await, Err(Error::Unavailable { .. })));
+            // Each read starts at a random set.
+            for _ in 0..20 {
+                assert_eq!(other.values().get("word/a").await, Ok(Some("new".into())));
+                let listed = other.values().list("word/").await;
+                assert_eq!(listed, Ok(vec![("a".to_owned(), "new".into())]));
+            }
+        });
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Changes that only the first of two sets has accepted.
+//! Changes that only the first set has accepted.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use crate::register::cluster::copy::change_id;
 use crate::staging::stage::BytesSource;
 use crate::version::VersionName;
 
-/// Makes only the first set accept `value`, and leaves the second set offline.
+/// Makes only the first set accept `value`, and leaves the other sets offline.
 async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
     let (records, members) = (store.values().records(), store.sets().record_members());
     let copies = records.read_all(key, members).await.replies;
@@ -24,7 +24,7 @@ async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {
     let content = records.content(value);
     let mut change = Change::new(change_id(content.version), Expected::Anything, true);
     let state = CopyState::accepted(ballot, change.propose(ballot, &copies[0].state.history));
-    take_offline(store, &[1]);
+    take_offline(store, &Vec::from_iter(1..store.sets().count() as u8));
     records.accept(key, &written, &state, Some(&content)).await.unwrap_err();
 }
 
@@ -40,6 +40,28 @@ fn the_value_is_undecided_until_a_reader_reaches_both_sets() {
             assert_eq!(other.values().get("word/a").await, Ok(Some(value.into())), "{offline:?}");
         }
     });
+}
+
+#[test]
+fn the_old_value_is_read_while_all_sets_are_read_only() {
+    for sets in 3..=6 {
+        run(&TestStore::with_sets(1, sets).upgraded(), async move |store, other| {
+            set(&store, "word/a", Some("old".into())).await.unwrap();
+            interrupt_change(&store, &key("word/a"), "new".into()).await;
+            take_offline(&store, &[]);
+            for set in store.sets().indexes() {
+                store.repair().settle_key(set, &key("word/a")).await.unwrap();
+            }
+            make_all_read_only(&store);
+            // Each read starts at a random set.
+            for _ in 0..20 {
+                let value = other.values().get("word/a").await;
+                assert_eq!(value, Ok(Some("old".into())), "{sets} sets");
+                let listed = other.values().list("word/").await;
+                assert_eq!(listed, Ok(vec![("a".to_owned(), "old".into())]), "{sets} sets");
+            }
+        });
+    }
 }
 
 #[test]
