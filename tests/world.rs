@@ -59,7 +59,7 @@ use basalt_store::{Error, Versioning, VersioningExclusions};
 
 pub use basalt_cluster::simulated as drive_location;
 use clients::{Client, Shared};
-use convergence::{come_to_rest, judge_buckets, write_to_every_bucket};
+use convergence::{come_to_rest, judge_buckets, repair_records, write_to_every_bucket};
 use drive_location::Place;
 use history::{Checked, Need};
 use mailbox::{Tamper, Wires};
@@ -369,6 +369,7 @@ async fn script(
     let readers = options.workload.clients;
     client(readers, &runtime, &mut prng, &shared).read_all().await;
     if options.nodes > 1 {
+        repair_records(&runtime, &shared, &machine, &options).await;
         let gone = nemesis::spared(&mut prng, &machine, options.survivable(), true);
         without(&gone, &runtime, &shared, &machine, async {
             client(readers, &runtime, &mut prng, &shared).read_all().await;
@@ -383,6 +384,7 @@ async fn script(
         .await;
         come_to_rest(&runtime, &shared, &machine).await;
     }
+    repair_records(&runtime, &shared, &machine, &options).await;
     let away = nemesis::harm_settled(&mut prng, &places, options.survivable());
     client(readers, &runtime, &mut prng, &shared).read_all().await;
     if away {

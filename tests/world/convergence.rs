@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
-use basalt_store::{Condition, Deletion, Error, Put, StorageClass};
+use basalt_store::{Condition, Deletion, Error, Put, StorageClass, SyncCounts, SyncState};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use super::clients::Shared;
 use super::node::{self, Machine};
-use super::{REST_MAX, inspect, overflow, scripted};
+use super::{Options, REST_MAX, inspect, overflow, scripted};
 
 /// After this time, an unfinished bucket deletion counts as abandoned.
 const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
@@ -203,5 +203,38 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         let late = runtime.now() >= deadline;
         assert!(!late, "no rest after {REST_MAX:?}:\n{}", unrest.join("\n"));
         runtime.sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Repairs the cluster records, if the loss of as many drives as the parity would leave every set
+/// read-only. A read may rewrite a record whose copies differ, and read-only sets cannot finish that.
+///
+/// This runs the passes itself, because the background task pauses for minutes after a slow one.
+pub(super) async fn repair_records(
+    runtime: &SimRuntime,
+    shared: &Rc<Shared>,
+    machine: &Machine,
+    options: &Options,
+) {
+    let stay_writable = 2 * options.survivable() < options.drives;
+    if stay_writable || options.sets == 1 || !machine.syncs_records {
+        return;
+    }
+    let deadline = runtime.now().plus(REST_MAX);
+    loop {
+        let (pass, sets) = ask(runtime, shared, |store| async move {
+            let pass = store.values().records().sync(&mut SyncState::default(), &|_| ()).await;
+            (pass, Vec::from_iter(store.sets().indexes()))
+        })
+        .await;
+        let differing = inspect::differing_records(&shared.hosts(), &shared.observer, &sets).await;
+        if differing.is_empty() && matches!(pass, Ok(SyncCounts { repaired: 0, failed: 0, .. })) {
+            return;
+        }
+        assert!(
+            runtime.now() < deadline,
+            "the copies of {differing:?} still differ after {pass:?}"
+        );
+        come_to_rest(runtime, shared, machine).await;
     }
 }

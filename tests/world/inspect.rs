@@ -206,6 +206,33 @@ pub async fn unpurged(hosts: &Hosts, observer: &Rc<Observer>) -> Vec<String> {
     left
 }
 
+/// The deployment's cluster records whose ballots are not the same on every drive of `sets`.
+pub async fn differing_records(
+    hosts: &Hosts,
+    observer: &Rc<Observer>,
+    sets: &[SetIndex],
+) -> Vec<Key> {
+    let hosts = Vec::from_iter(hosts.iter().filter(|((set, _), _)| sets.contains(set)));
+    let is_of_deployment =
+        |key: &Key| key.space() == Keyspace::System && key.bucket() == Incarnation::default();
+    let mut ballots = BTreeMap::<Key, Vec<_>>::new();
+    for ((set, position), (owner, host)) in &hosts {
+        let drive = Seen { owner, host, observer, set: *set, position: *position };
+        for key in keys(&drive).await.into_iter().filter(is_of_deployment) {
+            let request = Request::Digest { key: key.clone(), payload: false };
+            // A copy stores its ballots in the checksums field. A set's own keys leave it empty.
+            if let Some(Reply::Digest(digest)) = drive.ask(request).await
+                && let Some(stored) = head(&digest).map(Record::checksums)
+                && !stored.is_empty()
+            {
+                ballots.entry(key).or_default().push(stored);
+            }
+        }
+    }
+    ballots.retain(|_, all| all.len() < hosts.len() || all.iter().any(|one| *one != all[0]));
+    ballots.into_keys().collect()
+}
+
 /// The bucket incarnations that have a live key, according to one drive of each set (I15).
 pub async fn live_buckets(hosts: &Hosts, observer: &Rc<Observer>) -> BTreeSet<Incarnation> {
     let mut live = BTreeSet::new();
