@@ -39,7 +39,7 @@ fn stop(cluster: &mut Cluster, balancer: &Balancer, node: usize) {
     cluster.stop(node);
 }
 
-/// Waits until the node is ready and may be stopped, as the manual prescribes.
+/// Waits until the node is ready and passes the maintenance check.
 fn admit(cluster: &Cluster, balancer: &Balancer, node: usize) {
     cluster.await_serving(node);
     let is_healthy = || {
@@ -96,7 +96,13 @@ fn add_pool(cluster: &mut Cluster, balancer: &Balancer) {
     }
     let last = format!("{} (restart it with the new command line)", cluster.url(3));
     cluster.await_line(0, &["the new pool is not in use yet", &last, &cluster.url(5)]);
-    assert_eq!(admin(cluster, "GET", "info")["backend"]["offlineDisks"], 0);
+    // A node's report is a periodic snapshot, so it can still show the restarted node as offline.
+    cluster.wait_until("no drive counts as offline", || {
+        let backend = admin(cluster, "GET", "info")["backend"].take();
+        let count = |name: &str| backend[name].as_u64().expect("a number of drives");
+        assert_eq!(count("onlineDisks") + count("offlineDisks"), 4, "only the old pool counts");
+        count("offlineDisks") == 0
+    });
     assert_eq!(admin(cluster, "GET", "pools/list").as_array().map(Vec::len), Some(2));
     begin(cluster, 5, &[OLD, NEW]);
     restart(cluster, balancer, 3, &[OLD, NEW]);
