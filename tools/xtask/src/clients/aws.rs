@@ -2,17 +2,15 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::job::Job;
+use super::job::{Job, LIMIT};
 use super::report::Checks;
 use super::tree;
 use crate::command;
 
-/// A client that waits for an answer it misread stalls for 60 s; a healthy run takes one or two.
-const SYNC_LIMIT: Duration = Duration::from_secs(5);
 const FETCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// Lengths and what stands for them in the checks' names.
@@ -75,15 +73,18 @@ impl Aws<'_> {
         let source = self.job.path("source");
         tree::make(&source, self.job.large_bytes())?;
         let object = format!("{}/tree", self.bucket);
-        let started = Instant::now();
-        self.run(&["s3", "sync", "--only-show-errors", "source", &object])?;
-        let took = started.elapsed();
+        // If an empty PUT's connection stays open, the CLI can misread the next response and stall
+        // until its read timeout of 60 s. A retry would hide that, and so would a shorter idle
+        // timeout on the server.
+        let mut upload = self.job.command();
+        upload.env("AWS_MAX_ATTEMPTS", "1").args(["--endpoint-url", &self.job.site.endpoint]);
+        upload.args(["s3", "sync", "--only-show-errors", "source", &object]);
+        command::output(&mut upload, LIMIT)?;
         self.run(&["s3", "sync", "--only-show-errors", &object, "back"])?;
         tree::ensure_same(&source, &self.job.path("back"))?;
         let again = self.run(&["s3", "sync", "--dryrun", "source", &object])?;
         ensure!(again.trim().is_empty(), "a second sync still finds differences: {again}");
-        ensure!(took < SYNC_LIMIT, "it took {:.1} s", took.as_secs_f64());
-        Ok(format!("{:.1} s", took.as_secs_f64()))
+        Ok(String::new())
     }
 
     fn list(&self) -> Result<String> {

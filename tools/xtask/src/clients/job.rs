@@ -13,7 +13,7 @@ use super::report::Checks;
 use crate::{command, random};
 
 /// A client that hangs is killed; the slowest takes a tenth of this on two busy cores.
-const LIMIT: Duration = Duration::from_secs(300);
+pub(super) const LIMIT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Job<'a> {
     pub(crate) site: &'a Site,
