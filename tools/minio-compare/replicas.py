@@ -89,6 +89,8 @@ class Difference:
     replica: Fields
     # Whether a replica from MinIO at MinIO differs there too.
     is_shared: bool = False
+    # That replica's differing value.
+    at_control: str | None = None
 
     @property
     def values(self) -> tuple[str | None, str | None]:
@@ -128,6 +130,14 @@ def is_other_expiry(it: Difference) -> bool:
     return it.name == "expires" and not it.source.get("expires", "").endswith("GMT")
 
 
+def is_reverted_tagging(it: Difference) -> bool:
+    """Both targets have the tag `round`, which a history sets after the upload, while the source has the upload's tags."""
+    if it.name != "tags" or it.source.get(STATUS) != "COMPLETED":
+        return False
+    source, replica = it.source["tags"], it.replica["tags"]
+    return replica == it.at_control and "'round'" in replica and "/Tag/Key" in source and "'round'" not in source
+
+
 # What Basalt does on purpose, in both directions.
 INTENDED: Reasons = {
     "SSE-C objects are not replicated": lambda it: it.name == "kind" and f"{SSE}-customer-algorithm" in it.source,
@@ -157,6 +167,7 @@ OF_MINIO_AS_SOURCE: Reasons = {
     "MinIO drops its own delete marker if the key is deleted again before the marker is sent": lambda it: (
         it.name == "kind" and it.values == (None, "DeleteMarker")
     ),
+    "MinIO can revert its own tags after it has sent the new ones": is_reverted_tagging,
     "MinIO cannot read a version that it wrote": lambda it: it.source.get("is readable") == "False",
 }
 

@@ -107,10 +107,11 @@ class Direction:
         source = replicas.describe(self.source, bucket)
         found = list(replicas.differences(source, replicas.describe(self.target, bucket)))
         of_control = replicas.differences(source, replicas.describe(self.control, bucket)) if self.control and found else []
-        shared = {(it.key, it.version, it.name) for it in of_control}
+        shared = {(it.key, it.version, it.name): it.values[1] for it in of_control}
         for it in found:
             # MinIO as a target rejects some versions altogether.
             it.is_shared = any((it.key, it.version, name) in shared for name in [it.name, "kind"])
+            it.at_control = shared.get((it.key, it.version, it.name))
 
         def reason(it: Difference) -> str | None:
             if not self.control:
