@@ -93,6 +93,11 @@ impl PoolChange {
         let mut offered = self.start.set_count();
         loop {
             rounds.runtime.sleep(ROUND_INTERVAL).await;
+            if self.may_have_missed_removal(&rounds, &store)
+                && let Err(error) = store.values().records().refresh_members().await
+            {
+                tracing::debug!(%error, "could not check for removed pools");
+            }
             let known = SetCount { removed: store.sets().removed(), ..self.set_count() };
             if std::mem::replace(&mut offered, known) != known {
                 rounds.offer_views(self.start.paths.shorter_lines(known));
@@ -118,6 +123,19 @@ impl PoolChange {
                 }
             }
         }
+    }
+
+    /// Whether a node with drives in use is disconnected. It may have been stopped or restarted because a pool
+    /// was removed, which a core otherwise learns only if it happens to read a cluster record. Once most peers
+    /// have the shorter command line, this node has no quorum to learn it from.
+    fn may_have_missed_removal(&self, rounds: &Rounds, store: &Store) -> bool {
+        if !store.sets().may_rebalance() || self.state() == PoolState::Pending {
+            return false;
+        }
+        let by_set = self.start.paths.arrange(&rounds.nodes);
+        let in_use =
+            (0..).map(SetIndex).zip(by_set).filter(|(set, _)| store.sets().is_in_use(*set));
+        in_use.flat_map(|(_, nodes)| nodes).any(|node| rounds.calls.connect_error(node).is_some())
     }
 
     /// Returns the plan by which this node has just had the pending sets formatted, or one for opening
