@@ -287,6 +287,11 @@ fn pools_change_by_rolling_restarts_under_faults() {
 }
 
 #[test]
+fn an_idle_node_accepts_peers_that_drop_a_pool() {
+    hold("an_idle_node_accepts_peers_that_drop_a_pool", ROLLING, world::rolling::run_idle);
+}
+
+#[test]
 fn data_overflows_to_other_pools_and_returns() {
     hold("data_overflows_to_other_pools_and_returns", OVERFLOWS, world::overflow::run);
 }

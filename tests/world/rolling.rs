@@ -26,7 +26,7 @@ use super::mailbox::Wire;
 use super::nemesis::{Fault, Nemesis};
 use super::node::{Growth, Machine};
 use super::node_failure::await_work;
-use super::scripted::run_on;
+use super::scripted::{BUCKET, run_on};
 use super::{LINKS_STAND, Options, REST_MAX, Ran, client, decommission, processes};
 use steady::SteadyClients;
 
@@ -52,14 +52,19 @@ const FAULTS: [Fault; 10] = [
 
 /// Runs one seed in which no request may fail.
 pub fn run(seed: u64) -> Ran {
-    run_with_faults(seed, &[])
+    run_operator(seed, &[], Operator::script)
 }
 
 pub fn run_besieged(seed: u64) -> Ran {
-    run_with_faults(seed, &FAULTS)
+    run_operator(seed, &FAULTS, Operator::script)
 }
 
-fn run_with_faults(seed: u64, faults: &[Fault]) -> Ran {
+/// Runs one seed in which no client makes the nodes read a cluster record after the decommission.
+pub fn run_idle(seed: u64) -> Ran {
+    run_operator(seed, &[], Operator::idle_script)
+}
+
+fn run_operator(seed: u64, faults: &[Fault], script: impl AsyncFnOnce(Operator) + 'static) -> Ran {
     let mut prng = Prng::new(seed ^ 0x7011_0000);
     let mut options = Options::draw_cluster(&mut prng);
     let (old_sets, new_sets) = (1 + prng.index(2), 1 + prng.index(2));
@@ -74,10 +79,10 @@ fn run_with_faults(seed: u64, faults: &[Fault]) -> Ran {
     if faults.is_empty() {
         (options.wire, options.slow_disks) = (Wire::sound(), false);
     }
-    let script = async |world, machine, shared, options, prng| {
+    let script = async move |world, machine, shared, options, prng| {
         let grown = Machine { has_several_pools: true, mends: false, ..machine };
         let steady = SteadyClients::default();
-        Operator { world, grown, shared, options, prng, steady }.script().await;
+        script(Operator { world, grown, shared, options, prng, steady }).await;
     };
     super::run_script(seed, prng, options, None, Quorums::of, script)
 }
@@ -94,11 +99,7 @@ struct Operator {
 
 impl Operator {
     async fn script(mut self) {
-        let founded = Machine { has_several_pools: false, ..self.grown.founded() };
-        for node in 0..POOL_NODES {
-            self.restart(node, &founded);
-        }
-        self.await_serving(&founded, REST_MAX).await;
+        let founded = self.start_first_pool().await;
         super::make_buckets(&self.shared).await;
         if !self.has_faults() {
             self.steady.start(&self.world, &self.shared, &mut self.prng).await;
@@ -109,14 +110,11 @@ impl Operator {
         self.end(load, &self.grown.clone()).await;
         self.check_refusal(&founded).await;
 
-        let (first, all) = (founded.places.len() as u16, self.grown.places.len() as u16);
-        let pool = if self.prng.below(3) == 0 { first..all } else { 0..first };
-        self.decommission(pool.clone()).await;
-        let mut places = Vec::clone(&self.grown.places);
-        pool.for_each(|set| places[usize::from(set)].clear());
-        let shrunk = Machine { places: Rc::new(places), ..self.grown.clone() };
+        let shrunk = self.decommission(&founded).await;
         let load = self.start_load();
-        self.drop_pool(&shrunk).await;
+        for node in self.stop_dropped_nodes(&shrunk).await {
+            self.restart_in_turn(node, &shrunk).await;
+        }
         self.end(load, &shrunk).await;
 
         self.steady.stop(&self.world).await;
@@ -125,6 +123,36 @@ impl Operator {
         judge_buckets(&self.world, &self.shared).await;
         let reader = self.options.workload.clients;
         client(reader, &self.world, &mut self.prng, &self.shared).read_all().await;
+    }
+
+    /// The last node that lists the removed pool gets its first request after all others have dropped it.
+    async fn idle_script(mut self) {
+        let founded = self.start_first_pool().await;
+        self.add_pool(&founded).await;
+        self.await_serving(&self.grown, REST_MAX).await;
+        self.await_rebalancing().await;
+        let shrunk = self.decommission(&founded).await;
+
+        let mut staying = self.stop_dropped_nodes(&shrunk).await;
+        let last = staying.pop().expect("a pool stays");
+        for node in staying {
+            self.restart_in_turn(node, &shrunk).await;
+        }
+        self.await_serving(&shrunk, START_MAX).await;
+        let node = self.shared.nodes.borrow()[last].clone().expect("it serves");
+        let store = node.stores[0].clone();
+        let create = async move { store.buckets().create(BUCKET).await.map(drop) };
+        let created = run_on(&self.world, &node.cores[0], create).await;
+        assert_eq!(created, Some(Ok(())), "CreateBucket on node {last}");
+    }
+
+    async fn start_first_pool(&self) -> Machine {
+        let founded = Machine { has_several_pools: false, ..self.grown.founded() };
+        for node in 0..POOL_NODES {
+            self.restart(node, &founded);
+        }
+        self.await_serving(&founded, REST_MAX).await;
+        founded
     }
 
     async fn add_pool(&mut self, founded: &Machine) {
@@ -157,9 +185,7 @@ impl Operator {
 
     /// Once the pool is in use, a node without it must not serve.
     async fn check_refusal(&mut self, founded: &Machine) {
-        let sets = self.grown.places.len();
-        self.await_assignment("rebalancing", move |it| it.sets() == sets && !it.has_moves_left())
-            .await;
+        self.await_rebalancing().await;
         let node = self.prng.index(POOL_NODES);
         self.drain(node).await;
         self.restart(node, founded);
@@ -169,7 +195,10 @@ impl Operator {
         self.await_serving(&self.grown, REST_MAX).await;
     }
 
-    async fn decommission(&mut self, pool: Range<u16>) {
+    /// Decommissions either pool, and returns the configuration without it.
+    async fn decommission(&mut self, founded: &Machine) -> Machine {
+        let (first, all) = (founded.places.len() as u16, self.grown.places.len() as u16);
+        let pool = if self.prng.below(3) == 0 { first..all } else { 0..first };
         let number = self.options.workload.clients;
         let mut operator = client(number, &self.world, &mut self.prng, &self.shared);
         let Range { start, end } = pool;
@@ -179,18 +208,20 @@ impl Operator {
         decommission::command(&mut operator, Duration::ZERO, false, command).await;
         let is_complete = |it: &Assignment| it.has_decommissions() && it.decommission().is_none();
         self.await_assignment("the decommission", is_complete).await;
+        let mut places = Vec::clone(&self.grown.places);
+        pool.for_each(|set| places[usize::from(set)].clear());
+        Machine { places: Rc::new(places), ..self.grown.clone() }
     }
 
-    async fn drop_pool(&mut self, shrunk: &Machine) {
+    /// Stops the nodes that have no drive in `shrunk`, and returns the others in random order.
+    async fn stop_dropped_nodes(&mut self, shrunk: &Machine) -> Vec<usize> {
         let (staying, leaving): (Vec<_>, _) =
             (0..shrunk.nodes()).partition(|node| shrunk.positions_of(*node).next().is_some());
         for node in leaving {
             self.drain(node).await;
             processes::kill(&self.grown, &self.shared, node, false);
         }
-        for node in self.shuffled(staying) {
-            self.restart_in_turn(node, shrunk).await;
-        }
+        self.shuffled(staying)
     }
 
     /// Restarts one node of a rolling restart.
@@ -277,6 +308,12 @@ impl Operator {
         let all_serve = async || (0..machine.nodes()).all(serves);
         await_work(&self.world, "the start of all nodes", limit, all_serve).await;
         self.world.sleep(LINKS_STAND).await;
+    }
+
+    async fn await_rebalancing(&self) {
+        let sets = self.grown.places.len();
+        self.await_assignment("rebalancing", move |it| it.sets() == sets && !it.has_moves_left())
+            .await;
     }
 
     async fn await_assignment(&self, work: &str, holds: impl Fn(&Assignment) -> bool) {

@@ -28,6 +28,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("decommission", 4, "a_decommissioned_pool_is_not_needed"),
     store("rolling-pools", 2, "pools_change_by_rolling_restarts_without_a_failed_request"),
     store("rolling-pools-besieged", 2, "pools_change_by_rolling_restarts_under_faults"),
+    store("rolling-pools-idle", 1, "an_idle_node_accepts_peers_that_drop_a_pool"),
     store("overflow", 4, "data_overflows_to_other_pools_and_returns"),
     store("takeover", 4, "a_takeover_from_minio_keeps_every_version"),
     store("churning", 2, "what_is_purged_stays_away"),
