@@ -158,7 +158,8 @@ pub enum Refusal {
          in the same order, and the same storage classes and set size. {}",
         match .is_older_release {
             true => "One of the two nodes runs an older release: finish the upgrade before you change the pools",
-            false => "A pool that is in use must be on every command line",
+            false => "A pool that is in use must be on every command line. \
+                      If its decommission is complete, remove it on the node that still lists it, and restart that node",
         }
     )]
     Topology { theirs: String, ours: String, is_older_release: bool },
