@@ -69,7 +69,8 @@ test("rebalancing is paused and resumed, and a decommission is followed to its e
 test("an object that has lost more shards than its parity is listed as unrecoverable", async (t) => {
   const folder = newFolder();
   const drives = [`${folder}/drive{1...4}`];
-  let node = await startNode({ drives });
+  // A write skips a slow drive. With EC:1, the object would survive the loss of that drive and another.
+  let node = await startNode({ drives, env: { MINIO_STORAGE_CLASS_RRS: "EC:0" } });
   t.after(() => node.stop());
   await node.put("/data");
   await node.put("/data/safe", "x".repeat(1 << 20));
