@@ -29,6 +29,12 @@ fn start(nodes: usize, scheme: &str, variables: &Variables) -> Cluster {
     cluster.drives = (0..2 * nodes).map(drive).collect();
     write_users(&cluster.path("users.json"));
     cluster.start(if scheme == "https" { &["--certs-dir=."] } else { &[] });
+    // The benchmark takes the free space from the drive report, which lags behind the last node's start.
+    cluster.wait_until("all drives are online", || {
+        let info = cluster.client(0).get("/minio/admin/v3/info");
+        let info: Value = serde_json::from_slice(&info).expect("the info is JSON");
+        info["backend"]["onlineDisks"] == 2 * nodes
+    });
     cluster
 }
 
