@@ -12,7 +12,6 @@ pub mod progress;
 mod readiness;
 mod state;
 mod state_log;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 use std::cell::RefCell;

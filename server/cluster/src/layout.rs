@@ -138,7 +138,6 @@ pub fn reachable(address: SocketAddr) -> String {
     }
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub mod testing {
     use super::{
         ClassParity, DeploymentInventory, InventoryDrive, InventoryNode, NodeIndex, RefCell, pools,

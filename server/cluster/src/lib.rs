@@ -20,7 +20,6 @@ pub mod positions;
 pub mod rebuild_router;
 pub mod runner;
 pub mod shutdown;
-#[cfg(feature = "testing")]
 pub mod simulated;
 pub mod supervisor;
 pub mod takeover;

@@ -3,7 +3,6 @@
 //! The console always has its own port, and thus its own origin, because objects on the S3 port may
 //! be pages with scripts. Invalid console settings never stop a node from serving S3.
 
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 use std::net::{IpAddr, SocketAddr};

@@ -47,7 +47,6 @@ impl Catalog {
         })
     }
 
-    #[cfg(feature = "testing")]
     pub fn set_record_store(&self, records: Rc<dyn RecordStore>) {
         self.records.replace(records);
     }

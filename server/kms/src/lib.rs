@@ -4,7 +4,6 @@
 mod config;
 mod endpoints;
 mod kes;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,6 @@ mod order;
 mod path;
 mod quorum;
 pub mod system;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;

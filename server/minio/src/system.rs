@@ -10,7 +10,6 @@ pub mod encryption;
 mod fuzz;
 pub mod iam;
 pub mod pools;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 use bytes::Bytes;

@@ -37,7 +37,6 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), CommandErro
 }
 
 /// Captures this thread's log output during `work`, isolated from other tests.
-#[cfg(any(test, feature = "testing"))]
 pub fn during(work: impl FnOnce()) -> String {
     let after = |number| since(number, basalt_engine::units::DeploymentId(0), "node");
     let before = after(0).until;

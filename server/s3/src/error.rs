@@ -110,7 +110,6 @@ macro_rules! codes {
         }
 
         impl Code {
-            #[cfg(any(test, feature = "testing"))]
             pub const ALL: &[Self] = &[$(Self::$code,)*];
 
             pub fn name(self) -> &'static str {

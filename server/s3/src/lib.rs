@@ -21,6 +21,5 @@ pub mod names;
 pub mod object;
 pub mod protocol;
 pub mod stats;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod xml;

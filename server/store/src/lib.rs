@@ -55,7 +55,6 @@ mod shared_read;
 mod span;
 pub mod staging;
 mod store;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod upload;
 mod value;

@@ -155,7 +155,6 @@ impl Source for Range {
 }
 
 impl ListedObject {
-    #[cfg(any(test, feature = "testing"))]
     pub fn new(key: bytes::Bytes, etag: basalt_engine::record::Etag) -> Self {
         let (class, checksums) = (crate::api::StorageClass::Standard, Vec::new());
         Self {

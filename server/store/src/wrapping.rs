@@ -67,7 +67,6 @@ impl WrappingKeys {
         self.keys.get(usize::from(self.name.is_some()))
     }
 
-    #[cfg(any(test, feature = "testing"))]
     pub fn opens(&self, key: &[u8; KEY_BYTES]) -> bool {
         self.keys.contains(key)
     }

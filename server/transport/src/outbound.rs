@@ -9,7 +9,6 @@ mod progress;
 mod proxy;
 mod redirect;
 mod retry;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod url;
 

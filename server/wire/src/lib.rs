@@ -6,7 +6,6 @@ pub mod allowed_origins;
 pub mod client_address;
 pub mod date;
 pub mod duration;
-#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod hex;
 pub mod percent;

@@ -386,7 +386,6 @@ async fn person(
     Ok(name.map(|name| LdapUserEntry { dn, name }))
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -64,7 +64,6 @@ impl Uploads {
     }
 
     /// Makes a PUT of more than `bytes` a large one, on this core.
-    #[cfg(any(test, feature = "testing"))]
     pub fn limit_single_payloads(&self, bytes: u64) {
         self.state.one_payload_bytes_max.set(bytes);
     }

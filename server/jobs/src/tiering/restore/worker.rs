@@ -67,7 +67,6 @@ impl Restorer {
         Self { tiering, set, events, segment_bytes_max: SEGMENT_BYTES_MAX, queues }
     }
 
-    #[cfg(any(test, feature = "testing"))]
     #[must_use]
     pub fn with_segments_of(self, segment_bytes_max: u64) -> Self {
         Self { segment_bytes_max, ..self }

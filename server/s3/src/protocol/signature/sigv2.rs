@@ -85,7 +85,6 @@ impl SignedPartsV2<'_> {
         out
     }
 
-    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn sign(&self, secret: &str) -> String {
         sign(secret, &self.string_to_sign(""))
     }
@@ -134,7 +133,6 @@ fn mac(secret: &str, text: &[u8]) -> Hmac<Sha1> {
     Hmac::<Sha1>::new_from_slice(secret.as_bytes()).expect("a key of any length").chain_update(text)
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub fn sign(secret: &str, text: &[u8]) -> String {
     BASE64.encode(mac(secret, text).finalize().into_bytes())
 }

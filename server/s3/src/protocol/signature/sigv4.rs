@@ -256,7 +256,6 @@ impl ChunkChain {
     }
 
     /// The signature that continues the chain over `data`.
-    #[cfg(any(test, feature = "testing"))]
     pub fn sign_chunk(&mut self, data: &[u8]) -> String {
         let mut text = self.scope.preamble("AWS4-HMAC-SHA256-PAYLOAD");
         hex_into(&self.previous, &mut text);
@@ -266,7 +265,6 @@ impl ChunkChain {
     }
 
     /// The signature that ends the chain over these lines of trailers.
-    #[cfg(any(test, feature = "testing"))]
     pub fn sign_trailers(&mut self, lines: &str) -> String {
         let mut text = self.scope.preamble("AWS4-HMAC-SHA256-TRAILER");
         hex_into(&self.previous, &mut text);
@@ -275,7 +273,6 @@ impl ChunkChain {
         self.sign(&text)
     }
 
-    #[cfg(any(test, feature = "testing"))]
     fn sign(&mut self, text: &str) -> String {
         self.previous = self.key.sign(text);
         let mut hex = String::new();
