@@ -19,10 +19,10 @@ use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
 use basalt_store::watermark::Watermark;
-use basalt_tests::world::degraded::{self, Scenario};
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::nemesis::Fault;
-use basalt_tests::world::{Options, Ran, late_mounts, run_cluster_with, run_with};
+use basalt_world::degraded::{self, Scenario};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::nemesis::Fault;
+use basalt_world::{Options, Ran, late_mounts, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
 /// A scenario provokes its fault on purpose, and one of its seeds can take half a minute.
@@ -146,7 +146,7 @@ fn possibly_chosen_off_by_one() {
 /// No other mechanism finds corruption in data that is never read.
 #[test]
 fn drives_that_are_neither_scrubbed_nor_compared() {
-    let wrong = (0..20).map(|seed| basalt_tests::world::bit_rot::run(seed, false));
+    let wrong = (0..20).map(|seed| basalt_world::bit_rot::run(seed, false));
     let unmended = wrong.filter(|wrong| !wrong.is_empty()).count();
     assert!(unmended > 15, "only {unmended} of 20 seeds stayed damaged");
 }

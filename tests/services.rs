@@ -20,10 +20,10 @@ use std::rc::Rc;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Prng;
-use basalt_tests::world::Ran;
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::node_failure::DETECTION;
-use basalt_tests::world::scripted::{Setting, tell};
+use basalt_world::Ran;
+use basalt_world::node::Growth;
+use basalt_world::node_failure::DETECTION;
+use basalt_world::scripted::{Setting, tell};
 use futures_util::future::join;
 
 use cluster::Cluster;

@@ -13,12 +13,12 @@ use basalt_cluster::workers::eviction::Limits;
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores, scaled};
 use basalt_net::quorum::Quorums;
-use basalt_tests::world::degraded::{self, Scenario};
-use basalt_tests::world::nemesis::Fault;
-use basalt_tests::world::pools::{self, Left};
-use basalt_tests::world::revocation::{self, Came};
-use basalt_tests::world::{
-    self, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages, takeover,
+use basalt_world::degraded::{self, Scenario};
+use basalt_world::nemesis::Fault;
+use basalt_world::pools::{self, Left};
+use basalt_world::revocation::{self, Came};
+use basalt_world::{
+    self as world, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages, takeover,
 };
 
 /// The default seed counts: about two thousand with those of the tests below. A cluster run takes

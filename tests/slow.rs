@@ -12,12 +12,12 @@ use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{Body, BodyDigests, Checksum, Condition, Put, Source, Span, StorageClass};
-use basalt_tests::world::clients::{Shared, Workload};
-use basalt_tests::world::drive_location::Place;
-use basalt_tests::world::mailbox::{Wire, Wires};
-use basalt_tests::world::node::{self, Growth, Machine, SimStore};
-use basalt_tests::world::processes::{self, Fleet, Spread};
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
+use basalt_world::clients::{Shared, Workload};
+use basalt_world::drive_location::Place;
+use basalt_world::mailbox::{Wire, Wires};
+use basalt_world::node::{self, Growth, Machine, SimStore};
+use basalt_world::processes::{self, Fleet, Spread};
+use basalt_world::scripted::{ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::future::join_all;
 

@@ -13,8 +13,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::units::{Ballot, DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_store::Deletion;
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::future::join_all;
 

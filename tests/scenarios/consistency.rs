@@ -14,8 +14,8 @@ use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, Error, Put, Source, StorageClass, Store,
     VersionName, Versioning, VersioningExclusions,
 };
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, put_on, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, put_on, tell};
 use bytes::Bytes;
 use futures_util::future::{join, maybe_done, poll_immediate};
 

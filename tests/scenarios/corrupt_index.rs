@@ -13,10 +13,10 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
 use basalt_store::Deletion;
-use basalt_tests::world::inspect::{unrest, verify_indexes};
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::inspect::{unrest, verify_indexes};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use futures_channel::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);

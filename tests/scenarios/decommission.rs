@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
+use basalt_world::node::Growth;
+use basalt_world::scripted::{ScriptedCluster, Setting, tell};
 
 const KEYS: usize = 30;
 const BYTES: usize = 70_000;

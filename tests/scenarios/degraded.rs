@@ -10,9 +10,9 @@ use basalt_engine::seam::Spawn;
 use basalt_engine::sim::{Latency, SimDisk, WallSkew};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_store::Error;
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 

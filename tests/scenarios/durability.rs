@@ -11,9 +11,9 @@ use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimDisk};
 use basalt_engine::units::{DriveId, DriveIndex, Key, Keyspace, SetIndex};
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::node::{Growth, SEGMENTS_START};
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::node::{Growth, SEGMENTS_START};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
@@ -73,7 +73,7 @@ async fn rot_indexes(
     }
     spoil(&disks, &blocks);
     story.restart().await;
-    basalt_tests::world::inspect::verify_indexes(&story.shared.hosts()).await;
+    basalt_world::inspect::verify_indexes(&story.shared.hosts()).await;
     story.pass(120 * SECOND).await;
     (members, disks, blocks)
 }

@@ -6,7 +6,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_store::MapRenewal;
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, run_on, tell};
+use basalt_world::scripted::{ScriptedCluster, Setting, run_on, tell};
 use futures_util::future::{join, join_all};
 
 const SET: SetIndex = SetIndex(0);

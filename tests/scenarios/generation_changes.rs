@@ -10,8 +10,8 @@ use basalt_store::error::SourceError;
 use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass,
 };
-use basalt_tests::world::mailbox::Wire;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::Wire;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);

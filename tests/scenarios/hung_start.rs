@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{Setting, tell};
+use basalt_world::processes;
+use basalt_world::scripted::{Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const BYTES: usize = 70_000;

@@ -15,9 +15,9 @@ use basalt_net::changes::BEACON_INTERVAL;
 use basalt_net::link::{frames_sent, heartbeats_sent};
 use basalt_net::node::NodeIndex;
 use basalt_store::ClassParity;
-use basalt_tests::world::node::Machine;
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, run_on, tell};
+use basalt_world::node::Machine;
+use basalt_world::processes;
+use basalt_world::scripted::{ScriptedCluster, Setting, run_on, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// After this, a cluster without clients has stopped polling.

@@ -8,9 +8,9 @@ use basalt_engine::units::{Epoch, Key, Keyspace, SetIndex};
 use basalt_jobs::Jobs;
 use basalt_store::format::epoch;
 use basalt_store::{Deletion, List, VersionName};
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::node::Growth;
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);

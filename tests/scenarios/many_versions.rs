@@ -16,9 +16,9 @@ use basalt_store::{
     Condition, Deletion, ListVersions, ListedVersion, ReplicaOrigin, Stamps, Versioning,
     VersioningExclusions,
 };
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::node::Growth;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -8,10 +8,10 @@ use basalt_cluster::format::grace::GRACE_PERIOD;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::membership::map_key;
-use basalt_tests::world::drive_location::Place;
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::drive_location::Place;
+use basalt_world::node::Growth;
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(1);

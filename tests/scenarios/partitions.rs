@@ -9,9 +9,9 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::sim::{check_seeds, scaled};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_store::{Condition, Deletion, Error, NewUpload, Store};
-use basalt_tests::world::node::{Growth, Machine};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, put_on, tell};
+use basalt_world::node::{Growth, Machine};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, put_on, tell};
 use bytes::Bytes;
 
 const MINUTE: Duration = Duration::from_secs(60);

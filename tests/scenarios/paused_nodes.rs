@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_store::{Condition, Deletion, Error, Versioning, VersioningExclusions};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 /// Object sizes whose shards are stored in the journal, and in three runs.

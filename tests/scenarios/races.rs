@@ -21,7 +21,7 @@ use basalt_store::{
     Condition, Deletion, Error, ListVersions, ListedVersion, Put, StorageClass, Store, VersionName,
     Versioning, VersioningExclusions,
 };
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Whole, put_on};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Whole, put_on};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, poll_immediate};
 

@@ -10,10 +10,10 @@ use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::node::Machine;
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::node::Machine;
+use basalt_world::processes;
+use basalt_world::scripted::{ScriptedCluster, Setting, tell};
 
 const SET: SetIndex = SetIndex(0);
 /// Four nodes with two drives each, coded 4+4: the set can lose the new node and one more.

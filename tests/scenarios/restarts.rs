@@ -12,9 +12,9 @@ use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, ObjectInfo, PartName, Put,
     Source, Span, StorageClass,
 };
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{join, join_all};

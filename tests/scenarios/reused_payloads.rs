@@ -8,8 +8,8 @@ use basalt_engine::request::Request;
 use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, Keyspace};
 use basalt_store::{CompletionClaims, Condition, NewUpload, PartName};
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, body, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, body, tell};
 use bytes::Bytes;
 
 const MINUTE: Duration = Duration::from_secs(60);

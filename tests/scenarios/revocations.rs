@@ -15,9 +15,9 @@ use basalt_iam::identity::{
 use basalt_store::testing::{DRIVES, TestStore};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{Error, Store};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, Setting, tell};
 use basalt_wire::secret::Secret;
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, Setting, tell};
 use futures_util::future::{join, select};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -15,9 +15,9 @@ use basalt_store::{
     List, ListUploads, Listed, ListedUpload, NewUpload, TierRequest, Versioning,
     VersioningExclusions,
 };
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::node::Growth;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::node::Growth;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_util::FutureExt;
 

@@ -10,9 +10,9 @@ use basalt_store::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, Condition, ObjectBody, ObjectInfo, Put, Source, Span, StorageClass,
 };
-use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 

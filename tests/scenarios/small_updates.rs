@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use basalt_store::{Condition, Put};
-use basalt_tests::world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;
 
 const SETTLED_AFTER: Duration = Duration::from_secs(10);

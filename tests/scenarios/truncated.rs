@@ -5,7 +5,7 @@ use std::time::Duration;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockCount, DriveId, SetIndex};
-use basalt_tests::world::scripted::{ScriptedCluster, Setting, tell};
+use basalt_world::scripted::{ScriptedCluster, Setting, tell};
 
 const SECOND: Duration = Duration::from_secs(1);
 const OBJECTS: usize = 12;

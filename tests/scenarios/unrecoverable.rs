@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_tests::world::node::SEGMENTS_START;
-use basalt_tests::world::scripted::{Setting, tell};
+use basalt_world::node::SEGMENTS_START;
+use basalt_world::scripted::{Setting, tell};
 
 const BYTES: usize = 200_000;
 const PAUSE: Duration = Duration::from_secs(15);

@@ -22,13 +22,13 @@ use basalt_s3::testing::TestRequest;
 use basalt_services::{events, lifecycle};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{DAY_MS, Store};
-use basalt_tests::world::clients::Shared;
-use basalt_tests::world::node::{Machine, Node};
-use basalt_tests::world::node_failure::{self, DETECTION, Failure};
-use basalt_tests::world::processes;
-use basalt_tests::world::scripted::ScriptedCluster;
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use basalt_wire::date;
+use basalt_world::clients::Shared;
+use basalt_world::node::{Machine, Node};
+use basalt_world::node_failure::{self, DETECTION, Failure};
+use basalt_world::processes;
+use basalt_world::scripted::ScriptedCluster;
 use futures_util::FutureExt;
 
 use super::outside::Outside;

@@ -12,7 +12,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_fixture::iceberg::{CATALOG, append, identifier, namespace_path, new_table, table_path};
 use basalt_jobs::Jobs;
-use basalt_tests::world::node_failure::{DETECTION, await_work};
+use basalt_world::node_failure::{DETECTION, await_work};
 use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
 

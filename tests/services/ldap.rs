@@ -9,7 +9,7 @@ use basalt_fixture::admin::Signer;
 use basalt_fixture::node::send_to;
 use basalt_iam::providers::ldap::testing::{ACCOUNT, Entry};
 use basalt_s3::testing::TestRequest;
-use basalt_tests::world::node_failure::{DETECTION, await_work};
+use basalt_world::node_failure::{DETECTION, await_work};
 
 use super::cluster::Cluster;
 

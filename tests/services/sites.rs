@@ -19,7 +19,7 @@ use basalt_net::reachability::Reachability;
 use basalt_services::sites::calls::Call;
 use basalt_services::sites::join::{Introduction, invitations};
 use basalt_store::testing::DRIVES;
-use basalt_tests::world::node_failure::DETECTION;
+use basalt_world::node_failure::DETECTION;
 use futures_util::FutureExt;
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_notify::broker::RowChange;
-use basalt_tests::world::node_failure::DETECTION;
+use basalt_world::node_failure::DETECTION;
 use futures_util::future::join;
 use serde_json::Value;
 

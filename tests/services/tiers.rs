@@ -9,7 +9,7 @@ use std::rc::Rc;
 use basalt_engine::seam::Clock;
 use basalt_fixture::tier::Tier;
 use basalt_fixture::world::Response;
-use basalt_tests::world::node_failure::DETECTION;
+use basalt_world::node_failure::DETECTION;
 use futures_util::FutureExt;
 
 use super::cluster::Cluster;

@@ -10,7 +10,7 @@ use basalt_jobs::Jobs;
 use basalt_store::Store;
 use basalt_store::format::set_keys::SET_TIER_REFERENCES;
 use basalt_store::register::range::Range;
-use basalt_tests::world::node_failure::{DETECTION, await_work};
+use basalt_world::node_failure::{DETECTION, await_work};
 use bytes::Bytes;
 
 use super::{Cluster, Objects};

@@ -5,7 +5,7 @@ use basalt_store::{Condition, InPlaceCopy, Put};
 use bytes::Bytes;
 
 use super::{Answer, BUCKETS, Client, Name};
-use crate::world::history::Need;
+use crate::history::Need;
 
 impl Client {
     /// Copies an object onto its own key. That keeps the key's value, so the history records a

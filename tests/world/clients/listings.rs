@@ -5,7 +5,7 @@ use basalt_store::{List, ListFrom, Listed};
 use bytes::Bytes;
 
 use super::{Answer, BUCKETS, Client, Name};
-use crate::world::history::Need;
+use crate::history::Need;
 
 impl Client {
     pub(super) async fn list(&mut self, bucket: usize) {

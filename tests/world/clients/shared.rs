@@ -9,11 +9,11 @@ use basalt_config::pacing::UploadExpiry;
 use bytes::Bytes;
 
 use super::bodies::SLOW_PIECES;
-use crate::world::history::Register;
-use crate::world::mailbox::Hosts;
-use crate::world::node::Node;
-use crate::world::observer::Observer;
-use crate::world::versions::{self, Versions};
+use crate::history::Register;
+use crate::mailbox::Hosts;
+use crate::node::Node;
+use crate::observer::Observer;
+use crate::versions::{self, Versions};
 
 /// What all clients share.
 pub struct Shared {
@@ -184,7 +184,7 @@ impl Shared {
         self.history.borrow().operations
     }
 
-    pub(in crate::world) fn value(&self, etag: &str, body: Option<Vec<Sample>>) -> u16 {
+    pub(crate) fn value(&self, etag: &str, body: Option<Vec<Sample>>) -> u16 {
         let history = &mut *self.history.borrow_mut();
         let next = u16::try_from(history.etags.len()).expect("few values");
         let value = *history.etags.entry(etag.to_owned()).or_insert(next);
@@ -194,11 +194,7 @@ impl Shared {
         value
     }
 
-    pub(in crate::world) fn with<T>(
-        &self,
-        name: &Name,
-        work: impl FnOnce(&mut Register) -> T,
-    ) -> T {
+    pub(crate) fn with<T>(&self, name: &Name, work: impl FnOnce(&mut Register) -> T) -> T {
         work(self.history.borrow_mut().registers.entry(name.clone()).or_default())
     }
 

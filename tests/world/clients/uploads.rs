@@ -11,13 +11,13 @@ use md5::Md5;
 
 use super::bodies::md5;
 use super::{Answer, BUCKETS, Client, Name};
-use crate::world::history::Need;
-use crate::world::versions::KEEPS;
+use crate::history::Need;
+use crate::versions::KEEPS;
 
 impl Client {
     /// Uploads one part, two, or enough to need a manifest. The upload is then completed (with
     /// retries), aborted or abandoned.
-    pub(in crate::world) async fn multipart(&mut self, bucket: usize, key: Bytes) {
+    pub(crate) async fn multipart(&mut self, bucket: usize, key: Bytes) {
         let name = key.clone();
         let class = self.class();
         let (_, answer) = self

@@ -7,8 +7,8 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimDisk};
 
 use super::{Fault, Nemesis};
-use crate::world::drive_location::Place;
-use crate::world::node::{JOURNAL_START, Places, SEGMENTS_START};
+use crate::drive_location::Place;
+use crate::node::{JOURNAL_START, Places, SEGMENTS_START};
 
 impl Nemesis {
     pub(super) fn spoil(&mut self, disk: &SimDisk, rot: bool) {

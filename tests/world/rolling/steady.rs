@@ -10,8 +10,8 @@ use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_store::{Condition, Deletion, List, Store};
 use bytes::Bytes;
 
-use crate::world::clients::Shared;
-use crate::world::scripted::{BUCKET, ScriptedCluster, put_on, run_on};
+use crate::clients::Shared;
+use crate::scripted::{BUCKET, ScriptedCluster, put_on, run_on};
 
 const KEYS: usize = 12;
 const PAUSE_MAX: Duration = Duration::from_millis(800);

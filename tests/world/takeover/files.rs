@@ -16,9 +16,9 @@ use basalt_store::minio::{FileRemover, Removal};
 use futures_channel::oneshot;
 use futures_util::future::{Either, LocalBoxFuture, select};
 
-use crate::world::drive_location::Place;
-use crate::world::network::Delays;
-use crate::world::node::Machine;
+use crate::drive_location::Place;
+use crate::network::Delays;
+use crate::node::Machine;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

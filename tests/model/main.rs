@@ -12,43 +12,24 @@
 
 #![expect(clippy::print_stdout, reason = "what was explored is the result of these tests")]
 
-#[path = "model/canaries.rs"]
 mod canaries;
-#[path = "model/client.rs"]
 mod client;
-#[path = "model/cluster_records.rs"]
 mod cluster_records;
-#[path = "model/data_loss.rs"]
 mod data_loss;
-#[path = "model/delivery.rs"]
 mod delivery;
-#[path = "model/drive.rs"]
 mod drive;
-#[path = "model/driver.rs"]
 mod driver;
-#[path = "model/explore.rs"]
 mod explore;
-#[path = "model/interner.rs"]
 mod interner;
-#[path = "model/message.rs"]
 mod message;
-#[path = "model/purging.rs"]
 mod purging;
-#[path = "model/rules.rs"]
 mod rules;
-#[path = "model/setups.rs"]
 mod setups;
-#[path = "model/single_events.rs"]
 mod single_events;
-#[path = "model/steps.rs"]
 mod steps;
-#[path = "model/trace.rs"]
 mod trace;
-#[path = "model/versions.rs"]
 mod versions;
-#[path = "model/walk.rs"]
 mod walk;
-#[path = "model/world.rs"]
 mod world;
 
 use basalt_engine::sim::scaled;

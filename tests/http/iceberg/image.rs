@@ -314,7 +314,7 @@ fn stored_transactions_are_resolved_by_readers_writers_and_the_maintenance() {
     if let Some(path) = &new {
         write_image(path);
     }
-    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/http/transactions.gz");
+    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("iceberg/transactions.gz");
     let image = new.unwrap_or(committed);
 
     let world = open_image(&image);

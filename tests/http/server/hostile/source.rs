@@ -26,7 +26,7 @@ fn code(modules: &[&str]) -> String {
     }
     let mut code = String::new();
     for module in modules {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(module);
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server").join(module);
         let before = code.len();
         read(&path, &mut code);
         read(&path.with_extension("rs"), &mut code);
