@@ -1,6 +1,8 @@
 //! Encodings of integers and byte strings that all stored structures share: fixed-width
 //! little-endian, and variable-length for index rows.
 
+pub(crate) use basalt_kernels::little_endian::{read_u16, read_u32, read_u64, read_u128};
+
 use crate::units::BlockIndex;
 
 /// Appends a number: seven bits in each byte, the lowest first; the eighth says that another byte follows.
@@ -119,24 +121,4 @@ impl<'a> Fields<'a> {
             Err(_) => Ok(stored.iter().rfold(0, |id, byte| id << 8 | u128::from(*byte))),
         }
     }
-}
-
-#[inline]
-pub(crate) fn read_u16(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
-}
-
-#[inline]
-pub(crate) fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-#[inline]
-pub(crate) fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
-}
-
-#[inline]
-pub(crate) fn read_u128(bytes: &[u8], at: usize) -> u128 {
-    u128::from_le_bytes(bytes[at..at + 16].try_into().expect("sixteen bytes"))
 }

@@ -10,11 +10,8 @@
 pub mod abort_guard;
 pub mod acceptor;
 pub mod boxing;
-pub mod buffer;
 pub mod changes;
 mod checkpoint;
-pub mod checksum;
-pub mod codec;
 #[cfg(test)]
 mod documented;
 pub mod drive;
@@ -28,7 +25,6 @@ pub mod handle;
 pub mod index;
 mod journal;
 pub mod level;
-pub mod md5;
 pub mod progress;
 pub mod read_copy;
 pub mod record;
@@ -42,8 +38,8 @@ pub mod subset;
 pub mod superblock;
 pub mod superseded;
 pub mod tree;
-pub mod units;
 pub mod usage;
 pub mod yielding;
 
+pub use basalt_kernels::{buffer, checksum, codec, md5, units};
 pub use error::{Class, Error, Result};

@@ -12,6 +12,7 @@ mod layout;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
+pub use crate::units::SMALL_SHARD_BYTES_MAX;
 use crate::units::{Incarnation, OperationId, PayloadId, SetIndex, Slot, VersionId};
 
 pub use self::layout::Layout;
@@ -32,9 +33,6 @@ pub const FORWARDING_BYTES_MAX: usize = 64;
 
 /// Objects up to this size are stored as whole copies that travel with the record ("co-staged").
 pub const COPY_BYTES_MAX: u64 = 8 * 1024;
-/// Shards up to this size are packed into segments, most of them by way of the journal; larger ones
-/// get an extent of their own.
-pub const SMALL_SHARD_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]

@@ -15,16 +15,15 @@ mod executor;
 mod faults;
 mod image;
 mod medium;
-mod prng;
 mod recording;
 mod runtime;
 mod seeds;
 mod storage;
 
+pub use basalt_kernels::prng::Prng;
 pub use disk::{IoCounts, SimDisk};
 pub use executor::{RunEnd, Simulation};
 pub use faults::{Faults, Latency};
-pub use prng::Prng;
 pub use recording::{Recording, RecordingCursor};
 pub use runtime::{SimRuntime, WallSkew};
 pub use seeds::{check_seeds, check_seeds_on_all_cores, scaled};

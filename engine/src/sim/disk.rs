@@ -17,10 +17,10 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::Prng;
 use super::faults::{Faults, Latency};
 use super::image::{Block, bytes_of};
 use super::medium::{Medium, Step, Subset, Write, WriteId};
-use super::prng::Prng;
 use super::recording::Recording;
 use super::runtime::SimRuntime;
 use super::storage::SimStorage;

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use super::prng::Prng;
+use super::Prng;
 use super::runtime::{SimRuntime, WallClock};
 use crate::seam::{Moment, Spawn};
 

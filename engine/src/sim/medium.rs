@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::Prng;
 use super::image::{Block, Content, Image, bytes_of};
-use super::prng::Prng;
 use crate::units::BLOCK_BYTES;
 
 /// What a power cut leaves whole or not at all, in bytes.

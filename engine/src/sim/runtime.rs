@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::Prng;
 use super::executor::{EventId, World};
-use super::prng::Prng;
 use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 
 /// Wall time when a simulation begins: an instant in 2023.
@@ -188,7 +188,7 @@ pub(super) struct WallClock {
 impl WallClock {
     fn at(&self, now_ns: u64) -> WallMs {
         let drifted_ns = (now_ns - self.since_ns) as i128 * i128::from(self.skew.drift_ppm)
-            / i128::from(super::prng::PPM);
+            / i128::from(basalt_kernels::prng::PPM);
         let elapsed_ms = (i128::from(now_ns) + drifted_ns).div_euclid(1_000_000);
         let wall_ms = i128::from(WALL_START_MS + self.skew.offset_ms) + elapsed_ms;
         WallMs(u64::try_from(wall_ms.max(0)).expect("a wall clock of this age"))

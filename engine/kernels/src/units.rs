@@ -12,6 +12,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub const BLOCK_BYTES: usize = 4096;
 /// No set has more drives than this.
 pub const SET_DRIVES_MAX: usize = 16;
+/// Shards up to this size are packed into segments, most of them by way of the journal; larger ones
+/// get an extent of their own.
+pub const SMALL_SHARD_BYTES_MAX: u64 = 64 * 1024;
 /// Longest object key S3 allows, in bytes of UTF-8.
 pub const OBJECT_KEY_BYTES_MAX: usize = 1024;
 

@@ -29,7 +29,7 @@ use slabs::{SLAB_BLOCKS, Slabs};
 pub use shared::SharedBuffer;
 
 /// The size of a transparent huge page, where base pages have 4 KiB.
-pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
+pub const HUGE_PAGE_BYTES: usize = 2 << 20;
 // A slab encloses a whole huge page, which releasing it relies on.
 const _: () = assert!(SLAB_BLOCKS as usize * BLOCK_BYTES >= 2 * HUGE_PAGE_BYTES);
 /// Ends the list of returned buffers. No arena has a block of this number.

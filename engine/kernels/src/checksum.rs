@@ -34,9 +34,8 @@ use std::ops::Range;
 use crc_fast::CrcAlgorithm;
 
 use crate::buffer::Buffer;
-use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
-use crate::record::SMALL_SHARD_BYTES_MAX;
-use crate::units::{BLOCK_BYTES, BlockCount, PayloadId, SET_DRIVES_MAX};
+use crate::little_endian::{read_u16, read_u32, read_u64, read_u128};
+use crate::units::{BLOCK_BYTES, BlockCount, PayloadId, SET_DRIVES_MAX, SMALL_SHARD_BYTES_MAX};
 
 pub use crc64::Crc64;
 
@@ -83,7 +82,7 @@ pub fn small_shard(payload: PayloadId, shard: usize, bytes: &[u8]) -> u64 {
     crc64(bytes) ^ ShardBinding::new(payload, shard).mix(SMALL_SHARD_BLOCK)
 }
 
-/// The checksum of a [read copy](crate::read_copy).
+/// The checksum of a read copy.
 pub fn read_copy(payload: PayloadId, bytes: &[u8]) -> u64 {
     crc64(bytes) ^ ShardBinding::new(payload, 0).mix(READ_COPY_BLOCK)
 }

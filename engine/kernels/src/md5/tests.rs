@@ -4,7 +4,7 @@ use md5::{Digest, Md5};
 use sha2::Sha256;
 
 use super::*;
-use crate::sim::Prng;
+use crate::prng::Prng;
 
 /// Two of three bodies are asked for it, and their length tells which.
 fn wants_sha256(length: usize) -> bool {

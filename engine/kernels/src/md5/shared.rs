@@ -156,7 +156,7 @@ mod tests {
     use md5::{Digest, Md5};
 
     use super::*;
-    use crate::sim::Prng;
+    use crate::prng::Prng;
 
     /// A stream that has `body` to hash, in the pieces of a stripe.
     fn detached(body: &Bytes) -> DetachedStream {

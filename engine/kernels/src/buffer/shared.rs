@@ -42,13 +42,13 @@ impl SharedBuffer {
     }
 
     /// The buffer that `slice` lies in, if it is large and this thread called [`Self::bytes`] on it.
-    pub(crate) fn containing(slice: &[u8]) -> Option<Self> {
+    pub fn containing(slice: &[u8]) -> Option<Self> {
         let nearest = INDEX.with_borrow_mut(|index| index.at_or_before(slice.as_ptr().addr()));
         nearest.map(Self).filter(|buffer| buffer.encloses(slice))
     }
 
     /// Whether `slice` is part of this buffer's memory.
-    pub(crate) fn encloses(&self, slice: &[u8]) -> bool {
+    pub fn encloses(&self, slice: &[u8]) -> bool {
         let (outer, inner) = (self.as_ptr_range(), slice.as_ptr_range());
         outer.start <= inner.start && inner.end <= outer.end
     }

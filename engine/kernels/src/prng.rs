@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// Draws in parts per million.
-pub(super) const PPM: u64 = 1_000_000;
+pub const PPM: u64 = 1_000_000;
 
 #[derive(Clone, Debug)]
 pub struct Prng {
