@@ -18,7 +18,8 @@ use basalt_world::nemesis::Fault;
 use basalt_world::pools::{self, Left};
 use basalt_world::revocation::{self, Came};
 use basalt_world::{
-    self as world, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages, takeover,
+    self as world, Ran, bit_rot, decommission, late_mounts, pending_revocation, scrub, set_outages,
+    takeover,
 };
 
 /// The default seed counts: about two thousand with those of the tests below. A cluster run takes

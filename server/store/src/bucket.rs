@@ -33,8 +33,8 @@ use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{State, Value};
-use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
+use crate::layer::Layer;
 use crate::list::{Lister, ListerState};
 use crate::minio::Minio;
 use crate::register::bucket_record::{bucket_key, writer_of};
@@ -56,7 +56,7 @@ pub fn incarnation_of(record: &Record) -> Option<Incarnation> {
 }
 
 /// Creates, configures and deletes buckets.
-pub type Buckets = Handle<BucketsState>;
+pub type Buckets = Layer<BucketsState>;
 
 /// The layers that [`Buckets`] uses, and its state on one core.
 pub struct BucketsState {
@@ -102,7 +102,7 @@ impl Buckets {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn values(&self) -> SystemValues {

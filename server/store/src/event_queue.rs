@@ -20,7 +20,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::set_keys::EVENTS_INCARNATION;
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::payload::PayloadState;
 use crate::register::cluster::PayloadWriter;
 use crate::register::range::Range;
@@ -69,7 +69,7 @@ impl EventScan {
 }
 
 /// Adds, reads and removes batches of events.
-pub type EventQueue = Handle<EventQueueState>;
+pub type EventQueue = Layer<EventQueueState>;
 
 /// The layers that [`EventQueue`] uses, and its state on one core.
 pub struct EventQueueState {
@@ -110,7 +110,7 @@ impl EventQueue {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     /// Makes one or more single-line documents durable.
@@ -132,7 +132,7 @@ impl EventQueue {
                 let mut fields = registers.system_record(count).fields();
                 let lines = Bytes::from(documents.join(&b'\n'));
                 fields.size = lines.len() as u64;
-                let stager = self.layer(&self.state.stager);
+                let stager = self.lower_layer(&self.state.stager);
                 let staged =
                     stager.stage_value((set, &key), fields.operation, lines, &before).await?;
                 fields.etag.md5 = staged.md5;
@@ -165,7 +165,7 @@ impl EventQueue {
                 return Ok(Vec::new());
             };
             let text =
-                self.layer(&self.state.payload_io).whole_payload(&batch.key, &layout).await?;
+                self.lower_layer(&self.state.payload_io).whole_payload(&batch.key, &layout).await?;
             Ok(text.split(|byte| *byte == b'\n').map(|line| text.slice_ref(line)).collect())
         })
     }

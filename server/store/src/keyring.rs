@@ -9,7 +9,6 @@
 mod cache;
 mod key_encryption_key;
 mod rewrap;
-pub mod service;
 mod wrapped;
 
 use std::cell::{Cell, RefCell};
@@ -25,12 +24,12 @@ use basalt_engine::units::SetIndex;
 use crate::encryption::RequestedEncryption;
 use crate::encryption::envelope::{Encryption, Envelope, ObjectKey};
 use crate::error::{EncryptionError, Result};
-use crate::handle::Handle;
+use crate::key_service::{KeyService, KeyServiceCounters, KeyServiceError, KeyServices};
+use crate::layer::Layer;
 use crate::sets::{ErasureSets, Feature};
 use crate::value::{SystemValues, ValuesState};
 use crate::wrapping::{KEY_BYTES, WrappingKeys};
 use cache::{KekCache, Purpose};
-use service::{KeyService, KeyServiceCounters, KeyServiceError, KeyServices};
 use wrapped::{KekName, ServiceWrapped};
 
 pub use rewrap::KeyTest;
@@ -39,7 +38,7 @@ pub use rewrap::KeyTest;
 const ABSENCE_LASTS: Duration = Duration::from_secs(10);
 
 /// Creates and unwraps the keys of encrypted objects.
-pub type Keyring = Handle<KeyringState>;
+pub type Keyring = Layer<KeyringState>;
 
 /// The layers that [`Keyring`] uses, and its state on one core.
 pub struct KeyringState {

@@ -17,17 +17,16 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::merge::{Merge, Source};
-use crate::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Tags};
+use crate::api::{List, ListFrom, Listed, Listing};
 use crate::error::Result;
-use crate::format::metadata::{decode_metadata, decode_with_hold};
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::minio::{Minio, MinioState};
 use crate::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range};
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
 
 /// Lists the objects and versions of a bucket.
-pub type Lister = Handle<ListerState>;
+pub type Lister = Layer<ListerState>;
 
 /// The layers that [`Lister`] uses.
 pub struct ListerState {
@@ -43,7 +42,7 @@ impl Lister {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     pub(crate) fn minio(&self) -> Minio {
@@ -151,36 +150,5 @@ impl Source for Range {
             entries.extend(self.next_page(registers).await?);
         }
         Ok(self.has_more())
-    }
-}
-
-impl ListedObject {
-    pub fn new(key: bytes::Bytes, etag: basalt_engine::record::Etag) -> Self {
-        let (class, checksums) = (crate::api::StorageClass::Standard, Vec::new());
-        Self {
-            tier: None,
-            key,
-            size: 5,
-            etag,
-            modified_ms: 0,
-            class,
-            checksums,
-            kept: bytes::Bytes::new(),
-            is_lost: false,
-            is_pending: false,
-            operation: basalt_engine::units::OperationId(0),
-            protection: Default::default(),
-            encryption: None,
-        }
-    }
-
-    /// `None` if no legal hold was ever set.
-    pub fn legal_hold(&self) -> Option<bool> {
-        let is_off = decode_with_hold(self.kept.clone()).is_some_and(|(.., is_off)| is_off);
-        (self.protection.is_held || is_off).then_some(self.protection.is_held)
-    }
-
-    pub fn attributes(&self) -> (Metadata, Tags) {
-        decode_metadata(self.kept.clone()).unwrap_or_default()
     }
 }

@@ -25,7 +25,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::set_keys::MAPS;
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::register::write::Write;
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
@@ -46,7 +46,7 @@ pub struct QuorumCount {
 }
 
 /// Changes which drives belong to an erasure set.
-pub type SetMembership = Handle<MembershipState>;
+pub type SetMembership = Layer<MembershipState>;
 
 /// The layers that [`SetMembership`] uses.
 pub struct MembershipState {
@@ -64,7 +64,7 @@ impl SetMembership {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     /// Polls all drives of a set for whether they are online and voting.

@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Result};
 use crate::format::replication_status::VersionReplication;
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::register::head::KeyRead;
 use crate::register::{RegisterState, Registers};
 use crate::sets::ErasureSets;
@@ -59,7 +59,7 @@ pub enum Removal {
 }
 
 /// MinIO's drives and the state of their takeover.
-pub type Minio = Handle<MinioState>;
+pub type Minio = Layer<MinioState>;
 
 /// The layers that [`Minio`] uses, and its state on one core.
 pub struct MinioState {
@@ -127,7 +127,7 @@ pub fn from_json<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T> {
 
 impl Minio {
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers).for_records()
+        self.lower_layer(&self.state.registers).for_records()
     }
 
     pub fn values(&self) -> SystemValues {

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use basalt_engine::handle::RuntimeHandle;
 
 use crate::bucket::{Buckets, BucketsState};
-use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
+use crate::layer::Layer;
 use crate::list::{Lister, ListerState};
 use crate::minio::Minio;
 use crate::payload::{PayloadIo, PayloadState};
@@ -34,7 +34,7 @@ mod tagging;
 pub mod update;
 
 /// Writes, reads, updates and deletes objects and their versions.
-pub type Objects = Handle<ObjectsState>;
+pub type Objects = Layer<ObjectsState>;
 
 /// The layers that [`Objects`] uses, and its state on one core.
 pub struct ObjectsState {
@@ -61,15 +61,15 @@ impl Objects {
     }
 
     fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
+        self.lower_layer(&self.state.payload_io)
     }
 
     pub(crate) fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn stager(&self) -> Stager {
-        self.layer(&self.state.stager)
+        self.lower_layer(&self.state.stager)
     }
 
     fn keyring(&self) -> Keyring {

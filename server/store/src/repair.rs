@@ -9,7 +9,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 
 use crate::bucket::{Buckets, BucketsState};
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::membership::{MembershipState, SetMembership};
 use crate::payload::{PayloadIo, PayloadState};
 use crate::register::{RegisterState, Registers};
@@ -25,7 +25,7 @@ pub mod settle;
 mod undecided;
 
 /// Heals the records and shards of an erasure set.
-pub type Repair = Handle<RepairState>;
+pub type Repair = Layer<RepairState>;
 
 /// The layers that [`Repair`] uses, and its state on one core.
 pub struct RepairState {
@@ -72,11 +72,11 @@ impl Repair {
     }
 
     fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
+        self.lower_layer(&self.state.payload_io)
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn buckets(&self) -> Buckets {

@@ -25,7 +25,7 @@ use crate::bucket::{Buckets, BucketsState};
 use crate::error::{Error, Result};
 use crate::format::metadata::decode_metadata;
 use crate::format::replication_status::VersionReplication;
-use crate::handle::Handle;
+use crate::layer::Layer;
 use crate::register::head::KeyRead;
 use crate::register::records::own_id;
 use crate::register::{RegisterState, Registers};
@@ -143,7 +143,7 @@ pub(crate) fn note_completed(
 }
 
 /// Stores replication rules and queues replication tasks.
-pub type ReplicationQueue = Handle<QueueState>;
+pub type ReplicationQueue = Layer<QueueState>;
 
 /// The layers that [`ReplicationQueue`] uses, and its state on one core.
 pub struct QueueState {
@@ -179,7 +179,7 @@ impl ReplicationQueue {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn buckets(&self) -> Buckets {

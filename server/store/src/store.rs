@@ -11,8 +11,8 @@ use basalt_net::quorum::Quorums;
 use crate::bucket::{Buckets, BucketsState};
 use crate::catalog::CatalogRecords;
 use crate::event_queue::{EventQueue, EventQueueState};
-use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
+use crate::layer::Layer;
 use crate::list::{Lister, ListerState};
 use crate::membership::{MembershipState, SetMembership};
 use crate::minio::{Minio, MinioState};
@@ -29,7 +29,7 @@ use crate::upload::{Uploads, UploadsState};
 use crate::value::{SystemValues, ValuesState};
 
 /// One core's object store. Its accessors return the layers, with this handle's request context.
-pub type Store = Handle<Layers>;
+pub type Store = Layer<Layers>;
 
 /// The layers of a [`Store`], lowest first.
 pub struct Layers {
@@ -182,21 +182,21 @@ impl Store {
     }
 
     pub fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
+        self.lower_layer(&self.state.payload_io)
     }
 
     pub fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     pub fn stager(&self) -> Stager {
-        self.layer(&self.state.stager)
+        self.lower_layer(&self.state.stager)
     }
 
     /// A new stager, whose memory budget is separate from that of requests.
     pub fn stager_with_budget(&self, budget_bytes: u64) -> Stager {
         let Layers { sets, payload_io, registers, .. } = &*self.state;
-        self.layer(&StagerState::new(sets, payload_io, registers, budget_bytes))
+        self.lower_layer(&StagerState::new(sets, payload_io, registers, budget_bytes))
     }
 
     pub fn values(&self) -> SystemValues {

@@ -298,6 +298,14 @@ impl TestStore {
         Store::new(self.mailbox.clone(), runtime.clone(), self.deployment.clone())
     }
 
+    /// The store of a node that found no drive at its start.
+    #[cfg(test)]
+    pub(crate) fn core_without_maps(&self) -> Store {
+        let mut deployment = self.deployment.clone();
+        deployment.maps.iter_mut().for_each(|map| map.epoch = crate::sets::maps::PLACEHOLDER);
+        Store::new(self.mailbox.clone(), self.runtime.clone(), deployment)
+    }
+
     fn core_over(&self, mailbox: TestMailbox) -> Store {
         let maps = (0..self.store.sets().count())
             .map(|set| self.store.sets().map(SetIndex(set)))

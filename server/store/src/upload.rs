@@ -28,8 +28,8 @@ use crate::bucket::{Buckets, BucketsState};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::format::upload::{State, Upload};
-use crate::handle::Handle;
 use crate::keyring::{Keyring, KeyringState};
+use crate::layer::Layer;
 use crate::minio::Minio;
 use crate::object::routed::{RoutedKey, WritableKey, retry_moved};
 use crate::object::{Objects, ObjectsState};
@@ -139,7 +139,7 @@ pub(crate) fn parse_id(id: &str) -> Result<u128> {
 }
 
 /// Runs multipart uploads.
-pub type Uploads = Handle<UploadsState>;
+pub type Uploads = Layer<UploadsState>;
 
 /// The layers that [`Uploads`] uses, and its state on one core.
 pub struct UploadsState {
@@ -166,15 +166,15 @@ impl Uploads {
     }
 
     fn payload_io(&self) -> PayloadIo {
-        self.layer(&self.state.payload_io)
+        self.lower_layer(&self.state.payload_io)
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn stager(&self) -> Stager {
-        self.layer(&self.state.stager)
+        self.lower_layer(&self.state.stager)
     }
 
     fn keyring(&self) -> Keyring {

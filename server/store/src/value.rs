@@ -6,28 +6,21 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use basalt_engine::units::{
-    DriveIndex, Incarnation, KEY_BYTES_MAX, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, SetIndex,
-};
+use basalt_engine::units::{Incarnation, KEY_BYTES_MAX, KEY_PREFIX_BYTES, Key, Keyspace};
 use basalt_net::cross_set::Expected;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
-use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::set_keys::belongs_to_set;
-use crate::handle::Handle;
-use crate::payload::layout::Content;
-use crate::placement::{KeyLocation, LEGACY_RECORD_SET};
+use crate::layer::Layer;
+use crate::placement::LEGACY_RECORD_SET;
 use crate::register::bucket_record::NAME_PREFIX;
-use crate::register::cluster::{
-    ClusterRecords, Consistency, PayloadWriter, RecordScan, StagedValue,
-};
-use crate::register::head::KeyRead;
+use crate::register::cluster::{ClusterRecords, Consistency, RecordScan};
 use crate::register::skipped::SkippedItems;
 use crate::register::{RegisterState, Registers};
 use crate::sets::{ErasureSets, Feature};
-use crate::staging::{Stager, StagerState, stage};
+use crate::staging::{Stager, StagerState};
 
 /// How many values a scan loads at once, if they are payloads.
 const LOADS_IN_FLIGHT: usize = 32;
@@ -94,7 +87,7 @@ impl Values {
 }
 
 /// Reads and writes deployment-wide values by name.
-pub type SystemValues = Handle<ValuesState>;
+pub type SystemValues = Layer<ValuesState>;
 
 /// The layers that [`SystemValues`] uses.
 pub struct ValuesState {
@@ -109,11 +102,11 @@ impl SystemValues {
     }
 
     fn registers(&self) -> Registers {
-        self.layer(&self.state.registers)
+        self.lower_layer(&self.state.registers)
     }
 
     fn stager(&self) -> Stager {
-        self.layer(&self.state.stager)
+        self.lower_layer(&self.state.stager)
     }
 
     /// The cluster records, including those whose values are payloads.
@@ -185,33 +178,6 @@ impl SystemValues {
         if !self.sets().removed().contains(LEGACY_RECORD_SET) {
             self.sets().await_generation(LEGACY_RECORD_SET).await;
         }
-    }
-}
-
-impl PayloadWriter for Stager {
-    fn stage_value<'a>(
-        &'a self,
-        (set, key): (SetIndex, &'a Key),
-        operation: OperationId,
-        value: Bytes,
-        before: &'a KeyRead,
-    ) -> LocalBoxFuture<'a, Result<StagedValue>> {
-        Box::pin(async move {
-            let (place, size) =
-                (KeyLocation { set, first_drive: DriveIndex(0) }, value.len() as u64);
-            let layout = self.layout(
-                operation,
-                place,
-                StorageClass::Standard,
-                Content::uncompressed(size, 0),
-                before,
-            )?;
-            let (layout, mut body) =
-                (layout.expect("the value is not empty"), stage::BytesSource::new(value));
-            let staged = stage::stage(self, key, operation, layout, &mut body).await?;
-            let layout = staged.layout.expect("the value is not empty");
-            Ok(StagedValue { layout, md5: staged.sums.md5, copy: staged.copy })
-        })
     }
 }
 

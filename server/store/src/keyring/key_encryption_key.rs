@@ -18,9 +18,9 @@ use futures_util::future::{Either, select};
 
 use super::Keyring;
 use super::cache::{Load, Lookup, Purpose};
-use super::service::KeyService;
 use super::wrapped::{KekName, ServiceWrapped};
 use crate::error::{EncryptionError, Error, Result};
+use crate::key_service::KeyService;
 use crate::sets::Feature;
 use crate::wrapping::{KEY_BYTES, random};
 

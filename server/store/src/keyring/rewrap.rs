@@ -14,9 +14,9 @@ use futures_util::future::join;
 
 use super::Keyring;
 use super::cache::Purpose;
-use super::service::{KeyService, KeyServiceError, KeyServiceErrorKind};
 use super::wrapped::{KekName, NAMED_KEYS, ServiceWrapped};
 use crate::error::{EncryptionError, Error, Result};
+use crate::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
 
 /// Between two attempts, while drives or the service are offline or another node is at it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

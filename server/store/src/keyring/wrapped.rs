@@ -8,8 +8,8 @@ use basalt_engine::drive_key::KEY_OF_OBJECTS;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::service::{DataKey, KeyService};
 use crate::error::{EncryptionError, Result};
+use crate::key_service::{DataKey, KeyService};
 use crate::wrapping::{KEY_BYTES, cipher, open, seal};
 
 pub(super) const NAMED_KEYS: &str = "encryption/named/";

@@ -12,6 +12,7 @@ use super::Objects;
 use super::minio_read::MinioData;
 use super::routed::RoutedKey;
 use super::shard_guess::ShardUse;
+use crate::Span;
 use crate::api::{ObjectInfo, ObjectPart, StorageClass};
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
@@ -29,7 +30,6 @@ use crate::payload::read::read_copy;
 use crate::payload::tier::data::TieredData;
 use crate::register::bucket_record::CachedBucket;
 use crate::register::head::KeyRead;
-use crate::span::Span;
 use crate::version::VersionName;
 use crate::version::archived_in;
 

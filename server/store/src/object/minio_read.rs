@@ -13,6 +13,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::get::{DataLocation, Object};
+use crate::Span;
 use crate::encryption::RequestedEncryption;
 use crate::error::{Error, Result};
 use crate::format::minio_stub::{Descriptor, MinioStub};
@@ -22,7 +23,6 @@ use crate::payload::body::ObjectBody;
 use crate::payload::minio::{MinioBody, StoredBytes};
 use crate::register::bucket_record::CachedBucket;
 use crate::rules::NS_PER_MS;
-use crate::span::Span;
 use crate::version::VersionName;
 
 /// What a lookup has found out about a version in MinIO's encoding.

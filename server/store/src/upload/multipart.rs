@@ -37,14 +37,6 @@ pub const PART_NUMBER_MAX: u32 = 10_000;
 /// Part keys that are cleaned up at the same time.
 const CLEANUPS_IN_FLIGHT: usize = 32;
 
-impl Upload {
-    pub(super) fn info(self, key: &Bytes) -> UploadInfo {
-        let Self { class, checksum, attributes, protection, envelope, .. } = self;
-        let (_, tags) = decode_metadata(attributes).unwrap_or_default();
-        UploadInfo { key: key.clone(), checksum, class, tags, protection, envelope }
-    }
-}
-
 /// The state of a part upload that has passed its checks and may read its body.
 pub(super) struct PreparedPart {
     names: UploadLocation,

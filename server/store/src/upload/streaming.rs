@@ -221,9 +221,9 @@ mod tests {
     use basalt_engine::units::SetIndex;
 
     use super::*;
+    use crate::Span;
     use crate::Store;
     use crate::api::{Body, Condition, Deletion, ObjectInfo, StorageClass};
-    use crate::span::Span;
     use crate::testing::{TestStore, free_orphans, settle_all};
 
     /// Longer than what travels with a record.

@@ -6,13 +6,13 @@ use basalt_engine::seam::Clock;
 use futures_util::future::join3;
 
 use super::*;
+use crate::Span;
 use crate::Store;
 use crate::api::bucket_config::Lock;
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{
     Body, CompletionClaims, Condition, Deletion, NewUpload, PartName, Put, StorageClass,
 };
-use crate::span::Span;
 use crate::staging::stage::BytesSource;
 use crate::testing::{TestStore, WALL_START_MS, free_orphans, settle_all};
 

@@ -7,6 +7,7 @@ use basalt_net::loss::{found_record, lost_record};
 use futures_util::future::join;
 
 use super::*;
+use crate::Span;
 use crate::Store;
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{
@@ -14,7 +15,6 @@ use crate::api::{
     StorageClass, UploadChecksum, VersionsFrom,
 };
 use crate::format::forwarding::{seal, sealed};
-use crate::span::Span;
 use crate::staging::stage::BytesSource;
 use crate::testing::{TestStore, free_orphans, settle_all};
 

@@ -1,0 +1,235 @@
+//! Errors of the object layer. The S3 layer maps them to S3 error codes in one place. Messages
+//! count erasure sets from 1.
+
+use basalt_engine::record::Transform;
+use basalt_engine::units::{SetIndex, VersionId};
+
+use crate::key_service::KeyServiceError;
+use crate::version::VersionName;
+
+use crate::set_name;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("bucket does not exist")]
+    NoSuchBucket,
+    /// The bucket is closing: it may be gone in a moment, or open again.
+    #[error("bucket is being deleted; try again")]
+    BucketClosing,
+    #[error("bucket already exists")]
+    BucketExists,
+    #[error("bucket is not empty")]
+    BucketNotEmpty,
+    #[error("key does not exist")]
+    NoSuchKey,
+    #[error("version does not exist")]
+    NoSuchVersion,
+    /// The key's current version is a delete marker.
+    #[error("key is deleted")]
+    Deleted { marker: VersionName },
+    /// The version that was asked for is a delete marker, and there is nothing to read.
+    #[error("the version is a delete marker")]
+    IsMarker { marker: VersionName, modified_ms: u64 },
+    #[error("upload does not exist")]
+    NoSuchUpload,
+    /// A part of a completion is missing or has another ETag.
+    #[error("part {number} is missing or its ETag does not match")]
+    InvalidPart { number: u32 },
+    #[error("parts are not in ascending order")]
+    InvalidPartOrder,
+    #[error("part {number} has {bytes} bytes, fewer than {bytes_min}")]
+    PartTooSmall { number: u32, bytes: u64, bytes_min: u64 },
+    /// A completion states another size of the whole object.
+    #[error("the request states a size of {stated} bytes, and the parts have {found}")]
+    SizeDiffers { stated: u64, found: u64 },
+    /// A completion states another type of checksum than the upload was begun with.
+    #[error("the checksum type in the request does not match the upload's")]
+    ChecksumTypeDiffers { composite: bool },
+    /// A completion states a checksum of a part that none is kept of, so that nobody can compare it.
+    #[error("part {number} has no stored {name} to compare with the one in the request")]
+    PartWithoutChecksum { number: u32, name: &'static str },
+    #[error("a precondition of the request failed")]
+    PreconditionFailed,
+    /// Somebody else is changing the same bucket or upload; trying again may succeed.
+    #[error("a conflicting operation is in progress; try again")]
+    Conflict,
+    /// Too few drives answer.
+    #[error("erasure {} cannot {action}: no quorum, {short_by} more drive(s) must be online", set_name::of(*set))]
+    Unavailable { set: SetIndex, action: &'static str, short_by: u32 },
+    #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
+    QuotaExceeded { bytes_max: u64 },
+    #[error("the drives of erasure {} are full", set_name::of(*set))]
+    Full { set: SetIndex },
+    /// The outcome could not be learned in time: it may or may not have happened. Where the set `is_full`, too
+    /// few of its drives had room for the record, and some may have it.
+    #[error(
+        "the outcome is not known: erasure {} {}",
+        set_name::of(*set),
+        if *is_full { "has too few drives with free space" } else { "did not answer in time" }
+    )]
+    Unknown { set: SetIndex, is_full: bool },
+    /// Fewer intact shards than the payload needs can be reached.
+    #[error("data on erasure {} cannot be read now: {short_by} more intact shard(s) needed", set_name::of(*set))]
+    Unreadable { set: SetIndex, short_by: u32 },
+    /// The payload is gone for good, with drives that were replaced.
+    #[error(
+        "version {version} is lost: the drives that held its data on erasure {} were replaced; \
+         delete the object, or write it again",
+        set_name::of(*set)
+    )]
+    Lost { set: SetIndex, version: VersionId },
+    #[error("the object is stored {transform}, which this release cannot decode")]
+    Transformed { transform: Transform },
+    #[error(
+        "the object's compressed data is corrupt; write the object again from a replica or backup"
+    )]
+    Decompression,
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
+    #[error(transparent)]
+    Minio(#[from] basalt_minio::Error),
+    /// The takeover from MinIO does not allow the request.
+    #[error("{0}")]
+    Takeover(String),
+    /// A step of the takeover that may succeed if it is repeated.
+    #[error("{0}")]
+    TakeoverDelayed(String),
+    #[error("tier {tier} failed: {reason}")]
+    Tier { tier: String, reason: String },
+    #[error("the version is protected by {by}")]
+    Protected { by: &'static str },
+    #[error("a bucket with object lock must have versioning enabled, with no key excluded")]
+    LockNeedsVersions,
+    #[error("the lifecycle rules of the bucket cannot be read, and have no effect; put them again")]
+    RulesUnreadable,
+    #[error(
+        "a bucket that is replicated must have versioning enabled; enable that, or remove its replication rules"
+    )]
+    ReplicationNeedsVersions,
+    #[error("the replication rules of the bucket cannot be read; put them again")]
+    ReplicationUnreadable,
+    #[error("tags and metadata take {bytes} bytes together; {bytes_max} are allowed")]
+    TagsTooLarge { bytes: usize, bytes_max: usize },
+    /// What a version was to be given cannot be.
+    #[error("{0}")]
+    InvalidAnnex(&'static str),
+    #[error("{what} is unavailable until every node is online and upgraded; try again then")]
+    NotUpgraded { what: &'static str },
+    #[error("this node has not been able to read {what} since it started; try again")]
+    NotLoaded { what: &'static str },
+    /// A revocation is stored as a pending restriction, which does not count as acknowledged.
+    #[error(
+        "the change is in force and stored on the online drives, but they are too few for a write \
+         quorum; bring the others online, and Basalt finishes it automatically"
+    )]
+    RevocationPending,
+    /// The body ended early, or a check of it failed; nothing became visible.
+    #[error("request body: {0}")]
+    Body(#[from] SourceError),
+    #[error(
+        "the node has too much work in flight, or its memory for object data is in use; try again"
+    )]
+    Busy,
+    /// The key's partition went to another set meanwhile; nothing was done.
+    #[error("the key is moving to another set; try again")]
+    Moved,
+}
+
+impl From<KeyServiceError> for Error {
+    fn from(error: KeyServiceError) -> Self {
+        Self::Encryption(EncryptionError::Service(error))
+    }
+}
+
+impl Error {
+    /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
+    pub fn is_of_minio_data(&self) -> bool {
+        matches!(self, Self::Minio(error) if !error.is_transient())
+    }
+
+    /// Whether a write failed because too few drives could take it.
+    pub fn lacks_write_quorum(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::Unknown { .. } | Self::Full { .. })
+    }
+
+    pub fn unknown(set: SetIndex) -> Self {
+        Self::Unknown { set, is_full: false }
+    }
+}
+
+/// An error in a request body.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error("the connection ended before the body did")]
+    Incomplete,
+    #[error("the body is longer than announced")]
+    TooLong,
+    #[error("the body is shorter than announced")]
+    TooShort,
+    /// Of one whose size nobody announced.
+    #[error("the body exceeds the limit of {bytes_max} bytes")]
+    TooLarge { bytes_max: u64 },
+    /// Content-MD5 or an x-amz-checksum does not match.
+    #[error("the {name} of the body does not match")]
+    BadDigest { name: &'static str, stated: Vec<u8>, found: Vec<u8> },
+    /// The payload hash of the signature does not match.
+    #[error("the signed payload hash does not match")]
+    PayloadHashMismatch { signed: [u8; 32], found: [u8; 32] },
+    /// The signature of a chunk or of the trailer does not match.
+    #[error("a chunk's signature does not match")]
+    ChunkSignatureMismatch,
+    #[error("the chunked encoding is malformed: {0}")]
+    Malformed(&'static str),
+    /// One that was announced did not come.
+    #[error("trailer {0} is missing")]
+    Trailer(&'static str),
+    #[error("the value of trailer {0} is malformed")]
+    TrailerValue(&'static str),
+    #[error("the trailers are malformed: {0}")]
+    Trailers(&'static str),
+    #[error("the tarball cannot be unpacked: {0}")]
+    Tarball(&'static str),
+    #[error("the body did not arrive in time")]
+    TimedOut,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EncryptionError {
+    #[error(
+        "the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY, or with a key service"
+    )]
+    NoMasterKey,
+    #[error(transparent)]
+    Service(KeyServiceError),
+    #[error(
+        "the key is protected by {service}, which this node does not use; restart the node with its MINIO_KMS_{}_ variables",
+        service.to_uppercase()
+    )]
+    NeedsService { service: String },
+    #[error(
+        "SSE-S3 objects are under the key '{stored}', but the default key is '{default}'; correct the name, or set BASALT_KMS_KEY_NAME_OLD={stored} to move them"
+    )]
+    OtherDefaultKey { stored: String, default: String },
+    #[error("there is no master key '{named}'; the server's master key is '{present}'")]
+    OtherMasterKey { named: String, present: String },
+    #[error(
+        "the key-encryption key is wrapped with another master key; restart this node with that \
+         master key in MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD to rotate it"
+    )]
+    WrappedOtherwise,
+    #[error("the object is encrypted with SSE-C; the request must provide its key")]
+    KeyLacks,
+    #[error("the SSE-C key in the request does not match the object's key")]
+    WrongKey,
+    #[error("the request's encryption parameters do not apply to this object")]
+    InVain,
+    #[error(
+        "the bucket blocks SSE-C writes; use another encryption, or change its BlockedEncryptionTypes"
+    )]
+    Blocked,
+    /// All checksums hold, so no drive did that by accident.
+    #[error("the encrypted object failed authentication: it was altered on the drives")]
+    Altered,
+}

@@ -1,0 +1,180 @@
+//! Spreads the decoding for replacement drives over the nodes of their erasure set and those nodes' cores.
+//!
+//! Each learner has its own comparison, so several of them reach a payload at about the same time. The payload's id
+//! selects one core, which decodes it once for all of them.
+//!
+//! Invariant: no decision depends on that core's answer. The caller asks the drives what they hold, and rebuilds the
+//! rest itself.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::abort_guard::AbortGuard;
+use basalt_engine::checksum::crc64;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
+use basalt_net::node::NodeIndex;
+use basalt_net::wire::message::call::RebuildJob;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{Either, LocalBoxFuture, Shared, select};
+
+use super::rebuild::rebuild_shards;
+use super::{HEALING_BUFFERS_MIN, PayloadIo};
+use crate::sets::query::STEP_DEADLINE;
+use crate::shared_memory::Account;
+
+/// How long a node may take for a job, plus a second for each MiB of a shard.
+const JOB_DEADLINE: Duration = Duration::from_secs(30);
+/// A node that did not run a job gets no other for this many times as long as the caller waited.
+const BACKOFF_FACTOR: u32 = 10;
+
+/// Delivers jobs to the core that [`core_for`] selects, which calls [`PayloadIo::run_rebuild`].
+pub trait RebuildTransport {
+    /// How many cores of this node run jobs.
+    fn cores(&self) -> usize;
+
+    /// Runs `job` on another node, or on this one if `node` is `None`. Returns the drives that received a shard, or
+    /// `None` if the node is unreachable or does not support the call.
+    fn send(
+        &self,
+        node: Option<NodeIndex>,
+        job: RebuildJob,
+    ) -> LocalBoxFuture<'static, Option<DriveSet>>;
+}
+
+/// One core's state, as a sender of jobs and as their receiver.
+#[derive(Default)]
+pub(super) struct Delegation {
+    /// Without a transport, this core runs its own jobs.
+    transport: OnceCell<Box<dyn RebuildTransport>>,
+    backed_off_until: RefCell<BTreeMap<Option<NodeIndex>, Moment>>,
+    running: RefCell<BTreeMap<PayloadId, RunningJob>>,
+    memory: RefCell<BTreeMap<SetIndex, Account>>,
+}
+
+#[derive(Clone)]
+struct RunningJob {
+    drives: DriveSet,
+    ended: Shared<oneshot::Receiver<()>>,
+}
+
+/// Which of a node's `cores` runs the jobs for `payload`.
+pub fn core_for(payload: PayloadId, cores: usize) -> usize {
+    (crc64(&payload.0.to_le_bytes()) % cores as u64) as usize
+}
+
+/// The positions of a set, in the order in which their nodes are asked to rebuild `payload`. By rendezvous hashing,
+/// the share of an offline node is spread over all others.
+fn preference(payload: PayloadId, drives: usize) -> Vec<DriveIndex> {
+    /// 2^64 divided by the golden ratio.
+    const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+    let hash = crc64(&payload.0.to_le_bytes());
+    let mut order = Vec::from_iter(DriveSet::all(drives).iter());
+    order.sort_by_key(|drive| hash.rotate_left(4 * u32::from(drive.0)).wrapping_mul(MIX));
+    order
+}
+
+impl PayloadIo {
+    /// Call it once, before any worker starts.
+    pub fn set_rebuild_transport(&self, transport: impl RebuildTransport + 'static) {
+        let is_first = self.state.delegation.transport.set(Box::new(transport)).is_ok();
+        assert!(is_first, "a core has one transport");
+    }
+
+    /// Has the first node that responds run `job`. Returns the drives that reportedly received a shard.
+    pub(super) async fn delegate(&self, job: RebuildJob) -> DriveSet {
+        let Delegation { transport, backed_off_until, .. } = &self.state.delegation;
+        let Some(transport) = transport.get() else { return self.run_rebuild(job).await };
+        let (set, clock) = (SetIndex(job.layout.set), self.runtime());
+        let deadline = JOB_DEADLINE + Duration::from_secs(job.layout.shard_bytes() >> 20);
+        let mut tried = Vec::new();
+        for drive in preference(job.layout.payload, self.sets().drive_count(set)) {
+            let (node, began) = (self.sets().mailbox().remote_node(set, drive), clock.now());
+            let is_backed_off = backed_off_until.borrow().get(&node).is_some_and(|at| began < *at);
+            if is_backed_off || tried.contains(&node) {
+                continue;
+            }
+            let (answer, timeout) =
+                (transport.send(node, job.clone()), pin!(clock.sleep(deadline)));
+            if let Either::Left((Some(rebuilt), _)) = select(answer, timeout).await {
+                return rebuilt & job.drives;
+            }
+            let until =
+                clock.now().plus(clock.now().since(began).min(JOB_DEADLINE) * BACKOFF_FACTOR);
+            backed_off_until.borrow_mut().insert(node, until);
+            tried.push(node);
+        }
+        DriveSet::EMPTY
+    }
+
+    /// Rebuilds the shards that the job's drives lack, in one decode. Drives that a running job for the same payload
+    /// covers are left to it, and awaited. Returns the drives that received a shard from this job.
+    pub fn run_rebuild(&self, job: RebuildJob) -> LocalBoxFuture<'_, DriveSet> {
+        Box::pin(async move {
+            let RebuildJob { key, operation, layout, drives } = job;
+            let (set, payload) = (SetIndex(layout.set), layout.payload);
+            // The job may come from another node.
+            if set.0 >= self.sets().count()
+                || !layout.drives().is_subset(DriveSet::all(self.sets().drive_count(set)))
+            {
+                return DriveSet::EMPTY;
+            }
+            let (running, mut drives) = (&self.state.delegation.running, drives & layout.drives());
+            let earlier = || running.borrow().get(&payload).cloned();
+            while let Some(earlier) = earlier() {
+                drives -= earlier.drives;
+                // It ends by dropping the sender.
+                let _ = earlier.ended.await;
+            }
+            let (_running, ended) = oneshot::channel();
+            running.borrow_mut().insert(payload, RunningJob { drives, ended: ended.shared() });
+            let _entry = AbortGuard::new(|| drop(running.borrow_mut().remove(&payload)));
+
+            let holds = || Request::Holds { payloads: vec![payload] };
+            let replies = self.sets().poll(set, drives, STEP_DEADLINE, holds).await;
+            let lacking: Vec<_> = replies
+                .into_iter()
+                .filter(|(_, reply)| matches!(reply, Reply::Holds(holds) if *holds == [false]))
+                .filter_map(|(drive, _)| Some((drive, layout.shard_of(drive.0)?)))
+                .collect();
+            if lacking.is_empty() {
+                return DriveSet::EMPTY;
+            }
+            let memory = self.job_memory(set);
+            let outcomes = rebuild_shards(self, &memory, &key, operation, &layout, &lacking).await;
+            outcomes.into_iter().filter(|(_, done)| done.is_ok()).map(|(drive, _)| drive).collect()
+        })
+    }
+
+    /// The cores of a node divide among them the buffers that healing gets when the shared memory is full.
+    fn job_memory(&self, set: SetIndex) -> Account {
+        let Delegation { transport, memory, .. } = &self.state.delegation;
+        let buffers = HEALING_BUFFERS_MIN.div_ceil(transport.get().map_or(1, |it| it.cores()));
+        let open = || self.memory_account(u64::MAX).with_guaranteed_leases(buffers);
+        memory.borrow_mut().entry(set).or_insert_with(open).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn payloads_are_spread_evenly_over_nodes_and_cores() {
+        const CORES: usize = 4;
+        for nodes in [4, 3] {
+            let mut shares = vec![[0usize; CORES]; nodes];
+            for payload in (0..1000 * nodes * CORES).map(|id| PayloadId(7 << 100 | id as u128)) {
+                let order = preference(payload, 16).into_iter();
+                let node = order.map(|drive| usize::from(drive.0) % 4).find(|node| *node < nodes);
+                shares[node.unwrap()][core_for(payload, CORES)] += 1;
+            }
+            assert!(shares.iter().flatten().all(|share| share.abs_diff(1000) < 150), "{shares:?}");
+        }
+    }
+}

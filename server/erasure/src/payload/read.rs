@@ -1,0 +1,509 @@
+//! Reads a payload: chooses the shards to request, and falls back to others when they fail.
+//!
+//! A payload is read in windows ([`Window`]), and the next is prefetched while the current one is
+//! sent. If all shards are intact, the drives' buffers become the body without a copy
+//! ([`WindowShards`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
+//! corrupt shard is also reported to its drive for healing.
+//!
+//! A reader whose client is slow drops its windows ([`PayloadReader::release`]). It then starts again
+//! with a short window, and its windows grow for as long as the client keeps up.
+
+pub mod early;
+pub mod read_copy;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use basalt_engine::record::Layout;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::Clock;
+use basalt_engine::subset::{DriveSet, ShardSet};
+use basalt_engine::units::{DriveIndex, Key, SetIndex};
+use basalt_net::lag::Lag;
+use bytes::Bytes;
+
+use super::PayloadIo;
+use super::admission::{Admission, Permit};
+use super::decode::{DecodeBlocker, WindowShards};
+use super::window::{ShardFault, Window};
+use crate::error::{Error, Result};
+use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
+use crate::span::Span;
+use read_copy::ReadCopyRequest;
+
+/// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
+/// checksums.
+pub(super) const NARROW_BYTES: u64 = 4 << 20;
+/// A growing window is the bytes that the client has taken without a pause, divided by this.
+const GROWTH_DIVISOR: u64 = 4;
+/// New readers expect a slow client for this long after another one was slow.
+const EXPECT_SLOW: Duration = Duration::from_secs(1);
+/// So much is verified before anything is given out: until then a failure can be answered with a status.
+const FIRST_BYTES: usize = 1 << 20;
+/// Each wait for a drive that is late is so many times as long as the one before.
+const LONGER: u32 = 4;
+/// After this long a window fails.
+const DEADLINE: Duration = Duration::from_secs(20);
+
+/// Counts the windows read, and those that needed reconstruction.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct WindowCounts {
+    pub read: u64,
+    /// A shard was missing or wrong.
+    pub rebuilt_missing: u64,
+    /// None was, as far as is known.
+    pub rebuilt_slow: u64,
+    /// Payloads that came from a read copy, and needed no window.
+    pub from_read_copies: u64,
+}
+
+impl std::ops::AddAssign for WindowCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.read += other.read;
+        self.rebuilt_missing += other.rebuilt_missing;
+        self.rebuilt_slow += other.rebuilt_slow;
+        self.from_read_copies += other.from_read_copies;
+    }
+}
+
+/// Reads bytes `span` of one payload, in order.
+pub struct PayloadReader {
+    payload_io: PayloadIo,
+    /// What is being read.
+    key: Key,
+    layout: Layout,
+    /// What is still to be asked for, in bytes of the payload.
+    ahead: Span,
+    /// The next byte to return.
+    position: u64,
+    /// The bytes returned since the windows were last released, by earlier parts too.
+    resumed_bytes: Option<u64>,
+    /// The window that is given out, and the one after it.
+    current: Option<Box<WindowRead>>,
+    following: Option<Box<WindowRead>>,
+    /// Pieces of the current one that were verified ahead.
+    ready: VecDeque<Bytes>,
+    turn: ReadAdmission,
+    /// Shards that turned out missing or wrong: asked for last.
+    avoid: ShardSet,
+    /// Shards that were reported to their drives as corrupt.
+    reported: ShardSet,
+    read_copy: Option<Box<ReadCopyRequest>>,
+}
+
+/// Whether a reader is subject to admission, and whether it has started. A started read is not
+/// aborted for lack of memory.
+#[derive(Clone, Default)]
+pub struct ReadAdmission {
+    pub admission: Option<Admission>,
+    pub has_begun: bool,
+}
+
+impl ReadAdmission {
+    pub(crate) async fn wait(&self, bytes: u64, clock: &impl Clock) -> Result<Option<Permit>> {
+        let Some(admission) = &self.admission else { return Ok(None) };
+        match self.has_begun {
+            true => Ok(Some(admission.admit_at_last(bytes).await)),
+            false => admission.admit(bytes, clock).await.map(Some),
+        }
+    }
+
+    /// The room for `bytes` (none where none is needed), if it is there at once.
+    fn at_once(&self, bytes: u64) -> Option<Option<Permit>> {
+        match &self.admission {
+            Some(admission) => admission.try_admit(bytes).map(Some),
+            None => Some(None),
+        }
+    }
+}
+
+/// A window from its shard requests until it is returned.
+struct WindowRead {
+    gathered: WindowShards,
+    asked: DriveQuery,
+    /// Shards that will not come; and those of them whose drives may have them in a moment.
+    failed: ShardSet,
+    away: ShardSet,
+    /// The drives whose next reply belongs to the key's lookup ([`early`]).
+    in_lookup: DriveSet,
+    bytes: u64,
+    room: Option<Permit>,
+}
+
+/// The shards to request first for a window, and the memory that they take.
+struct WindowPlan {
+    gathered: WindowShards,
+    shards: ShardSet,
+    bytes: u64,
+}
+
+impl PayloadReader {
+    pub fn new(
+        payload_io: PayloadIo,
+        key: Key,
+        layout: Layout,
+        span: Span,
+        turn: ReadAdmission,
+    ) -> Self {
+        assert!(span.start <= span.end && span.end <= layout.bytes);
+        let (avoid, reported) = (ShardSet::EMPTY, ShardSet::EMPTY);
+        Self {
+            payload_io,
+            key,
+            layout,
+            ahead: span,
+            position: span.start,
+            resumed_bytes: None,
+            current: None,
+            following: None,
+            ready: VecDeque::new(),
+            turn,
+            avoid,
+            reported,
+            read_copy: None,
+        }
+    }
+
+    /// The reader for the next part of the same response. It continues a slow start.
+    pub(super) fn successor(&self, layout: Layout, span: Span) -> Self {
+        let turn = ReadAdmission { has_begun: true, ..self.turn.clone() };
+        let reader = Self::new(self.payload_io.clone(), self.key.clone(), layout, span, turn);
+        Self { resumed_bytes: self.resumed_bytes, ..reader }
+    }
+
+    pub(super) fn has_requested_all(&self) -> bool {
+        self.ahead.start == self.ahead.end
+    }
+
+    /// Whether later windows need drives that the current one has not reached. Only a drive that has
+    /// served a part of the payload keeps it unasked.
+    pub(super) fn needs_keeping(&self) -> bool {
+        let data_shards = usize::from(self.layout.data_shards);
+        !self.has_requested_all()
+            && self.current.as_ref().is_some_and(|it| it.gathered.wanted.len() < data_shards)
+    }
+
+    /// The memory of each window that it holds.
+    pub(super) fn window_bytes(&self) -> impl Iterator<Item = u64> {
+        self.current.iter().chain(&self.following).map(|reading| reading.bytes)
+    }
+
+    /// Never true without admission, because nothing would bound the memory.
+    pub(super) fn has_plenty_of_memory(&self, bytes: u64) -> bool {
+        self.turn.admission.as_ref().is_some_and(|admission| admission.has_plenty(bytes))
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The next bytes; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        let bytes = self.next_piece().await?;
+        let length = bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        self.position += length;
+        self.resumed_bytes = self.resumed_bytes.map(|before| before + length);
+        Ok(bytes)
+    }
+
+    /// Drops what was read ahead. The drives must keep the payload, because it is read again.
+    pub(super) fn release(&mut self) {
+        (self.current, self.following, self.ready) = (None, None, VecDeque::new());
+        self.read_copy = None;
+        (self.ahead.start, self.resumed_bytes) = (self.position, Some(0));
+        self.payload_io.state.released_at.set(Some(self.payload_io.runtime().now()));
+    }
+
+    /// The limit of the next window while the client has not shown that it is fast.
+    fn slow_start_bytes(&self) -> Option<u64> {
+        let taken = self.resumed_bytes.map(|bytes| bytes / GROWTH_DIVISOR);
+        let first = || {
+            let budget = self.turn.admission.as_ref().filter(|_| !self.turn.has_begun)?;
+            let since =
+                self.payload_io.runtime().now().since(self.payload_io.state.released_at.get()?);
+            (since < EXPECT_SLOW && !budget.has_plenty(2 * NARROW_BYTES))
+                .then_some(FIRST_BYTES as u64)
+        };
+        taken.filter(|bytes| *bytes < FIRST_BYTES as u64).or_else(first)
+    }
+
+    async fn next_piece(&mut self) -> Result<Option<Bytes>> {
+        if self.awaits_read_copy() {
+            Box::pin(self.receive_read_copy()).await;
+        }
+        if let Some(bytes) = self.ready.pop_front() {
+            return Ok(Some(bytes));
+        }
+        loop {
+            let mut reading = match self.current.take() {
+                Some(reading) => reading,
+                None => match self.next_window().await? {
+                    Some(reading) => reading,
+                    None => return Ok(None),
+                },
+            };
+            if let Some(bytes) = self.next_of(&mut reading).await? {
+                let mut verified = bytes.len();
+                while !self.turn.has_begun
+                    && verified < FIRST_BYTES
+                    && let Some(more) = self.next_of(&mut reading).await?
+                {
+                    verified += more.len();
+                    self.ready.push_back(more);
+                }
+                self.offer_read_copy(&bytes);
+                self.current = Some(reading);
+                self.turn.has_begun = true;
+                return Ok(Some(bytes));
+            }
+        }
+    }
+
+    async fn next_of(&mut self, reading: &mut WindowRead) -> Result<Option<Bytes>> {
+        let was_whole = reading.gathered.rebuilt.is_empty();
+        let bytes = loop {
+            match reading.gathered.next(&self.layout) {
+                Ok(bytes) => break bytes,
+                Err(DecodeBlocker::Wrong(shard)) => self.give_up_shard(shard, ShardFault::Wrong),
+                Err(DecodeBlocker::Short) => self.gather(reading).await?,
+            }
+        };
+        if was_whole && !reading.gathered.rebuilt.is_empty() {
+            let missing = self.avoid | self.shards_that(Lag::failing);
+            self.payload_io.count_windows(|counts| {
+                match reading.gathered.rebuilt.is_disjoint(missing) {
+                    true => counts.rebuilt_slow += 1,
+                    false => counts.rebuilt_missing += 1,
+                }
+            });
+        }
+        Ok(bytes)
+    }
+
+    /// Asks for the window after it too, where there is room. Nothing is held while room is waited for.
+    async fn next_window(&mut self) -> Result<Option<Box<WindowRead>>> {
+        if self.following.is_none()
+            && let Some(window) = self.window_ahead()
+            && let Err(bytes) = self.try_begin(window)
+        {
+            let room = self.turn.wait(bytes, self.payload_io.runtime()).await?;
+            // Other drives may be in doubt by now.
+            self.begin(self.plan(window), room);
+        }
+        let next = self.following.take();
+        self.prefetch();
+        Ok(next)
+    }
+
+    /// Requests the following window, unless the client may be slow or memory is short. Returns whether it did.
+    pub(super) fn prefetch(&mut self) -> bool {
+        self.following.is_none()
+            && self.slow_start_bytes().is_none()
+            && self.window_ahead().is_some_and(|window| self.try_begin(window).is_ok())
+    }
+
+    fn window_ahead(&self) -> Option<Window> {
+        if self.has_requested_all() {
+            return None;
+        }
+        if let Some(bytes) = self.slow_start_bytes() {
+            return Some(Window::first(&self.layout, self.ahead, bytes));
+        }
+        let run = Window::first(&self.layout, self.ahead, u64::MAX);
+        Some(match self.has_plenty_of_memory(run.bytes(&self.layout)) {
+            true => run,
+            false => Window::first(&self.layout, self.ahead, NARROW_BYTES),
+        })
+    }
+
+    fn plan(&self, window: Window) -> WindowPlan {
+        let mut gathered = WindowShards::new(&self.layout, window);
+        let doubtful = self.avoid | self.shards_that(Lag::lagging);
+        let shards = self.first_choice(gathered.wanted, doubtful);
+        if shards != gathered.wanted {
+            gathered.prepare_rebuild(&self.layout, gathered.wanted & doubtful);
+        }
+        WindowPlan { bytes: gathered.bytes_of(&self.layout, shards), gathered, shards }
+    }
+
+    /// Fails with the memory that the window needs, if that is not available at once.
+    fn try_begin(&mut self, window: Window) -> std::result::Result<(), u64> {
+        let plan = self.plan(window);
+        let room = self.turn.at_once(plan.bytes).ok_or(plan.bytes)?;
+        self.begin(plan, room);
+        Ok(())
+    }
+
+    fn begin(&mut self, WindowPlan { gathered, shards, bytes }: WindowPlan, room: Option<Permit>) {
+        self.ahead.start = gathered.window.span.end;
+        self.payload_io.count_windows(|counts| counts.read += 1);
+        let asked = self.ask(&gathered, shards);
+        self.following = Some(Box::new(WindowRead {
+            gathered,
+            asked,
+            failed: ShardSet::EMPTY,
+            away: ShardSet::EMPTY,
+            in_lookup: DriveSet::EMPTY,
+            bytes,
+            room,
+        }));
+    }
+
+    /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
+    fn first_choice(&self, wanted: ShardSet, doubtful: ShardSet) -> ShardSet {
+        if wanted.is_disjoint(doubtful) {
+            return wanted;
+        }
+        let others = self.likeliest(self.every(), usize::from(self.layout.data_shards));
+        if !others.is_disjoint(doubtful) && wanted.is_disjoint(self.avoid) {
+            return wanted;
+        }
+        let now = self.payload_io.runtime().now();
+        others | ((wanted - self.avoid) & self.shards_that(|lag| lag.to_try(now)))
+    }
+
+    /// `count` of the shards `among`, those first that are likely to come.
+    fn likeliest(&self, among: ShardSet, count: usize) -> ShardSet {
+        let (sound, lagging) = (among - self.avoid, self.shards_that(Lag::lagging));
+        let classes = [sound - lagging, sound & lagging, among & self.avoid];
+        classes.into_iter().flat_map(ShardSet::iter).take(count).collect()
+    }
+
+    fn every(&self) -> ShardSet {
+        ShardSet::all(self.layout.shards())
+    }
+
+    fn shards_that(&self, are: impl FnOnce(&Lag) -> DriveSet) -> ShardSet {
+        self.layout.shards_on(self.payload_io.sets().lag(self.set(), are))
+    }
+
+    fn set(&self) -> SetIndex {
+        SetIndex(self.layout.set)
+    }
+
+    fn ask(&self, window: &WindowShards, shards: ShardSet) -> DriveQuery {
+        self.payload_io.sets().ask(self.set(), self.requests(window, shards))
+    }
+
+    fn requests(&self, window: &WindowShards, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
+        let request = |shard| window.window_of(&self.layout, shard).request(&self.layout);
+        shards.iter().map(|shard| (self.layout.drive_of(shard), request(shard))).collect()
+    }
+
+    /// Waits until the wanted shards are there, or k of any.
+    async fn gather(&mut self, reading: &mut WindowRead) -> Result<()> {
+        let wanted = reading.gathered.wanted;
+        let needed = usize::from(self.layout.data_shards);
+        let began = self.payload_io.runtime().now();
+        let ends = began.plus(DEADLINE);
+        let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
+        // Those that are not counted on any more, whatever is known of their drives.
+        let mut overdue = ShardSet::EMPTY;
+        let mut insists = false;
+        loop {
+            while let Some((drive, reply)) = reading.asked.try_next() {
+                self.take(reading, drive, reply);
+            }
+            let usable = reading.gathered.usable();
+            let can_rebuild = |lacking| reading.gathered.can_rebuild(&self.layout, lacking);
+            if wanted.is_subset(usable) || usable.len() >= needed && can_rebuild(wanted - usable) {
+                return Ok(());
+            }
+            let short_by = needed.saturating_sub(usable.len()).max(1) as u32;
+            let unreadable = Error::Unreadable { set: self.set(), short_by };
+            let coming = self.layout.shards_on(reading.asked.open);
+            let expected = usable | (coming - overdue - self.shards_that(Lag::lagging));
+            let others = self.every() - reading.gathered.came() - reading.failed - coming;
+            // Of the wanted shards alone fewer than k may have been asked for, and too few blocks of each.
+            let lacking = wanted - expected;
+            let needs_more = expected.len() < needed && !others.is_empty();
+            if !lacking.is_empty() && (needs_more || !can_rebuild(lacking)) {
+                let more = self.likeliest(others, needed.saturating_sub(expected.len()));
+                self.ask_for_rebuild(reading, lacking, more);
+                since = self.payload_io.runtime().now();
+                continue;
+            }
+            if coming.is_empty() {
+                if reading.away.is_empty() || std::mem::replace(&mut insists, true) {
+                    return Err(unreadable);
+                }
+                // Without the drives that could not be reached it fails: they may be back in a moment.
+                let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
+                let requests = self.requests(&reading.gathered, away);
+                reading.asked = self.payload_io.sets().send_required(self.set(), requests);
+                continue;
+            }
+            let until = since.plus(patience.min(LAST_RESORT)).min(ends);
+            let answer = self.payload_io.sets().next_answer(&mut reading.asked, until).await;
+            let now = self.payload_io.runtime().now();
+            match answer {
+                Some((drive, reply)) => self.take(reading, drive, reply),
+                None if now >= ends => return Err(unreadable),
+                // No request is outstanding.
+                None if now < until => {
+                    coming.iter().for_each(|shard| self.fail(reading, shard, ShardFault::Missing));
+                    reading.asked.open = DriveSet::EMPTY;
+                }
+                None => {
+                    self.payload_io.sets().note_waited(&reading.asked, since);
+                    let late_after = self.payload_io.sets().late_after(&reading.asked);
+                    // One read may be stuck while its drive answers all others.
+                    if now.since(began)
+                        >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, STEP_DEADLINE)
+                    {
+                        overdue |= coming;
+                    }
+                    (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
+                }
+            }
+        }
+    }
+
+    /// Requests `more` shards, and again those of which too little was requested to rebuild `lacking`.
+    fn ask_for_rebuild(&self, reading: &mut WindowRead, lacking: ShardSet, more: ShardSet) {
+        let (came, coming) = (reading.gathered.came(), self.layout.shards_on(reading.asked.open));
+        let short = reading.gathered.prepare_rebuild(&self.layout, lacking);
+        let shards = more | (short & came);
+        let bytes = reading.gathered.bytes_of(&self.layout, came | coming | more);
+        if let Some(room) = &mut reading.room {
+            room.overdraw(bytes.saturating_sub(reading.bytes));
+        }
+        reading.bytes = reading.bytes.max(bytes);
+        match short.is_disjoint(coming) {
+            true => reading.asked.add(self.ask(&reading.gathered, shards)),
+            // Outstanding requests are replaced, because a reply does not say which blocks it holds.
+            false => reading.asked = self.ask(&reading.gathered, shards | coming),
+        }
+    }
+
+    fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {
+        let Some(reply) = reading.shard_reply(drive, reply, self.layout.payload) else { return };
+        let Some(shard) = self.layout.shard_of(drive.0) else { return };
+        match reading.gathered.window_of(&self.layout, shard).take(&self.layout, shard, reply) {
+            Ok(came) => reading.gathered.add(shard, came),
+            Err(fault) => self.fail(reading, shard, fault),
+        }
+    }
+
+    fn fail(&mut self, reading: &mut WindowRead, shard: usize, fault: ShardFault) {
+        reading.failed.insert(shard);
+        if fault == ShardFault::Missing {
+            reading.away.insert(shard);
+        }
+        self.give_up_shard(shard, fault);
+    }
+
+    fn give_up_shard(&mut self, shard: usize, fault: ShardFault) {
+        self.avoid.insert(shard);
+        if fault == ShardFault::Wrong && !self.reported.contains(shard) {
+            self.reported.insert(shard);
+            let drive = self.layout.drive_of(shard);
+            self.payload_io.sets().report_wrong_shard(
+                &self.key,
+                self.set(),
+                drive,
+                self.layout.payload,
+            );
+        }
+    }
+}

@@ -1,0 +1,658 @@
+//! Decides a key's next slot. This is the I/O shell around the protocol's pure state machines: it
+//! only carries their requests and replies.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::generation::{is_bridge, is_end};
+use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::request::SmallShard;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
+use basalt_net::exchange::Exchange;
+use basalt_net::lookup::FoundHead;
+use basalt_net::proposer::{ProposalError, Value};
+use basalt_net::reader::Head;
+use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
+use futures_channel::oneshot;
+use futures_util::future::LocalBoxFuture;
+
+use super::Registers;
+use super::expired_write::{CountedMachine, PossibleAccepts};
+use super::head::{KeyRead, certificate_of, live};
+use super::moved_write::MovedWrite;
+use super::noncurrent::keeps_versions;
+use crate::api::{Condition, Versioning};
+use crate::error::{Error, Result};
+use crate::format::overflow;
+use crate::sets::maps::MAPS_MAX;
+use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
+use crate::sets::uncommitted::UncommittedPayloads;
+
+/// How many times a versioned write may lose its slot to another writer. Each loss costs more than
+/// a read of the winner, because the record is rebuilt.
+const RACES_MAX: u32 = 64;
+/// A write rereads its key after this long, since the generation may have changed unnoticed. It is
+/// well below the shortest interval between two generation changes. Safety does not depend on it.
+const READ_LASTS: Duration = Duration::from_secs(2);
+
+/// One write of one key.
+#[derive(Clone)]
+pub struct Write {
+    key: Key,
+    record: Record,
+    copy: Option<SmallShard>,
+    condition: Condition,
+    before: KeyRead,
+    /// Whether this is a deletion, which is skipped if the key has no live record.
+    removes: bool,
+    next_slot_only: bool,
+    /// Whether a decided record already lists the payloads, so that a failure leaves no orphans.
+    restates: bool,
+    /// Whether the record may follow a forwarding record. Other writes fail with [`Error::Moved`].
+    ends_forwarding: bool,
+    /// The versioning state of the key's bucket, if the record is a new object version.
+    versioning: Option<Versioning>,
+    /// Payloads that only this record refers to, without listing them.
+    refers_to: Vec<Layout>,
+    /// Payloads that an earlier operation made durable. They only need to be readable.
+    reused: Vec<Layout>,
+    /// Whether the payload is on another set than the key, where an overflow record keeps it alive.
+    overflows: bool,
+}
+
+impl Write {
+    /// A record whose payload was staged after `before` was read, or is sent with it as `copy`.
+    pub fn staged(
+        key: Key,
+        record: Record,
+        condition: Condition,
+        before: &KeyRead,
+        copy: Option<SmallShard>,
+    ) -> Self {
+        let before = before.clone();
+        Self {
+            key,
+            record,
+            copy,
+            condition,
+            before,
+            removes: false,
+            next_slot_only: false,
+            restates: false,
+            ends_forwarding: false,
+            versioning: None,
+            refers_to: Vec::new(),
+            reused: Vec::new(),
+            overflows: false,
+        }
+    }
+
+    /// Marks the record as a new object version in a bucket with this versioning state.
+    pub fn in_bucket(self, versioning: Versioning) -> Self {
+        Self { versioning: Some(versioning), ..self }
+    }
+
+    /// Declares payloads that the record is the first to refer to, without listing them. They were
+    /// staged like listed ones.
+    pub fn referring_to(self, payloads: Vec<Layout>) -> Self {
+        Self { refers_to: payloads, ..self }
+    }
+
+    /// Declares payloads of the record that an earlier operation already made durable.
+    pub fn reusing(self, payloads: Vec<Layout>) -> Self {
+        Self { reused: payloads, ..self }
+    }
+
+    /// A record that other writers may propose too. It is valid only in the slot after `before`; if
+    /// that is taken, the write fails with [`Error::Busy`].
+    pub fn shared(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self::staged(key, record, Condition::None, before, None).in_next_slot_only()
+    }
+
+    /// Makes the write fail with [`Error::Busy`] instead of moving on to a later slot.
+    pub fn in_next_slot_only(self) -> Self {
+        Self { next_slot_only: true, ..self }
+    }
+
+    /// A metadata update of the version `former`. It reuses the payloads of `former`, which exist
+    /// as long as no record follows it.
+    pub fn restated(
+        key: Key,
+        former: &Record,
+        record: Record,
+        before: &KeyRead,
+        copy: Option<SmallShard>,
+    ) -> Self {
+        let condition = Condition::Record(former.operation());
+        let reused = former.payloads().collect();
+        Self { restates: true, reused, ..Self::staged(key, record, condition, before, copy) }
+    }
+
+    /// A forwarding record that ends the key's log after `before`, and keeps that record's
+    /// payloads.
+    pub(crate) fn seal(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self { restates: true, ..Self::shared(key, record, before) }
+    }
+
+    /// A record that repeats the one in `before`, only to take the next slot.
+    pub(crate) fn repeated(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self { reused: record.payloads().collect(), ..Self::seal(key, record, before) }
+    }
+
+    /// Deletes a forwarding record whose payloads are no longer needed.
+    pub fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
+        Self { ends_forwarding: true, ..Self::shared(key, tombstone, before) }
+    }
+
+    /// A record that deletes the key.
+    pub fn tombstone(key: Key, record: Record, condition: Condition, before: &KeyRead) -> Self {
+        Self { removes: true, ..Self::staged(key, record, condition, before, None) }
+    }
+
+    pub fn contents(&self) -> (&Key, &Record, Option<&SmallShard>) {
+        (&self.key, &self.record, self.copy.as_ref())
+    }
+
+    /// The same write with a payload that was staged again after `before` was read.
+    pub fn with_contents(&self, record: Record, copy: Option<SmallShard>, before: KeyRead) -> Self {
+        Self { record, copy, before, overflows: false, ..self.clone() }
+    }
+
+    /// Declares that the record's only payload is on another set, where its overflow record is
+    /// decided.
+    pub fn overflowing(self) -> Self {
+        Self { overflows: true, ..self }
+    }
+
+    /// The payloads that may not be referenced by any other record yet.
+    fn uncommitted(&self) -> UncommittedPayloads {
+        let listed = self.record.payloads().filter(|layout| !layout.is_co_staged());
+        let staged = listed.filter(|_| !self.restates).chain(self.refers_to.iter().cloned());
+        let record_of =
+            |layout: Layout| (SetIndex(layout.set), overflow::key(&self.key, layout.payload));
+        let overflow = self.overflows.then(|| self.record.payloads().next().map(record_of));
+        UncommittedPayloads::new(staged.collect(), self.before.epoch).kept_by(overflow.flatten())
+    }
+}
+
+type SharedIntent = Rc<dyn Fn(Option<&Head>) -> WriteIntent>;
+
+impl Registers {
+    /// Recovers from the error that ended a proposal. A lack of drives is tolerated once: the next
+    /// step waits for drives that may return shortly.
+    async fn recover_from(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        ended: ProposalError,
+        has_waited: &mut bool,
+    ) -> Result<()> {
+        match ended {
+            ProposalError::Short(_) | ProposalError::Unknown
+                if !std::mem::replace(has_waited, true) =>
+            {
+                Ok(())
+            }
+            ProposalError::BucketClosing => Box::pin(self.reopen_bucket(key)).await,
+            ended => self.sets().take_newer_map(set, ended, "write").await,
+        }
+    }
+
+    /// Writes a key. The write finishes even if the caller is dropped.
+    pub async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
+        self.write_key_at(set, write).await.map(|_| ())
+    }
+
+    /// As [`Self::write_key`]. Returns the slot and the decided record; `None` if there was nothing
+    /// to do.
+    pub async fn write_key_at(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
+        self.spawn_write(set, write).await.unwrap_or(Err(Error::unknown(set)))
+    }
+
+    /// Runs the write in its own task, so that it finishes even if the caller is dropped.
+    fn spawn_write(&self, set: SetIndex, write: Write) -> oneshot::Receiver<Result<Option<Head>>> {
+        self.schedule_part_release(write.before.head());
+        let (sender, receiver) = oneshot::channel();
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            let payloads: Vec<(PayloadId, Vec<DriveIndex>)> = staged_payloads(&write);
+            let result = this.write_to_end(set, write).await;
+            // Keep the payload after a move, because the caller may copy it to the new set.
+            if let Err(error) = &result
+                && is_certain(error)
+                && *error != Error::Moved
+            {
+                for (payload, drives) in payloads {
+                    this.sets().discard(set, payload, &drives);
+                }
+            }
+            // The caller may have been dropped.
+            let _ = sender.send(result);
+        });
+        receiver
+    }
+
+    async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
+        let mut uncommitted = write.uncommitted();
+        let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
+        let slot = before.next_slot(&key);
+        let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
+        if before.is_elsewhere || is_old {
+            before = self.read_key(set, &key).await?;
+            if next_slot_only && before.next_slot(&key) != slot {
+                return Err(Error::Busy);
+            }
+        }
+        let own = Value { record, copy };
+        if let Some(versioning) = write.versioning
+            && keeps_versions(versioning, before.found.head.as_ref())
+        {
+            let found = before.found;
+            return self
+                .write_version(set, &key, own, condition, found, versioning, uncommitted)
+                .await;
+        }
+        let (may_meet_versions, ends_forwarding) =
+            (write.versioning.is_some(), write.ends_forwarding);
+
+        let mut found = before.found;
+        let mut has_waited = false;
+        for _ in 0..MAPS_MAX {
+            let wanted = condition.clone();
+            let wish = move |head: Option<&Head>| match live(head) {
+                _ if is_forwarded(head) && !ends_forwarding => WriteIntent::Refuse,
+                _ if may_meet_versions && keeps_versions(Versioning::Unset, head) => {
+                    WriteIntent::Refuse
+                }
+                head if !wanted.holds(head) => WriteIntent::Refuse,
+                None if removes => WriteIntent::Nothing,
+                _ => WriteIntent::Write,
+            };
+            let context = self.proposal_context(set, &key).await?;
+            self.confirm_bucket(set, &key, &own.record).await?;
+            self.claim(set, &mut uncommitted, context.epoch).await?;
+            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
+            if next_slot_only {
+                update = update.in_next_slot_only();
+            }
+            let (outcome, asked) =
+                self.run_write(set, &key, &mut update, &mut uncommitted, &write.reused).await?;
+            match outcome {
+                Outcome::Written(slot) => {
+                    self.spread_certificate(set, key, own.record.clone(), update, asked);
+                    return Ok(Some((slot, own.record)));
+                }
+                Outcome::Refused(head) => {
+                    if let Some(certificate) = update.certificate() {
+                        self.sets().certify_in_background(set, key.clone(), certificate);
+                    }
+                    if is_forwarded(head.as_ref()) {
+                        return Err(Error::Moved);
+                    }
+                    if may_meet_versions && keeps_versions(Versioning::Unset, head.as_ref()) {
+                        // The bucket began to keep versions meanwhile.
+                        let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
+                        let versioning = Versioning::Unset;
+                        return self
+                            .write_version(
+                                set,
+                                &key,
+                                own,
+                                condition,
+                                found,
+                                versioning,
+                                uncommitted,
+                            )
+                            .await;
+                    }
+                    return condition.check(live(head.as_ref())).map(|()| None);
+                }
+                Outcome::Nothing => return Ok(None),
+                Outcome::Busy => return Err(Error::Busy),
+                Outcome::Ended(ended) => {
+                    self.recover_from(set, &key, ended, &mut has_waited).await?;
+                    let read = self.read_key(set, &key).await?;
+                    if next_slot_only && read.next_slot(&key) != slot {
+                        return Err(Error::Busy);
+                    }
+                    found = read.found;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Writes a new version after `found` in a versioned key. The record is rebuilt for each slot,
+    /// because its lineage depends on the head that it follows.
+    #[expect(clippy::too_many_arguments, reason = "what is left of a write")]
+    async fn write_version(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        own: Value,
+        condition: Condition,
+        found: FoundHead,
+        versioning: Versioning,
+        mut uncommitted: UncommittedPayloads,
+    ) -> Result<Option<Head>> {
+        // The bucket keeps versions even if those that were seen have since been deleted.
+        let versioning =
+            if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
+        let Value { record, copy } = own;
+        let mut read = KeyRead::of_found(found);
+        let (mut races, mut maps, mut has_waited) = (0, 0, false);
+        while races < RACES_MAX && maps < MAPS_MAX {
+            // The generation may have changed while the body arrived.
+            if read.found.generation < self.sets().generation(set) {
+                read = self.read_key(set, key).await?;
+            }
+            if is_forwarded(read.head()) {
+                return Err(Error::Moved);
+            }
+            self.secure_condition(set, key, &read, &condition).await?;
+            let versioning = self.versioning_after(key, &read, versioning).await?;
+            let is_null = versioning != Versioning::Enabled;
+            let fields = self.next_version_fields((set, key), &read, versioning, &record).await?;
+            self.preserve_head(set, key, &read, is_null).await?;
+            let kind = match record.kind() {
+                Kind::Tombstone => Kind::Marker,
+                kind => kind,
+            };
+            let fields = Fields { kind, ..fields };
+            let own = Value { record: Record::encode(&fields), copy: copy.clone() };
+            let base = read.certificate();
+            let has_ended = read.head().is_none_or(|(_, record)| is_end(record));
+            let wish = move |head: Option<&Head>| match head {
+                Some((_, record)) if has_ended && is_bridge(record) => WriteIntent::Write,
+                head if head.map(certificate_of) == base => WriteIntent::Write,
+                _ => WriteIntent::Refuse,
+            };
+            let (context, found) = (self.proposal_context(set, key).await?, read.found.clone());
+            self.confirm_bucket(set, key, &own.record).await?;
+            self.claim(set, &mut uncommitted, context.epoch).await?;
+            let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
+            let (outcome, asked) =
+                self.run_write(set, key, &mut update, &mut uncommitted, &[]).await?;
+            match outcome {
+                Outcome::Written(slot) => {
+                    self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
+                    if is_null {
+                        self.end_replaced_null_in_background(set, key.clone(), slot);
+                    }
+                    return Ok(Some((slot, own.record)));
+                }
+                Outcome::Refused(head) => {
+                    if let Some(certificate) = update.certificate() {
+                        self.sets().certify_in_background(set, key.clone(), certificate);
+                    }
+                    // After a lost race more contention is likely, so skip the fast path.
+                    let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
+                    read = KeyRead::of_found(found);
+                    races += 1;
+                }
+                Outcome::Nothing | Outcome::Busy => return Err(Error::Busy),
+                Outcome::Ended(ended) => {
+                    self.recover_from(set, key, ended, &mut has_waited).await?;
+                    read = self.read_key(set, key).await?;
+                    maps += 1;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Runs a write until its outcome is known. If it is interrupted while drives may hold its
+    /// record, it resumes in the same slot: on a newer map, and once with drives that may return
+    /// shortly.
+    async fn run_write<J>(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        update: &mut Update<J>,
+        uncommitted: &mut UncommittedPayloads,
+        reused: &[Layout],
+    ) -> Result<(Outcome, DriveQuery)>
+    where
+        J: Fn(Option<&Head>) -> WriteIntent,
+    {
+        // After any failure from here on, the write may have happened.
+        let unknown = |_| Error::unknown(set);
+        let (mut waiter, mut has_waited) = (Waiter::Client, false);
+        let mut exposure = PossibleAccepts::new(
+            update.operation(),
+            self.sets().epoch(set),
+            self.sets().generation(set),
+        );
+        for _ in 0..MAPS_MAX {
+            let epoch = self.sets().epoch(set);
+            match self.sets().run(set, waiter, &mut CountedMachine(update, &mut exposure)).await {
+                (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
+                    exposure.keep(asked);
+                    if update.met_full() {
+                        return Err(Error::Unknown { set, is_full: true });
+                    }
+                    if ended == ProposalError::Unknown
+                        && let Some(record) = update.short_of_shards()
+                        && record.payloads().any(|layout| reused.contains(&layout))
+                        && Box::pin(self.rebuild_to_acknowledge(set, key, record, reused)).await
+                    {
+                        let written = Outcome::Written(update.proposed().0);
+                        return Ok((written, self.sets().ask(set, Vec::new())));
+                    }
+                    // Drives that switched to a newer map meanwhile are not offline, so allow
+                    // another wait.
+                    has_waited &= self.sets().epoch(set) == epoch;
+                    let opened = match update.met_closed() {
+                        true => Box::pin(self.reopen_bucket(key)).await,
+                        false => Err(Error::BucketClosing),
+                    };
+                    match opened {
+                        Ok(()) => {}
+                        // Nothing can be decided in a bucket after its deletion.
+                        Err(Error::NoSuchBucket) => return Err(Error::NoSuchBucket),
+                        Err(error) => {
+                            tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
+                            self.recover_from(set, key, ended, &mut has_waited)
+                                .await
+                                .map_err(unknown)?;
+                        }
+                    }
+                    if let Some(record) = update.short_of_shards() {
+                        Box::pin(self.payload_io().rebuild_missing_shards(set, key, record)).await;
+                    }
+                    let mut context = match self.proposal_context(set, key).await {
+                        Err(Error::Moved) => match self
+                            .resolve_moved_write(set, key, update.proposed())
+                            .await
+                            .map_err(unknown)?
+                        {
+                            MovedWrite::Resume(context) => context,
+                            MovedWrite::Written => {
+                                return Ok((
+                                    Outcome::Written(update.proposed().0),
+                                    self.sets().ask(set, Vec::new()),
+                                ));
+                            }
+                            MovedWrite::NotWritten => return Err(Error::Moved),
+                        },
+                        context => context.map_err(unknown)?,
+                    };
+                    if update.has_expired(&context) {
+                        let fate =
+                            Box::pin(self.resolve_expired_write(set, key, update, &mut exposure))
+                                .await;
+                        let nothing = self.sets().ask(set, Vec::new());
+                        match fate.map_err(unknown)? {
+                            RereadOutcome::GoesOn => {}
+                            RereadOutcome::NotWritten => {
+                                return Ok((
+                                    Outcome::Ended(ProposalError::OtherGeneration),
+                                    nothing,
+                                ));
+                            }
+                            RereadOutcome::NothingToDo => return Ok((Outcome::Nothing, nothing)),
+                            RereadOutcome::Unknown => return Err(Error::unknown(set)),
+                        }
+                        context = self.proposal_context(set, key).await.map_err(unknown)?;
+                    }
+                    self.confirm_bucket(set, key, update.proposed().1).await.map_err(unknown)?;
+                    self.claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
+                    update.resume(context);
+                    waiter = Waiter::Insistent;
+                }
+                ended => return Ok(ended),
+            }
+        }
+        Err(Error::unknown(set))
+    }
+
+    /// Rebuilds the shards of a decided record that online drives lack. Returns whether the record
+    /// may then be acknowledged.
+    pub async fn rebuild_to_acknowledge(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        reused: &[Layout],
+    ) -> bool {
+        self.payload_io().rebuild_missing_shards(set, key, record).await;
+        self.sets().may_be_acknowledged(record, reused).await
+    }
+
+    pub fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            // Readers no longer find that version, and healing deletes it too.
+            if let Err(error) = this.end_replaced_null(set, &key, slot).await {
+                tracing::debug!(set = set.0, ?key, %error, "could not remove a replaced null version");
+            }
+        });
+    }
+
+    /// Writes a record without a payload after `found`, if `wish` asks for it given the head. It
+    /// also succeeds if `wish` declines.
+    pub async fn write_after(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: Record,
+        found: FoundHead,
+        wish: impl Fn(Option<&Head>) -> WriteIntent + 'static,
+    ) -> Result<()> {
+        self.propose_after(set, key, Value { record, copy: None }, found, Rc::new(wish)).await
+    }
+
+    /// The part of [`Self::write_after`] that is compiled once for all callers.
+    fn propose_after<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        own: Value,
+        mut found: FoundHead,
+        wish: SharedIntent,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut has_waited = false;
+            for _ in 0..MAPS_MAX {
+                let (context, wish) = (self.proposal_context(set, key).await?, Rc::clone(&wish));
+                let wish = move |head: Option<&Head>| wish(head);
+                let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
+                let (outcome, asked) = self
+                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing(), &[])
+                    .await?;
+                match outcome {
+                    Outcome::Written(_) => {
+                        self.spread_certificate(set, key.clone(), own.record, update, asked);
+                        return Ok(());
+                    }
+                    Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
+                    Outcome::Busy => break,
+                    // Retry once: the read below waits for drives that may return shortly.
+                    Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
+                    Outcome::Ended(ended) => {
+                        self.sets().take_newer_map(set, ended, "write").await?
+                    }
+                }
+                found = self.read_key_here(set, key).await?.found;
+                if is_forwarded(found.head.as_ref()) {
+                    return Err(Error::Moved);
+                }
+            }
+            Err(Error::Busy)
+        })
+    }
+
+    /// Waits for the remaining drives, then sends the certificate to all. If only drives known to
+    /// be slow or failing are late, the others get it early: until they have it, every read of the
+    /// key must ask all drives.
+    fn spread_certificate<J>(
+        &self,
+        set: SetIndex,
+        key: Key,
+        record: Record,
+        mut update: Update<J>,
+        mut asked: DriveQuery,
+    ) where
+        J: Fn(Option<&Head>) -> WriteIntent + 'static,
+    {
+        let this = self.clone();
+        self.runtime().spawn(async move {
+            // There is no certificate if a takeover of the log decided the record.
+            let Some(certificate) = update.certificate() else { return };
+            let start = this.runtime().now();
+            for wait in [HEDGE_DELAY_MAX, STEP_DEADLINE] {
+                while !update.everywhere() {
+                    let next = this.sets().next_answer(&mut asked, start.plus(wait)).await;
+                    let Some((drive, reply)) = next else { break };
+                    update.on_reply(drive, reply);
+                }
+                let only_backed_off =
+                    !asked.open.is_empty() && asked.open.is_subset(this.sets().backed_off(set));
+                if wait == HEDGE_DELAY_MAX && only_backed_off {
+                    this.sets().certify_in_background(set, key.clone(), certificate);
+                }
+            }
+            this.sets()
+                .certify_written(set, &key, certificate, &record, update.complete_on())
+                .await;
+            if update.met_closed()
+                && let Err(error) = this.reopen_bucket(&key).await
+            {
+                tracing::debug!(set = set.0, ?key, %error, "drives still refuse the bucket");
+            }
+        });
+    }
+}
+
+/// Whether the key's log continues on another set.
+fn is_forwarded(head: Option<&Head>) -> bool {
+    head.is_some_and(|(_, record)| record.kind() == Kind::Moved)
+}
+
+/// Whether the error means that the write did not happen and never will.
+fn is_certain(error: &Error) -> bool {
+    !matches!(error, Error::Unknown { .. })
+}
+
+/// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a
+/// completed multipart upload and an overflowed payload belong to their own records, and a shared
+/// proposal's payloads to all its proposers.
+fn staged_payloads(write: &Write) -> Vec<(PayloadId, Vec<DriveIndex>)> {
+    let record = &write.record;
+    let is_of_parts = record.etag().parts > 0
+        || record.form() == PayloadForm::Manifest
+        || record.payloads().nth(1).is_some();
+    if is_of_parts || write.overflows || write.restates || write.next_slot_only {
+        return Vec::new();
+    }
+    record
+        .payloads()
+        .filter(|layout| !layout.is_co_staged())
+        .map(|layout| {
+            let drives = layout.order[..layout.shards()].iter().map(|&d| DriveIndex(d)).collect();
+            (layout.payload, drives)
+        })
+        .collect()
+}

@@ -1,0 +1,131 @@
+//! Sends one request to many drives of a set and collects the replies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::request::{Digest, Refusal, Reply, Request};
+use basalt_engine::seam::Clock;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex};
+
+use super::ErasureSets;
+use super::maps::MAPS_MAX;
+use super::query::STEP_DEADLINE;
+use crate::error::{Error, Result};
+
+impl ErasureSets {
+    /// Sends a request to each of `drives`, and returns the replies that arrive `within` that time.
+    pub async fn poll(
+        &self,
+        set: SetIndex,
+        drives: DriveSet,
+        within: Duration,
+        request: impl Fn() -> Request,
+    ) -> Vec<(DriveIndex, Reply)> {
+        let mut answers = Vec::new();
+        if drives.is_empty() {
+            return answers;
+        }
+        let requests = drives.iter().map(|drive| (drive, request())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(within);
+        while let Some(answer) = self.next_before(&mut replies, deadline).await {
+            answers.push(answer);
+        }
+        answers
+    }
+
+    /// What each drive reports a key, from all drives that answer.
+    pub async fn digests(&self, set: SetIndex, key: &Key) -> BTreeMap<DriveIndex, Digest> {
+        let drives = self.mailbox().drive_count(set) as u8;
+        let request = || Request::Digest { key: key.clone(), payload: false };
+        let requests = (0..drives).map(|drive| (DriveIndex(drive), request())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        let mut digests = BTreeMap::new();
+        while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+            if let Reply::Digest(digest) = reply {
+                digests.insert(drive, digest);
+            }
+        }
+        digests
+    }
+
+    pub fn all_drives(&self, set: SetIndex) -> Vec<DriveIndex> {
+        (0..self.mailbox().drive_count(set) as u8).map(DriveIndex).collect()
+    }
+
+    /// Has drives of a set do something about a bucket, durably, and says which did. At least R do.
+    pub async fn on_quorum(
+        &self,
+        set: SetIndex,
+        drives: Vec<DriveIndex>,
+        request: &Request,
+    ) -> Result<Vec<DriveIndex>> {
+        let (mut done, mut short_by) = (Vec::new(), 0);
+        for send in self.tries() {
+            let others = drives.iter().filter(|drive| !done.contains(*drive));
+            let requests = others.map(|drive| (*drive, request.clone())).collect();
+            let mut replies = send(self.mailbox(), set, requests);
+            while let Some((drive, reply)) = replies.next().await {
+                // A claim is a question about its status to a node of an earlier release.
+                if matches!(reply, Reply::Done | Reply::Status(_)) {
+                    done.push(drive);
+                }
+            }
+            // These requests carry no epoch, so no reply replaces a placeholder map.
+            if !self.knows_map(set) {
+                for drive in &done {
+                    self.fetch_map(set, *drive).await;
+                }
+            }
+            let votes = |drive: &&DriveIndex| self.knows_map(set) && self.is_voting(set, **drive);
+            let voting = done.iter().filter(votes).count();
+            short_by = self.quorums(set).read.saturating_sub(voting);
+            if short_by == 0 {
+                return Ok(done);
+            }
+        }
+        let short_by = u32::try_from(short_by).expect("at most sixteen");
+        Err(Error::Unavailable { set, action: "close the bucket", short_by })
+    }
+
+    /// What every drive in the map answers, while all of them vote and the map is of `generation`.
+    pub async fn ask_all<T>(
+        &self,
+        set: SetIndex,
+        generation: u32,
+        request: impl Fn(Epoch) -> Request,
+        take: impl Fn(Reply) -> Option<T>,
+    ) -> Result<Vec<(DriveIndex, T)>> {
+        for _ in 0..MAPS_MAX {
+            if self.generation(set) != generation {
+                break;
+            }
+            let members = self.occupied(set);
+            let requests =
+                self.voting_drives(set).iter().map(|drive| (drive, request(self.epoch(set))));
+            let mut replies = self.mailbox().send(set, requests.collect());
+            let (mut answers, mut refusing) = (Vec::new(), DriveSet::EMPTY);
+            while let Some((drive, reply)) = replies.next().await {
+                match reply {
+                    Reply::Refused { refusal, .. } => {
+                        refusing.insert(drive);
+                        if let Refusal::OldEpoch(map) = refusal {
+                            self.learn_map(set, *map);
+                        }
+                    }
+                    reply => answers.extend(take(reply).map(|answer| (drive, answer))),
+                }
+            }
+            match (members.len() - answers.len()) as u32 {
+                0 => return Ok(answers),
+                _ if !refusing.is_empty() => self.send_map(set, refusing).await,
+                short_by => {
+                    return Err(Error::Unavailable { set, action: "purge deleted keys", short_by });
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+}

@@ -1,0 +1,550 @@
+//! Sends requests to the drives of a set: chooses which to ask first, and how long to wait for
+//! optional replies.
+//!
+//! [`DriveLatencies`] holds a core's latency estimates. Every measured request goes through [`ErasureSets::ask`],
+//! and each reply is timed on arrival even if the caller has stopped waiting. [`ErasureSets::run`]
+//! carries requests and replies between a slot protocol state machine and the drives.
+
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::Error as DriveError;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Clock, Moment, Random};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
+use basalt_net::budget::HedgeBudget;
+use basalt_net::exchange::{Exchange, Step};
+use basalt_net::lag::{Lag, LatencyBaseline};
+use basalt_net::latency::{LatencyClass, SetLatency};
+use basalt_net::mailbox::{BatchInfo, Mailbox, Replies, ReplyObserver};
+use basalt_net::node::NodeIndex;
+use basalt_net::queueing_delay::QueueingDelay;
+use basalt_net::quorum::Quorums;
+use futures_util::future::{Either, select};
+use smallvec::{SmallVec, smallvec};
+
+use super::ErasureSets;
+use crate::api::StorageClass;
+
+/// How long drives may take to answer one step of the protocol.
+pub const STEP_DEADLINE: Duration = Duration::from_secs(5);
+/// An answer that others could do without is waited for so many times as long as it usually takes.
+const LATE_FACTOR: u32 = 2;
+/// Where extra requests have used up their budget, others are asked only after this.
+pub(crate) const LAST_RESORT: Duration = Duration::from_secs(1);
+/// Runs of shards that a drive which rests may have been sent and not written: others would only lie in memory.
+/// It is left out of new payloads then.
+const RUNS_MISSED_MAX: u32 = 32;
+/// The window of the random back-off grows by at least this with each lost ballot.
+const BACKOFF_STEP: Duration = Duration::from_millis(5);
+/// How often the round trip time is doubled for that window, and the limit of the result.
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait for an answer that could be done without, of a drive that writes.
+pub(crate) const HEDGE_DELAY_MAX: Duration = Duration::from_millis(50);
+
+/// The minimum wait for late replies. Giving up too early causes shard rebuilds, objects on fewer
+/// drives, and needless requests.
+fn hedge_delay_min(work: LatencyClass) -> Duration {
+    Duration::from_millis(match work {
+        LatencyClass::Look | LatencyClass::ReadSmall | LatencyClass::ReadLarge => 2,
+        LatencyClass::Step | LatencyClass::WriteSmall | LatencyClass::WriteLarge => 5,
+    })
+}
+
+/// The longest back-off after `lost` ballots. A competitor needs two or three undisturbed round
+/// trips to win, so proposers that retry sooner keep outbidding each other.
+fn backoff_window(lost: u32, round_trip: Duration) -> Duration {
+    let scaled = round_trip * (1 << lost.min(BACKOFF_DOUBLINGS_MAX));
+    scaled.min(BACKOFF_MAX).max(BACKOFF_STEP * lost)
+}
+
+/// A core's estimates of drive latency.
+pub(crate) struct DriveLatencies {
+    clock: RuntimeHandle,
+    queueing_delay: Rc<QueueingDelay>,
+    /// By set.
+    paces: RefCell<Vec<SetLatency>>,
+    lags: RefCell<Vec<Lag>>,
+    budget: RefCell<HedgeBudget>,
+    /// Runs of shards that are being written, by set and drive.
+    writing: RefCell<Vec<[u32; SET_DRIVES_MAX]>>,
+}
+
+impl DriveLatencies {
+    pub(crate) fn new(
+        clock: RuntimeHandle,
+        queueing_delay: Rc<QueueingDelay>,
+        quorums: &[Quorums],
+    ) -> Rc<Self> {
+        let paces = quorums.iter().map(|quorums| SetLatency::new(*quorums)).collect();
+        let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
+        let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
+        Rc::new(Self {
+            clock,
+            queueing_delay,
+            paces: RefCell::new(paces),
+            lags,
+            budget: RefCell::default(),
+            writing,
+        })
+    }
+
+    fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut SetLatency, Moment) -> T) -> T {
+        let (pace, now) = (&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now());
+        pace.allow_for(self.queueing_delay.at(now));
+        with(pace, now)
+    }
+
+    fn lag(&self, set: SetIndex) -> RefMut<'_, Lag> {
+        RefMut::map(self.lags.borrow_mut(), |lags| &mut lags[usize::from(set.0)])
+    }
+
+    fn repute(&self, set: SetIndex, work: LatencyClass) -> (LatencyBaseline, Moment) {
+        self.with(set, |pace, now| {
+            (
+                LatencyBaseline {
+                    usual: pace.usual(work).unwrap_or(HEDGE_DELAY_MAX),
+                    backed_off: pace.backed_off(now),
+                },
+                now,
+            )
+        })
+    }
+
+    fn begin(&self, question: &BatchInfo) {
+        if question.work.is_read() {
+            self.lag(question.set).asked(question.open, question.sent);
+        }
+        if question.work == LatencyClass::WriteLarge {
+            let writing = &mut self.writing.borrow_mut()[usize::from(question.set.0)];
+            question.open.iter().for_each(|drive| writing[usize::from(drive.0)] += 1);
+        }
+    }
+
+    fn end(&self, question: &BatchInfo, drive: DriveIndex) {
+        if question.work == LatencyClass::WriteLarge {
+            self.writing.borrow_mut()[usize::from(question.set.0)][usize::from(drive.0)] -= 1;
+        }
+    }
+}
+
+impl ReplyObserver for DriveLatencies {
+    fn answered(&self, question: &BatchInfo, drive: DriveIndex, reply: &Reply) {
+        if matches!(reply, Reply::Failed(DriveError::Unavailable { .. })) {
+            return self.unanswered(question, drive);
+        }
+        self.end(question, drive);
+        let BatchInfo { set, work, sent, .. } = *question;
+        self.with(set, |pace, now| pace.answered(drive, work, now.since(sent), now));
+        if work.is_read() {
+            let (repute, now) = self.repute(set, work);
+            self.lag(set).answered(drive, sent, repute, now);
+        }
+    }
+
+    fn unanswered(&self, question: &BatchInfo, drive: DriveIndex) {
+        self.end(question, drive);
+        if question.work.is_read() {
+            self.lag(question.set).failed(drive);
+        }
+        self.with(question.set, |pace, now| pace.failed(drive, now));
+    }
+}
+
+/// [`Mailbox::send`] or [`Mailbox::send_required`].
+pub(crate) type SendFn = fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
+
+/// A request to several drives and the replies so far.
+pub struct DriveQuery {
+    pub replies: Replies,
+    set: SetIndex,
+    pub work: LatencyClass,
+    pub sent: Moment,
+    /// The drives that have not answered.
+    pub open: DriveSet,
+}
+
+impl DriveQuery {
+    fn nothing(set: SetIndex, now: Moment) -> Self {
+        Self {
+            replies: Replies::none(),
+            set,
+            work: LatencyClass::Look,
+            sent: now,
+            open: DriveSet::EMPTY,
+        }
+    }
+
+    /// Takes in a later question of the same kind.
+    pub(crate) fn add(&mut self, later: Self) {
+        self.replies = std::mem::replace(&mut self.replies, Replies::none()).and(later.replies);
+        self.open |= later.open;
+    }
+
+    /// An answer that has come already.
+    pub(crate) fn try_next(&mut self) -> Option<(DriveIndex, Reply)> {
+        self.replies.try_next().inspect(|(drive, _)| self.open.remove(*drive))
+    }
+}
+
+impl ErasureSets {
+    /// Sends requests that are all of one kind, and has their answers timed.
+    pub(crate) fn ask(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> DriveQuery {
+        self.ask_by(<dyn Mailbox>::send, set, requests)
+    }
+
+    /// As [`Self::ask`], for callers that fail without the replies ([`Mailbox::send_required`]).
+    pub(crate) fn send_required(
+        &self,
+        set: SetIndex,
+        requests: Vec<(DriveIndex, Request)>,
+    ) -> DriveQuery {
+        self.ask_by(<dyn Mailbox>::send_required, set, requests)
+    }
+
+    /// The attempts of a caller that fails if too few drives answer; the second is sent as
+    /// required. There is no second attempt after drives have timed out.
+    pub(crate) fn tries(&self) -> impl Iterator<Item = SendFn> {
+        let patience = self.runtime().now().plus(STEP_DEADLINE);
+        let again = std::iter::once(<dyn Mailbox>::send_required as SendFn);
+        std::iter::once(<dyn Mailbox>::send as SendFn)
+            .chain(again.filter(move |_| self.runtime().now() < patience))
+    }
+
+    fn ask_by(
+        &self,
+        send: SendFn,
+        set: SetIndex,
+        requests: Vec<(DriveIndex, Request)>,
+    ) -> DriveQuery {
+        let sent = self.runtime().now();
+        let Some((_, first)) = requests.first() else { return DriveQuery::nothing(set, sent) };
+        let work = LatencyClass::of(first);
+        let open = requests.iter().map(|(drive, _)| *drive).collect();
+        self.state.latencies.budget.borrow_mut().earn(requests.len());
+        let question = BatchInfo { set, work, sent, open };
+        self.state.latencies.begin(&question);
+        let replies =
+            send(self.mailbox(), set, requests).observed_by(self.state.latencies.clone(), question);
+        DriveQuery { replies, set, work, sent, open }
+    }
+
+    /// The next answer; `None` when there are no more or the deadline passed.
+    pub(crate) async fn next_answer(
+        &self,
+        asked: &mut DriveQuery,
+        deadline: Moment,
+    ) -> Option<(DriveIndex, Reply)> {
+        if let Some(answer) = asked.try_next() {
+            return Some(answer);
+        }
+        let next = self.next_before(&mut asked.replies, deadline).await;
+        next.inspect(|(drive, _)| asked.open.remove(*drive))
+    }
+
+    /// The next reply; `None` when there are no more or the deadline passed.
+    pub async fn next_before(
+        &self,
+        replies: &mut Replies,
+        deadline: Moment,
+    ) -> Option<(DriveIndex, Reply)> {
+        let clock = self.runtime();
+        let next = std::pin::pin!(replies.next());
+        let limit = std::pin::pin!(clock.sleep(deadline.since(clock.now())));
+        match select(next, limit).await {
+            Either::Left((arrival, _)) => arrival,
+            Either::Right(_) => None,
+        }
+    }
+
+    /// How long an answer is waited for that others could do without.
+    pub(crate) fn hedge_delay(&self, set: SetIndex, work: LatencyClass) -> Duration {
+        let usual = self.state.latencies.with(set, |pace, _| pace.usual(work));
+        usual.map_or(HEDGE_DELAY_MAX, |usual| {
+            (usual * LATE_FACTOR).clamp(hedge_delay_min(work), HEDGE_DELAY_MAX)
+        })
+    }
+
+    /// How long the slowest drive takes to answer a read of a key; `None` before enough have been timed.
+    pub fn response_time(&self, set: SetIndex) -> Option<Duration> {
+        self.state.latencies.with(set, |pace, _| pace.slowest(LatencyClass::Look))
+    }
+
+    /// Records that the outstanding drives timed out. Late reads cause no back-off ([`Lag`]).
+    pub(crate) fn note_late(&self, asked: &DriveQuery) {
+        if asked.work.is_read() {
+            return;
+        }
+        self.state.latencies.with(asked.set, |pace, now| {
+            pace.late(asked.open, asked.work, now.since(asked.sent), now);
+        });
+    }
+
+    /// Drives by how they give their shards.
+    pub(crate) fn lag(&self, set: SetIndex, which: impl FnOnce(&Lag) -> DriveSet) -> DriveSet {
+        which(&self.state.latencies.lag(set))
+    }
+
+    /// After how long a shard that was asked for is late, by what drives take just now.
+    pub(crate) fn late_after(&self, asked: &DriveQuery) -> Duration {
+        let (repute, now) = self.state.latencies.repute(asked.set, asked.work);
+        self.state.latencies.lag(asked.set).limit(repute, now)
+    }
+
+    /// Records that the outstanding shards have been awaited without result, from `since` on.
+    pub(crate) fn note_waited(&self, asked: &DriveQuery, since: Moment) {
+        let (repute, now) = self.state.latencies.repute(asked.set, asked.work);
+        self.state.latencies.lag(asked.set).waited(asked.open, since, repute, now);
+    }
+
+    /// Takes note of drives whose answers were of no use.
+    pub(crate) fn note_useless(&self, set: SetIndex, drives: DriveSet) {
+        self.state.latencies.with(set, |pace, now| {
+            drives.iter().for_each(|drive| pace.failed(drive, now));
+        });
+    }
+
+    /// The drives that are asked last and not waited for.
+    pub(crate) fn backed_off(&self, set: SetIndex) -> DriveSet {
+        self.state.latencies.with(set, |pace, now| pace.backed_off(now))
+    }
+
+    /// The drives that are too slow to be given more payload.
+    pub(crate) fn overdue(&self, set: SetIndex) -> DriveSet {
+        let writing = &self.state.latencies.writing.borrow()[usize::from(set.0)];
+        let overdue = |drive: &DriveIndex| writing[usize::from(drive.0)] >= RUNS_MISSED_MAX;
+        self.backed_off(set).iter().filter(overdue).collect()
+    }
+
+    /// Whether so many requests may be sent only because others are late.
+    pub(crate) fn may_ask_extra(&self, requests: usize) -> bool {
+        self.state.latencies.budget.borrow_mut().spend(requests)
+    }
+
+    /// `count` voting drives to ask first, and the first of them. It is those of this node, then
+    /// those of as few others as will do: each node that is asked costs two frames. Which others follows from
+    /// `start`, around the set. Drives that rest come after all that do not.
+    pub(crate) fn drives_to_ask(
+        &self,
+        set: SetIndex,
+        start: DriveIndex,
+        count: usize,
+    ) -> (DriveSet, Option<DriveIndex>) {
+        let drives = self.quorums(set).drives as u8;
+        let (backed_off, voting) = (self.backed_off(set), self.voting_drives(set));
+        let rests = |drive: &DriveIndex| backed_off.contains(*drive);
+        let away = |drive: &DriveIndex| self.mailbox().remote_node(set, *drive);
+        let around = (0..drives).map(|step| DriveIndex((start.0 + step) % drives));
+        let around = around.filter(|drive| voting.contains(*drive));
+        // As a rule on a single node, the first drives around the set need no ranking.
+        let mut nearest = around.clone().take(count);
+        let first: DriveSet = nearest.clone().collect();
+        if first.is_disjoint(backed_off) && first.iter().all(|drive| away(&drive).is_none()) {
+            return (first, nearest.next());
+        }
+        let by_rest = around.clone().filter(|drive| !rests(drive)).chain(around.filter(rests));
+        let mut nodes: SmallVec<[Option<NodeIndex>; SET_DRIVES_MAX]> = smallvec![None];
+        let mut turn = |node| {
+            nodes.iter().position(|known| *known == node).unwrap_or_else(|| {
+                nodes.push(node);
+                nodes.len() - 1
+            })
+        };
+        let mut ranked: SmallVec<[_; SET_DRIVES_MAX]> =
+            by_rest.map(|drive| ((rests(&drive), turn(away(&drive))), drive)).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut asked = ranked.iter().take(count).map(|(_, drive)| *drive);
+        (asked.clone().collect(), asked.next())
+    }
+
+    /// `count` drives around the set, from `start` on.
+    pub(crate) fn drives_from(&self, set: SetIndex, start: DriveIndex, count: usize) -> DriveSet {
+        let drives = self.quorums(set).drives as u8;
+        (0..drives).take(count).map(|step| DriveIndex((start.0 + step) % drives)).collect()
+    }
+
+    /// Of the drives that are `asked`, the one to ask for a payload that travels with its record,
+    /// and of which `start` has the first copy: one of this node, where it has a copy whatever the storage class.
+    pub(crate) fn drive_with_copy(
+        &self,
+        set: SetIndex,
+        start: DriveIndex,
+        asked: DriveSet,
+    ) -> DriveSet {
+        let drives = self.quorums(set).drives as u8;
+        let classes = [StorageClass::Standard, StorageClass::ReducedRedundancy];
+        let parity = classes.map(|class| self.parity(set, class));
+        let preference = |drive: &DriveIndex| {
+            let place = (drive.0 + drives - start.0) % drives;
+            let has_copy = place <= parity[0].min(parity[1]);
+            (!has_copy, has_copy && self.mailbox().remote_node(set, *drive).is_some(), place)
+        };
+        asked.iter().min_by_key(preference).into_iter().collect()
+    }
+
+    /// Whether a payload can still be completed if one drive, or one other node, takes no shards.
+    pub fn survives_a_node(&self, set: SetIndex, class: StorageClass) -> bool {
+        let drives = DriveSet::all(self.drive_count(set)).iter();
+        let mut nodes: SmallVec<[NodeIndex; SET_DRIVES_MAX]> =
+            drives.filter_map(|drive| self.mailbox().remote_node(set, drive)).collect();
+        nodes.sort_unstable();
+        let most = nodes.chunk_by(NodeIndex::eq).map(<[_]>::len).max().unwrap_or(1);
+        usize::from(self.parity(set, class)) >= most
+    }
+
+    /// The drives that a write relies on: those that answered, without backed-off ones if the rest
+    /// suffice.
+    pub(crate) fn to_write_to(&self, set: SetIndex, answered: DriveSet) -> DriveSet {
+        let prompt = answered - self.backed_off(set);
+        let is_enough = prompt.len() >= self.quorums(set).accept;
+        if is_enough { prompt } else { answered }
+    }
+
+    /// Runs a machine to its outcome. What its last sending still yields comes along.
+    pub async fn run<E: Exchange>(
+        &self,
+        set: SetIndex,
+        waiter: Waiter,
+        machine: &mut E,
+    ) -> (E::Outcome, DriveQuery) {
+        let mut asked = DriveQuery::nothing(set, self.runtime().now());
+        let mut until = WaitUntil::Answered(asked.sent);
+        let (mut round, mut round_trip) = (0, Duration::ZERO);
+        let mut unreachable = None;
+        let ask = |requests| match waiter {
+            Waiter::Insistent => self.send_required(set, requests),
+            Waiter::Client | Waiter::Upkeep => self.ask(set, requests),
+        };
+        let mut step = machine.start();
+        loop {
+            match step {
+                Step::Send(requests) => {
+                    asked = ask(requests);
+                    until = WaitUntil::Answered(asked.sent.plus(STEP_DEADLINE));
+                }
+                Step::SendSome(requests) => {
+                    let others = self.quorums(set).drives - requests.len();
+                    asked = ask(requests);
+                    let late = asked.sent.plus(self.hedge_delay(set, asked.work));
+                    until = WaitUntil::OthersAreAsked(late, others);
+                }
+                Step::SendMore(requests) => {
+                    asked.add(ask(requests));
+                    until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
+                }
+                Step::Linger => {
+                    if let WaitUntil::Answered(limit) = until {
+                        let patience = match waiter {
+                            Waiter::Client => self.hedge_delay(set, LatencyClass::Step),
+                            Waiter::Upkeep | Waiter::Insistent => HEDGE_DELAY_MAX,
+                        };
+                        let late = limit.min(self.runtime().now().plus(patience));
+                        until = WaitUntil::Late { late, limit };
+                    }
+                }
+                Step::Wait => {
+                    // What it could have done without, it needs after all.
+                    if let WaitUntil::Late { limit, .. } = until {
+                        until = WaitUntil::Answered(limit);
+                    }
+                }
+                Step::CheckPayload(record) => {
+                    let within_reach = self.is_within_reach(&record).await;
+                    let operation = record.operation();
+                    step = if within_reach || unreachable.replace(operation) == Some(operation) {
+                        machine.on_payload(within_reach)
+                    } else {
+                        // A new ballot shows whether the record was overwritten and freed meanwhile.
+                        machine.retry()
+                    };
+                    continue;
+                }
+                Step::Pause => {
+                    round += 1;
+                    let limit = backoff_window(round, round_trip).as_micros() as u64;
+                    let pause = Duration::from_micros(self.runtime().random_u64() % limit);
+                    self.runtime().sleep(pause).await;
+                    step = machine.retry();
+                    continue;
+                }
+                Step::Done(outcome) => return (outcome, asked),
+            }
+            // Most come together, and need no look at the clock.
+            if let Some((drive, reply)) = asked.try_next() {
+                step = machine.on_reply(drive, reply);
+                continue;
+            }
+            step = match self.next_until(&mut asked, &mut until, waiter).await {
+                Some((drive, reply)) => {
+                    round_trip = self.runtime().now().since(asked.sent);
+                    machine.on_reply(drive, reply)
+                }
+                None => {
+                    self.note_late(&asked);
+                    machine.on_deadline()
+                }
+            };
+        }
+    }
+
+    /// The next answer; `None` when no more is to be waited for.
+    async fn next_until(
+        &self,
+        asked: &mut DriveQuery,
+        until: &mut WaitUntil,
+        waiter: Waiter,
+    ) -> Option<(DriveIndex, Reply)> {
+        let only_backed_off =
+            waiter == Waiter::Client && asked.open.is_subset(self.backed_off(asked.set));
+        let deadline = match *until {
+            WaitUntil::Answered(limit) => limit,
+            // What has come is taken, and nothing waited for.
+            WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_backed_off => {
+                self.runtime().now()
+            }
+            WaitUntil::Late { late, .. } | WaitUntil::OthersAreAsked(late, _) => late,
+        };
+        let answer = self.next_answer(asked, deadline).await;
+        match *until {
+            WaitUntil::OthersAreAsked(_, others)
+                if answer.is_none()
+                    && others > 0
+                    && !only_backed_off
+                    && !self.may_ask_extra(others) =>
+            {
+                let late = asked.sent.plus(LAST_RESORT);
+                *until = WaitUntil::OthersAreAsked(late, 0);
+                self.next_answer(asked, late).await
+            }
+            _ => answer,
+        }
+    }
+}
+
+/// What ends the wait for the drives that have not answered.
+#[derive(Clone, Copy, Debug)]
+enum WaitUntil {
+    /// Nothing but this limit: the machine needs them.
+    Answered(Moment),
+    /// The machine could do without them, and does from `late` on. Should it need them after all, it
+    /// waits until `limit`.
+    Late { late: Moment, limit: Moment },
+    /// From this moment on others are asked: so many, where they are still to be paid for.
+    OthersAreAsked(Moment, usize),
+}
+
+/// The kind of caller that waits for an outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Waiter {
+    /// It gets on without drives that rest as soon as it can.
+    Client,
+    /// It would rather hear of all drives.
+    Upkeep,
+    /// It fails without drives that may be back in a moment.
+    Insistent,
+}

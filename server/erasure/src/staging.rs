@@ -1,0 +1,166 @@
+//! Turns a request body into durable shards: hashing, compression, encryption, erasure coding and the writes to
+//! drives. A staged payload is invisible until a record that lists it is decided.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::record::Layout;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::OperationId;
+use basalt_net::quorum;
+
+use crate::api::StorageClass;
+use crate::compression::{CompressionCounts, Policy};
+use crate::error::{Error, Result};
+use crate::handle::Handle;
+use crate::payload::admission::Admission;
+use crate::payload::layout::{self, Content, LayoutParams};
+use crate::payload::{PayloadIo, PayloadState};
+use crate::placement::KeyLocation;
+use crate::register::head::KeyRead;
+use crate::register::{RegisterState, Registers};
+use crate::sets::ErasureSets;
+use hashing::Hashing;
+
+mod catch_up;
+mod encode;
+pub mod hashing;
+pub mod intake;
+mod open_ended;
+mod overflow;
+pub mod restage;
+mod shards;
+mod spool;
+pub mod stage;
+mod values;
+
+/// Bodies of unknown size and slow bodies each get an additional budget: the write budget divided by this.
+pub(crate) const BUFFER_BUDGET_DIVISOR: u64 = 4;
+
+/// Writes payloads to drives.
+pub type Stager = Handle<StagerState>;
+
+/// The layers that [`Stager`] uses, and its state on one core.
+pub struct StagerState {
+    sets: ErasureSets,
+    payload_io: Rc<PayloadState>,
+    registers: Rc<RegisterState>,
+
+    write_budget: Admission,
+    /// Half of the budget above, so that anonymous clients cannot take all of it.
+    anonymous_budget: Admission,
+    buffer_budget: Admission,
+    /// For the chunks that slow uploads are filling.
+    spool_budget: Rc<Admission>,
+    /// Limits the part of the write budget that spooled windows take, or queue for.
+    replay_budget: Admission,
+    /// Counts the uploads that were too slow for the memory that they held.
+    interruptions: Cell<u64>,
+    hashing: Hashing,
+    /// `None` while compression is off.
+    compression: RefCell<Option<Policy>>,
+    compression_counts: RefCell<CompressionCounts>,
+    spaces: overflow::SpaceCache,
+}
+
+impl StagerState {
+    pub fn new(
+        sets: &ErasureSets,
+        payload_io: &Rc<PayloadState>,
+        registers: &Rc<RegisterState>,
+        budget_bytes: u64,
+    ) -> Rc<Self> {
+        let write_budget = Admission::for_transfers(budget_bytes);
+        Rc::new(Self {
+            sets: sets.clone(),
+            payload_io: payload_io.clone(),
+            registers: registers.clone(),
+            anonymous_budget: write_budget.half(),
+            buffer_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
+            spool_budget: Rc::new(Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR)),
+            replay_budget: Admission::new(budget_bytes / BUFFER_BUDGET_DIVISOR),
+            interruptions: Cell::new(0),
+            hashing: Hashing::default(),
+            compression: RefCell::default(),
+            compression_counts: RefCell::default(),
+            spaces: overflow::SpaceCache::default(),
+            write_budget,
+        })
+    }
+}
+
+impl Stager {
+    fn runtime(&self) -> &RuntimeHandle {
+        self.state.sets.runtime()
+    }
+
+    fn sets(&self) -> &ErasureSets {
+        &self.state.sets
+    }
+
+    fn payload_io(&self) -> PayloadIo {
+        self.layer(&self.state.payload_io)
+    }
+
+    fn registers(&self) -> Registers {
+        self.layer(&self.state.registers)
+    }
+
+    pub fn admitted_bytes(&self) -> u64 {
+        self.state.write_budget.admitted_bytes()
+            + self.state.buffer_budget.admitted_bytes()
+            + self.state.spool_budget.admitted_bytes()
+    }
+
+    /// The memory budget for payload that is written to drives.
+    pub fn write_budget(&self) -> &Admission {
+        if self.is_anonymous() { &self.state.anonymous_budget } else { &self.state.write_budget }
+    }
+
+    /// The memory budget for bytes that are buffered before their layout is known.
+    pub fn buffer_budget(&self) -> &Admission {
+        &self.state.buffer_budget
+    }
+
+    pub fn hashing(&self) -> &Hashing {
+        &self.state.hashing
+    }
+
+    /// The layout parameters of a new payload, given which drives just answered.
+    pub fn layout_params(
+        &self,
+        place: KeyLocation,
+        class: StorageClass,
+        answered: DriveSet,
+    ) -> Result<LayoutParams> {
+        let set = place.set;
+        let drives = u8::try_from(self.sets().drive_count(set)).expect("at most sixteen");
+        let parity = self.sets().parity(set, class);
+        let down = DriveSet::all(usize::from(drives)) - answered;
+        let live = usize::from(drives) - down.len();
+        let data = quorum::data_shards(drives, parity, live).ok_or_else(|| {
+            let needed = self.sets().quorums(set).accept;
+            let short_by = u32::try_from(needed.saturating_sub(live).max(1)).expect("small");
+            Error::Unavailable { set, action: "write new objects", short_by }
+        })?;
+        Ok(LayoutParams { set, drives, parity, data, first_drive: place.first_drive.0, down })
+    }
+
+    /// The layout of the payload of `operation`, given which drives just answered; `None` for an
+    /// empty body.
+    pub fn layout(
+        &self,
+        operation: OperationId,
+        place: KeyLocation,
+        class: StorageClass,
+        content: Content,
+        seen: &KeyRead,
+    ) -> Result<Option<Layout>> {
+        if content.bytes == 0 {
+            return Ok(None);
+        }
+        let spread = self.layout_params(place, class, seen.answered)?;
+        Ok(Some(layout::choose(layout::payload_of(operation), content, spread)))
+    }
+}
