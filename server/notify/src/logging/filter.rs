@@ -2,14 +2,19 @@
 //!
 //! A filter selects lines by a prefix of their module path. In 0.1.0 the whole server was the crate
 //! `basalt_server`, so a directive that names it also applies to the code that has left that crate.
-//! In 0.2.0 the modules of `basalt_jobs` were part of `basalt_store`.
+//! In 0.2.0 the modules of `basalt_jobs` were part of `basalt_store`, and up to 0.3.0 those of
+//! `basalt_erasure`.
 
 const SERVER: &str = "basalt_server";
 const JOBS: &str = "basalt_jobs";
+const ERASURE: &str = "basalt_erasure";
 
 /// The modules of [`JOBS`] that 0.2.0 had in `basalt_store`.
 const JOB_MODULES: &[&str] =
     &["conversion", "inspect", "lifecycle", "purge", "rebalance", "replication", "tiering"];
+
+/// The modules of [`ERASURE`] that log.
+const ERASURE_MODULES: &[&str] = &["payload", "register", "sets", "staging"];
 
 /// The crates that were part of [`SERVER`].
 const CRATES: &[&str] = &[
@@ -108,7 +113,7 @@ const MOVED: &[(&str, &str)] = &[
 
 /// Adds directives for the current location of the code that `filter` names by an earlier path.
 pub(super) fn expand(filter: &str) -> String {
-    translate(&translate(filter, moved_from_server, CRATES), moved_from_store, &[JOBS])
+    translate(&translate(filter, moved_from_server, CRATES), moved_from_store, &[JOBS, ERASURE])
 }
 
 /// Adds a directive for each target that `moved` returns. Directives that already name one of
@@ -150,8 +155,12 @@ fn moved_from_store(target: &str) -> Vec<String> {
     if JOBS.starts_with(target) {
         return Vec::new();
     }
-    let moved = |job| renamed(target, &format!("basalt_store::{job}"), &format!("{JOBS}::{job}"));
-    JOB_MODULES.iter().filter_map(moved).collect()
+    let jobs = JOB_MODULES.iter().map(|module| (JOBS, module));
+    let modules = jobs.chain(ERASURE_MODULES.iter().map(|module| (ERASURE, module)));
+    let moved = |(home, module)| {
+        renamed(target, &format!("basalt_store::{module}"), &format!("{home}::{module}"))
+    };
+    modules.filter_map(moved).collect()
 }
 
 /// The target that selects in module `new` the code that `target` selected in `old`, if any.
@@ -185,6 +194,17 @@ mod tests {
             ("basalt_server=debug", purge, "basalt_net"),
             ("basalt_server::object::expiry=debug", lifecycle, purge),
             ("basalt_store::purge=off,basalt_store=debug", lifecycle, purge),
+            ("basalt_store=debug", "basalt_erasure::register::write", router),
+            (
+                "basalt_store::staging=debug",
+                "basalt_erasure::staging::shards",
+                "basalt_erasure::sets",
+            ),
+            (
+                "basalt_server::object::key=debug",
+                "basalt_erasure::register",
+                "basalt_erasure::payload",
+            ),
             ("basalt_jobs::purge=debug,basalt_store=warn", purge, lifecycle),
         ] {
             let targets: Targets = expand(filter).parse().unwrap();
