@@ -68,11 +68,13 @@ impl Buffer {
 
     /// A buffer of `count` blocks with **arbitrary content**, as [`Arena::take`]: from the arena of
     /// the core that asks, or from the heap where there is none or it has no room.
+    #[inline]
     pub fn unwritten(count: BlockCount) -> Self {
         let home = HOME.with_borrow(|home| home.as_ref()?.take(count));
         home.unwrap_or_else(|| Self::zeroed(count))
     }
 
+    #[inline]
     pub fn length_blocks(&self) -> BlockCount {
         BlockCount((self.length_bytes / BLOCK_BYTES) as u64)
     }
@@ -94,6 +96,7 @@ impl Drop for Buffer {
 
 impl Deref for Buffer {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
         // SAFETY: `start` is valid for `length_bytes` initialised bytes for as long as `self` lives.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.length_bytes) }
@@ -101,6 +104,7 @@ impl Deref for Buffer {
 }
 
 impl DerefMut for Buffer {
+    #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as in `deref`, and `&mut self` is the only way to the memory.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.length_bytes) }
@@ -108,6 +112,7 @@ impl DerefMut for Buffer {
 }
 
 impl AsRef<[u8]> for Buffer {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         self
     }
@@ -244,6 +249,7 @@ impl Arena {
     }
 
     /// Makes this the arena that [`Buffer::unwritten`] takes from on this thread.
+    #[inline]
     pub fn serve_this_thread(&self) {
         HOME.set(Some(self.clone()));
     }
@@ -291,16 +297,19 @@ impl Arena {
     }
 
     /// Allocated blocks, rounded up to their size classes.
+    #[inline]
     pub fn lent(&self) -> BlockCount {
         self.take_in_returned();
         self.inner.slabs.borrow().taken()
     }
 
+    #[inline]
     pub fn capacity(&self) -> BlockCount {
         BlockCount((self.inner.region.length_bytes / BLOCK_BYTES) as u64)
     }
 
     /// Ends an interval. Slabs that were empty throughout it count as unused.
+    #[inline]
     pub fn end_interval(&self) {
         self.take_in_returned();
         self.inner.slabs.borrow_mut().end_interval();

@@ -27,20 +27,24 @@ pub struct BlockIndex(pub u64);
 pub struct BlockCount(pub u64);
 
 impl BlockIndex {
+    #[inline]
     pub const fn offset_bytes(self) -> u64 {
         self.0 * BLOCK_BYTES as u64
     }
     #[must_use]
+    #[inline]
     pub const fn plus(self, count: BlockCount) -> Self {
         Self(self.0 + count.0)
     }
 }
 
 impl BlockCount {
+    #[inline]
     pub const fn bytes(self) -> u64 {
         self.0 * BLOCK_BYTES as u64
     }
     /// The blocks that hold `bytes` bytes.
+    #[inline]
     pub const fn covering(bytes: u64) -> Self {
         Self(bytes.div_ceil(BLOCK_BYTES as u64))
     }
@@ -136,10 +140,12 @@ pub struct Slot {
 
 impl Slot {
     /// Where the slots of a key that is absent at `generation` begin.
+    #[inline]
     pub const fn first(generation: u32) -> Self {
         Self { generation, sequence: 1 }
     }
     #[must_use]
+    #[inline]
     pub fn next(self) -> Self {
         let sequence = self.sequence.checked_add(1).expect("a key has fewer than 2^32 slots");
         Self { generation: self.generation, sequence }
@@ -163,6 +169,7 @@ pub struct Ballot {
 
 impl Ballot {
     pub const FAST: Self = Self { round: 0, proposer: 0 };
+    #[inline]
     pub const fn is_fast(self) -> bool {
         self.round == 0
     }
@@ -231,35 +238,43 @@ impl Key {
     /// A key after all others of this keyspace and bucket. Their names are UTF-8, perhaps after
     /// [`CATALOG_PREFIX`].
     #[must_use]
+    #[inline]
     pub fn end_of_bucket(&self) -> Self {
         Self::new(self.space(), self.bucket(), &[CATALOG_PREFIX, u8::MAX])
     }
 
     /// The key whose stored form is `bytes`, if they can be one.
+    #[inline]
     pub fn from_stored(bytes: Bytes) -> Option<Self> {
         Self::is_stored(&bytes).then_some(Self(bytes))
     }
 
     /// Whether `bytes` can be the stored form of a key.
+    #[inline]
     pub fn is_stored(bytes: &[u8]) -> bool {
         (KEY_PREFIX_BYTES..=KEY_BYTES_MAX).contains(&bytes.len()) && bytes[0] <= 4
     }
 
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
     /// The stored form, shared with this key.
+    #[inline]
     pub fn stored(&self) -> Bytes {
         self.0.clone()
     }
+    #[inline]
     pub fn name(&self) -> &[u8] {
         &self.0[KEY_PREFIX_BYTES..]
     }
     /// Whether this is a record of a bucket's table catalog. These sort after all objects.
+    #[inline]
     pub fn is_catalog_record(&self) -> bool {
         self.space() == Keyspace::Objects && self.name().first() == Some(&CATALOG_PREFIX)
     }
     /// The name without a copy.
+    #[inline]
     pub fn name_bytes(&self) -> Bytes {
         self.0.slice(KEY_PREFIX_BYTES..)
     }

@@ -28,6 +28,7 @@ thread_local! {
 pub struct SharedBuffer(Arc<Buffer>);
 
 impl SharedBuffer {
+    #[inline]
     pub fn length_blocks(&self) -> BlockCount {
         self.0.length_blocks()
     }
@@ -42,12 +43,14 @@ impl SharedBuffer {
     }
 
     /// The buffer that `slice` lies in, if it is large and this thread called [`Self::bytes`] on it.
+    #[inline]
     pub fn containing(slice: &[u8]) -> Option<Self> {
         let nearest = INDEX.with_borrow_mut(|index| index.at_or_before(slice.as_ptr().addr()));
         nearest.map(Self).filter(|buffer| buffer.encloses(slice))
     }
 
     /// Whether `slice` is part of this buffer's memory.
+    #[inline]
     pub fn encloses(&self, slice: &[u8]) -> bool {
         let (outer, inner) = (self.as_ptr_range(), slice.as_ptr_range());
         outer.start <= inner.start && inner.end <= outer.end
@@ -55,6 +58,7 @@ impl SharedBuffer {
 }
 
 impl From<Buffer> for SharedBuffer {
+    #[inline]
     fn from(buffer: Buffer) -> Self {
         Self(Arc::new(buffer))
     }
@@ -62,12 +66,14 @@ impl From<Buffer> for SharedBuffer {
 
 impl Deref for SharedBuffer {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.0
     }
 }
 
 impl AsRef<[u8]> for SharedBuffer {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         self
     }
