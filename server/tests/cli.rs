@@ -42,10 +42,9 @@ fn a_start_through_cargo_warns_about_no_variable() {
 fn the_reference_of_settings_is_current() {
     let cluster = Cluster::new(BASALT, 1);
     let made = text(&cluster.run(&["manual", "settings"], &[]).stdout);
-    let pages = concat!(
-        include_str!("../../docs/reference/settings.md"),
-        include_str!("../../docs/reference/broker-settings.md")
-    );
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
+    let read = |page| std::fs::read_to_string(folder.join(page)).unwrap();
+    let pages = read("settings.md") + &read("broker-settings.md");
     let split =
         r#"awk '/^# Broker/ { p = "broker-" } { print > ("docs/reference/" p "settings.md") }'"#;
     assert!(made == pages, "after a review: basalt manual settings | {split}");

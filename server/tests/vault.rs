@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 const VAULT: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../target/toolchains/vault-2.0.1/bin/vault");
-const MANUAL: &str = include_str!("../../docs/operating/key-services.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/key-services.md");
 const MASTER_KEY: &str = "old:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 const SSE: &str = "x-amz-server-side-encryption";
 const TENANT: &[(&str, &str)] =
@@ -42,7 +42,8 @@ impl Setup {
         setup.log_in();
         setup.post("sys/mounts/transit", json!({ "type": "transit" }));
         setup.post("transit/keys/default", json!({}));
-        let policy = MANUAL.split("```hcl").nth(1).unwrap().split("```").next();
+        let page = std::fs::read_to_string(MANUAL).expect("the manual");
+        let policy = page.split("```hcl").nth(1).unwrap().split("```").next();
         setup.post("sys/policies/acl/basalt", json!({ "policy": policy }));
         Some(setup)
     }

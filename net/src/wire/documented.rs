@@ -18,7 +18,7 @@ use crate::node::NodeIndex;
 
 /// The bytes of the example called `name`.
 fn documented(name: &str) -> Vec<u8> {
-    let page = include_str!("../../../docs/internals/wire.md");
+    let page = page();
     let (_, after) = page.split_once(&format!("```{name}\n")).expect("the page has the example");
     let (example, _) = after.split_once("```").expect("the example ends");
     let byte = |text| u8::from_str_radix(text, 16).expect("hexadecimal");
@@ -104,8 +104,10 @@ fn the_body_of_each_kind_of_message() {
         .map(|answer| line("answer to a call", kind(&answer), pack_call_answer(7, &answer)));
     let lines: Vec<String> = asks.chain(answers).chain(calls).chain(call_answers).collect();
     let sent = format!("```messages\n{}\n```", lines.join("\n"));
-    assert!(
-        include_str!("../../../docs/internals/wire.md").contains(&sent),
-        "docs/internals/wire.md should show:\n{sent}"
-    );
+    assert!(page().contains(&sent), "docs/internals/wire.md should show:\n{sent}");
+}
+
+fn page() -> String {
+    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/wire.md"))
+        .unwrap()
 }

@@ -280,7 +280,8 @@ mod tests {
         let encoded = encode(&user, Some("00000000…".to_owned()));
         let text = std::str::from_utf8(&encoded).expect("text");
         let shown = format!("```user\n{text}\n```");
-        let page = include_str!("../../../../docs/internals/object-format.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/object-format.md");
+        let page = std::fs::read_to_string(path).unwrap();
         assert!(page.contains(&shown), "{shown}");
         let (read, sealed) = decode::<User>(&encoded).expect("understood");
         assert_eq!(sealed.as_deref(), Some("00000000…"));

@@ -12,7 +12,7 @@ use basalt_store::ClassParity;
 
 use crate::health::SetState;
 
-const PAGE: &str = include_str!("../../../../../docs/operating/hardware.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/hardware.md");
 
 #[test]
 fn parity_and_usable_space() {
@@ -43,7 +43,8 @@ fn node_failures() {
 fn assert_table(rows: impl IntoIterator<Item = String>) {
     let rows = String::from_iter(rows);
     let whole_table = format!("---:|\n{rows}\n");
-    assert!(PAGE.contains(&whole_table), "docs/operating/hardware.md should show:\n{rows}");
+    let page = std::fs::read_to_string(PAGE).expect("the manual");
+    assert!(page.contains(&whole_table), "docs/operating/hardware.md should show:\n{rows}");
 }
 
 fn parity(drives: usize) -> ClassParity {
