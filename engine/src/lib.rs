@@ -37,6 +37,7 @@ pub mod sim;
 pub mod subset;
 pub mod superblock;
 pub mod superseded;
+mod timeout;
 pub mod tree;
 pub mod usage;
 pub mod yielding;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::Result;
 use crate::format::Extent;
+use crate::timeout::Timeout;
 use crate::units::{BlockCount, BlockIndex};
 
 /// Nanoseconds of a clock that never goes back, from an arbitrary start.
@@ -39,6 +40,16 @@ pub trait Clock {
     fn now(&self) -> Moment;
     fn wall(&self) -> WallMs;
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Runs `work` for at most `limit` from this call, and gives `None` if it has not finished by
+    /// then. Pass a reference to work that must continue afterwards.
+    fn timeout<F: Future>(
+        &self,
+        limit: Duration,
+        work: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        Timeout { work, sleep: self.sleep(limit) }
+    }
 
     /// Resolves when the core has nothing else to do, or soon all the same. Where work takes no time, that is at once.
     fn idle_point(&self) -> impl Future<Output = ()> {

@@ -289,8 +289,7 @@ impl<R: Runtime> Link<R> {
         let shared = &self.shared;
         let is_busy = || shared.has_requests.get() || shared.is_writing.get();
         if !is_busy() && !shared.heartbeats.borrow().is_waiting() {
-            let limit = std::pin::pin!(shared.runtime.sleep(KEEPALIVE_INTERVAL));
-            select(std::pin::pin!(self.until(is_busy)), limit).await;
+            shared.runtime.timeout(KEEPALIVE_INTERVAL, self.until(is_busy)).await;
             shared.heartbeats.borrow_mut().resume_checks(shared.runtime.now());
         }
     }

@@ -332,13 +332,10 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         node: NodeIndex,
         channel: ChannelKind,
     ) -> Result<Connection<D::Stream>, String> {
-        let connecting = std::pin::pin!(self.dial_and_handshake(node, channel));
-        let limit = std::pin::pin!(self.shared.runtime.sleep(HANDSHAKE));
-        match select(connecting, limit).await {
-            Either::Left((connected, _)) => connected.map_err(|error| error.to_string()),
-            Either::Right(_) => {
-                Err(format!("the peer did not respond within {} s", HANDSHAKE.as_secs()))
-            }
+        let connecting = self.dial_and_handshake(node, channel);
+        match self.shared.runtime.timeout(HANDSHAKE, connecting).await {
+            Some(connected) => connected.map_err(|error| error.to_string()),
+            None => Err(format!("the peer did not respond within {} s", HANDSHAKE.as_secs())),
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 
 use crate::link::heartbeats::Side;
 use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
@@ -61,12 +61,11 @@ pub async fn serve<R: Runtime, S: Stream>(
     untrusted: impl Sized,
 ) -> (Option<NodeIndex>, PeerServeError) {
     let views = identity.views.clone();
-    let shaking = std::pin::pin!(run_handshake(&runtime, &stream, identity, credit_bytes));
-    let limit = std::pin::pin!(runtime.sleep(HANDSHAKE));
-    let shaken = match select(shaking, limit).await {
-        Either::Left((shaken, _)) => shaken,
-        Either::Right(_) => Err(PeerServeError::Handshake(std::io::ErrorKind::TimedOut.into())),
-    };
+    let shaking = run_handshake(&runtime, &stream, identity, credit_bytes);
+    let shaken = runtime
+        .timeout(HANDSHAKE, shaking)
+        .await
+        .unwrap_or_else(|| Err(PeerServeError::Handshake(std::io::ErrorKind::TimedOut.into())));
     match shaken {
         Ok((agreed, view)) => {
             drop(untrusted);

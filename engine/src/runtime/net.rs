@@ -15,7 +15,6 @@ use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,12 +22,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::CoreRuntime;
 use super::reactor::{Interest, Reactor, Readiness};
 use crate::seam::{Clock, Spawn};
+use crate::timeout::Timeout;
 
 /// Connections that may wait to be accepted, per core. The kernel lowers it to its own limit.
 const BACKLOG: i32 = 4096;
@@ -180,8 +179,8 @@ impl TcpStream {
         }
         let (reactor, writable) = (Reactor::current(), Readiness::new(&socket, Interest::Write));
         writable.clear();
-        let ended = pin!(poll_fn(|context| writable.poll_ready(context)));
-        if let Either::Right(_) = select(ended, reactor.timers.sleep(timeout)).await {
+        let ended = poll_fn(|context| writable.poll_ready(context));
+        if (Timeout { work: ended, sleep: reactor.timers.sleep(timeout) }).await.is_none() {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out"));
         }
         socket.take_error()?.map_or_else(|| Self::new(socket), Err)

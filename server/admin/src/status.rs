@@ -20,7 +20,6 @@ mod usage;
 pub mod usage_cache;
 mod workers;
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
 use basalt_iam::policy::action::Action;
 use basalt_store::Store;
-use futures_util::future::{LocalBoxFuture, join, select};
+use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
 use crate::freeze::FreezeControl;
@@ -180,8 +179,10 @@ impl ClusterStatus {
             StatusQuery::Healing => {
                 let scanned = self.metrics.scanned_versions().await;
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
-                let limit = pin!(self.store.runtime().sleep(USAGE_WAIT_MAX));
-                select(pin!(self.usage_cache.take(&self.store)), limit).await;
+                self.store
+                    .runtime()
+                    .timeout(USAGE_WAIT_MAX, self.usage_cache.take(&self.store))
+                    .await;
                 let by_set = self.usage_cache.by_set(self.store.sets().indexes());
                 Ok(self
                     .overview

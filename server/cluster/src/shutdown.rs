@@ -1,7 +1,6 @@
 //! Stops or restarts nodes at an administrator's request. As with a signal, requests in flight
 //! finish first. A deployment restarts one node at a time.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,7 +9,6 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Call;
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 use rustix::process::{Signal, getpid, kill_process};
 
 use crate::layout::DeploymentInventory;
@@ -83,8 +81,8 @@ pub async fn stop_all_nodes(
         // The caller may have stopped waiting.
         let _ = tell.send(round.run(&ending).await);
     });
-    match select(notified, pin!(nodes.runtime().sleep(ANSWERED_WITHIN))).await {
-        Either::Left((Ok(outcomes), _)) => outcomes,
+    match nodes.runtime().timeout(ANSWERED_WITHIN, notified).await {
+        Some(Ok(outcomes)) => outcomes,
         _ => foreseen,
     }
 }

@@ -36,7 +36,7 @@ use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, SetIndex};
 use basalt_store::Store;
 use basalt_store::membership::{is_treated_as_voting, map_key};
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 
 use crate::format::{Identity, LocationContents};
 use liveness::{DRIVE_CHECK_INTERVAL, RESPONSE_POLL_STEP, StallDetector};
@@ -483,8 +483,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let mut probe = std::pin::pin!(drive.probe());
         loop {
             let slept = self.runtime.now();
-            let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
-            if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
+            if let Some(probed) = self.runtime.timeout(RESPONSE_POLL_STEP, probe.as_mut()).await {
                 let silent = stalls.ended(self.set_position(), self.runtime.now());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
                     tracing::warn!(
@@ -524,8 +523,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.meter.count_timeout();
         self.log_fenced(SILENT);
         for _ in 0..POLLS_KEPT {
-            let nap = std::pin::pin!(self.runtime.sleep(RESPONSE_POLL_STEP));
-            let Either::Left((answered, _)) = select(answer.as_mut(), nap).await else { continue };
+            let Some(answered) = self.runtime.timeout(RESPONSE_POLL_STEP, answer.as_mut()).await
+            else {
+                continue;
+            };
             if !answered.map_err(|error| error.to_string())? {
                 return Err("it was written to while it did not answer".to_owned());
             }

@@ -9,7 +9,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -19,7 +18,6 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 
 /// How soon a waiting task notices memory that another account has released.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -224,8 +222,7 @@ impl Account {
         self.0.waiting.borrow_mut().push_back((bytes, grant));
         loop {
             self.grant_waiting();
-            let recheck = pin!(self.0.runtime.sleep(RECHECK));
-            if let Either::Left((lease, _)) = select(&mut granted, recheck).await {
+            if let Some(lease) = self.0.runtime.timeout(RECHECK, &mut granted).await {
                 return lease.expect("a waiter leaves the queue only with a lease");
             }
         }

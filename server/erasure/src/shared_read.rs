@@ -2,7 +2,6 @@
 //! [`Leased`] needs no read for most requests.
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, Shared, select};
+use futures_util::future::{LocalBoxFuture, Shared};
 
 use crate::error::{Error, Result};
 use crate::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
@@ -65,7 +64,7 @@ impl<T: Clone + 'static> SharedRead<T> {
             // The requests that are ready now join first.
             clock.idle_point().await;
             if let Some(previous) = this.previous.take().filter(|read| read.peek().is_none()) {
-                select(previous, pin!(clock.sleep(this.collect_max))).await;
+                clock.timeout(this.collect_max, previous).await;
             }
             this.previous.replace(this.next.take());
             drop(sender.send(read.await));

@@ -8,7 +8,6 @@ mod connection;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 use http::Uri;
 use rustls::ClientConfig;
 
@@ -74,11 +73,10 @@ impl Transport for Connections {
         route: Route,
     ) -> LocalBoxFuture<'_, Result<Response, Fault>> {
         async move {
-            let limit = pin!(self.runtime.sleep(request.timeout));
-            match select(pin!(self.exchange(&request, route)), limit).await {
-                Either::Left((outcome, _)) => outcome,
-                Either::Right(_) => Err(Fault::new(Cause::Final, "no answer in time")),
-            }
+            self.runtime
+                .timeout(request.timeout, self.exchange(&request, route))
+                .await
+                .unwrap_or_else(|| Err(Fault::new(Cause::Final, "no answer in time")))
         }
         .boxed_local()
     }

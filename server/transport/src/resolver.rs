@@ -7,14 +7,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment, Spawn, SpawnBlocking};
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, Shared, select};
+use futures_util::future::{LocalBoxFuture, Shared};
 
 /// How long a lookup may take before a peer's last known addresses are used instead.
 const FALLBACK_DELAY: Duration = Duration::from_millis(100);
@@ -69,8 +68,8 @@ impl Resolver {
         }
         let (lookup, began) = self.join_or_start(name);
         let delay = FALLBACK_DELAY.saturating_sub(clock.now().since(began));
-        match select(lookup, pin!(clock.sleep(delay))).await {
-            Either::Left((Ok(current), _)) => Ok(current),
+        match clock.timeout(delay, lookup).await {
+            Some(Ok(current)) => Ok(current),
             _ => Ok(known),
         }
     }

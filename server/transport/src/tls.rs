@@ -16,7 +16,6 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::link::Stream;
-use futures_util::future::{Either, select};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
@@ -86,12 +85,11 @@ impl Acceptor {
         let config = self.config.borrow().clone();
         let mut stream = SecureStream::accepting(stream, config)?;
         let outcome = {
-            let handshake = std::pin::pin!(stream.handshake());
-            let limit = std::pin::pin!(self.clock.sleep(HANDSHAKE));
-            match select(handshake, limit).await {
-                Either::Left((outcome, _)) => outcome,
-                Either::Right(_) => Err(io::ErrorKind::TimedOut.into()),
-            }
+            let handshake = stream.handshake();
+            self.clock
+                .timeout(HANDSHAKE, handshake)
+                .await
+                .unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
         };
         match outcome {
             Ok(()) => Some(stream),

@@ -1,6 +1,7 @@
 //! Listeners and streams over loopback.
 
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 use futures_util::future::{join, join_all};
 
 use super::super::tests::{HANG_TIMEOUT, on_one_core, reserve_port};

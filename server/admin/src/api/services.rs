@@ -1,14 +1,13 @@
 //! Reports the node's external services and notification target ARNs for `mc admin info`.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
 use basalt_s3::error::S3Error;
-use futures_util::future::{Either, join_all, join3, select};
+use futures_util::future::{join_all, join3};
 use serde_json::{Value, json};
 
 use super::AdminApi;
@@ -65,9 +64,7 @@ impl AdminApi {
                 }
                 _ => match self.events.targets.get(&name) {
                     Some(target) => {
-                        let (check, limit) =
-                            (pin!(target.reaches_broker()), pin!(runtime.sleep(TIMEOUT)));
-                        matches!(select(check, limit).await, Either::Left((true, _)))
+                        runtime.timeout(TIMEOUT, target.reaches_broker()).await == Some(true)
                     }
                     // Every request tries an audit target.
                     None => true,
@@ -89,7 +86,7 @@ impl AdminApi {
                 report = status(self.directories.reaches(directory).await);
             }
         };
-        select(pin!(poll_nodes), pin!(self.store.runtime().sleep(TIMEOUT))).await;
+        self.store.runtime().timeout(TIMEOUT, poll_nodes).await;
         report
     }
 }

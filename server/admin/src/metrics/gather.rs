@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use basalt_net::wire::message::{EventStreamFilter, TraceStreamFilter};
 use basalt_s3::stats::Counts;
 use futures_channel::mpsc;
 use futures_util::StreamExt;
-use futures_util::future::{Either, select};
 
 use super::background::Background;
 use crate::status::activity::ServiceStatus;
@@ -180,12 +178,8 @@ impl CoreCollector {
             let question = question.clone();
             self.shared.send(CoreId(core), CollectorMessage::Ask { from, ticket, question });
         }
-        let answers = pin!(answers.take(usize::from(self.shared.cores)).collect());
-        let timeout = pin!(self.shared.runtime.sleep(TIMEOUT));
-        let answers = match select(answers, timeout).await {
-            Either::Left((answers, _)) => Some(answers),
-            Either::Right(_) => None,
-        };
+        let answers = answers.take(usize::from(self.shared.cores)).collect();
+        let answers = self.shared.runtime.timeout(TIMEOUT, answers).await;
         self.shared.open.borrow_mut().waiting.remove(&ticket);
         answers
     }

@@ -15,7 +15,7 @@ use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 
 use super::device::{self, Device};
 use super::volume::{Volume, probably_unmounted};
@@ -65,8 +65,8 @@ impl LocalDriveLocation {
     /// The contents for the planning of a start. A location that hangs is unusable. So is an empty one that
     /// hung at the start: it has missed the checks that precede the formatting of a new set.
     pub async fn look_with_timeout(&self) -> LocationContents {
-        let timeout = std::pin::pin!(self.runtime.sleep(LOOK_TIMEOUT));
-        if let Either::Left((contents, _)) = select(Box::pin(self.contents()), timeout).await {
+        if let Some(contents) = self.runtime.timeout(LOOK_TIMEOUT, Box::pin(self.contents())).await
+        {
             return match contents {
                 LocationContents::Blank if hung::was_hung(&self.place) => {
                     LocationContents::Unusable(
@@ -184,9 +184,9 @@ impl LocalDriveLocation {
         let Some(label) = &self.place.label else { return Ok(()) };
         let find_at = async |path: &PathBuf| {
             let (label, at) = (label.clone(), path.clone());
-            let read = std::pin::pin!(self.runtime.spawn_blocking(move || label.is_at(&at)));
-            let timeout = std::pin::pin!(self.runtime.sleep(SEARCH_TIMEOUT));
-            matches!(select(read, timeout).await, Either::Left((Ok(true), _))).then(|| path.clone())
+            let read = self.runtime.spawn_blocking(move || label.is_at(&at));
+            matches!(self.runtime.timeout(SEARCH_TIMEOUT, read).await, Some(Ok(true)))
+                .then(|| path.clone())
         };
         // This is asked every second while the drive is elsewhere: the other paths are not read each time.
         let mut found = match self.moved_to.take() {

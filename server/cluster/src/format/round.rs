@@ -2,7 +2,6 @@
 //! commands. A serving node with a pending pool runs the same rounds.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -11,7 +10,7 @@ use basalt_engine::units::SetIndex;
 use basalt_net::node::NodeIndex;
 use basalt_net::view::{View, Views};
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, PositionReport, ServedPosition};
-use futures_util::future::{Either, LocalBoxFuture, join_all, select};
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::command_line::{Planner, Reports, ShorterLine};
 use super::initialize::BootstrapRound;
@@ -198,10 +197,7 @@ impl Rounds {
             if node == self.this {
                 return (node, answer.await);
             }
-            match select(answer, pin!(self.runtime.sleep(self.answer_timeout))).await {
-                Either::Left((answer, _)) => (node, answer),
-                Either::Right(_) => (node, None),
-            }
+            (node, self.runtime.timeout(self.answer_timeout, answer).await.flatten())
         }))
         .await
     }

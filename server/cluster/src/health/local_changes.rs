@@ -1,7 +1,6 @@
 //! Polls this node's own drives and announces their changes, so that other nodes need not poll
 //! them while the cluster is idle.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::request::{DriveStatus, SetMap};
@@ -11,7 +10,7 @@ use basalt_engine::units::{DriveId, DriveIndex, SetIndex};
 use basalt_net::changes::{self, Changes};
 use basalt_net::peers::{Dial, Peers};
 use basalt_store::Store;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 
 use super::probe;
 
@@ -73,10 +72,7 @@ async fn announce_forever(store: Store, changes: Changes) {
     let mut previous = None;
     loop {
         let summaries = join_all(store.sets().indexes().map(|set| summary(&store, set)));
-        let current = match select(summaries, pin!(store.runtime().sleep(LATE_AFTER))).await {
-            Either::Left((summaries, _)) => Some(summaries),
-            Either::Right(_) => None,
-        };
+        let current = store.runtime().timeout(LATE_AFTER, summaries).await;
         if current.is_none() || current != previous {
             changes.note_change();
         }

@@ -5,7 +5,6 @@
 //! that remain, because a read quorum meets every write quorum. The shards of these versions are counted one by one.
 //! The work is bounded by [`UNSETTLED_MAX`] keys for each set and by [`DEADLINE`]; beyond either, the node has to stay.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -15,7 +14,6 @@ use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{UNSETTLED_MAX, Unsettled};
 use basalt_store::Store;
 use basalt_store::set_name;
-use futures_util::future::{Either, select};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::probe;
@@ -56,10 +54,7 @@ pub(super) async fn check(
     }
     let sets = stream::iter(store.sets().indexes()).map(Ok);
     let checks = sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, set));
-    match select(pin!(checks), pin!(store.runtime().sleep(DEADLINE))).await {
-        Either::Left((verdict, _)) => verdict,
-        Either::Right(_) => Err(MaintenanceBlocker::Timeout),
-    }
+    store.runtime().timeout(DEADLINE, checks).await.unwrap_or(Err(MaintenanceBlocker::Timeout))
 }
 
 async fn check_set(

@@ -22,7 +22,6 @@ use basalt_transport::certificates::{Certificates, FileStamps};
 use basalt_transport::resolver::Resolver;
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::{SecurePeer, SecureStream};
-use futures_util::future::{Either, select};
 use rustls::ClientConfig;
 
 use super::config::Cluster;
@@ -101,11 +100,10 @@ impl Caller {
     pub async fn of(runtime: &CoreRuntime, stream: TcpStream) -> Self {
         let mut first = vec![0; FIRST_BYTES];
         let count = {
-            let reading = std::pin::pin!(stream.read(&mut first));
-            let limit = std::pin::pin!(runtime.sleep(FIRST_BYTE_TIMEOUT));
-            match select(reading, limit).await {
-                Either::Left((Ok(count), _)) => count,
-                Either::Left((Err(_), _)) | Either::Right(_) => 0,
+            let reading = stream.read(&mut first);
+            match runtime.timeout(FIRST_BYTE_TIMEOUT, reading).await {
+                Some(Ok(count)) => count,
+                Some(Err(_)) | None => 0,
             }
         };
         first.truncate(count);

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::{
     Call, CallAnswer, Description, ServedPosition, StreamBatch, Topic,
 };
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 
 use super::connection::NodePeers;
 use crate::connectivity::Connectivity;
@@ -65,12 +64,11 @@ impl Nodes {
     /// Sends a command to another node and returns its result.
     pub async fn order(&self, node: NodeIndex, order: &Call) -> Result<(), String> {
         let peers = self.peers.as_ref().ok_or("there is no other node")?;
-        let answer = pin!(peers.call(node, order));
-        let limit = pin!(self.runtime.sleep(TIMEOUT));
-        match select(answer, limit).await {
-            Either::Left((Some(CallAnswer::Done), _)) => Ok(()),
-            Either::Left((Some(CallAnswer::Refused(reason)), _)) => Err(reason),
-            Either::Left(_) | Either::Right(_) => Err("it is not connected".to_owned()),
+        let answer = peers.call(node, order);
+        match self.runtime.timeout(TIMEOUT, answer).await {
+            Some(Some(CallAnswer::Done)) => Ok(()),
+            Some(Some(CallAnswer::Refused(reason))) => Err(reason),
+            _ => Err("it is not connected".to_owned()),
         }
     }
 
@@ -78,11 +76,11 @@ impl Nodes {
     pub async fn report(&self, node: NodeIndex, name: &str) -> Result<String, String> {
         let peers = self.peers.as_ref().ok_or("there is no other node")?;
         let call = Call::Report { name: name.to_owned() };
-        match select(pin!(peers.call(node, &call)), pin!(self.runtime.sleep(TIMEOUT))).await {
-            Either::Left((Some(CallAnswer::Report(json)), _)) => Ok(json),
-            Either::Left((Some(CallAnswer::Refused(reason)), _)) => Err(reason),
-            Either::Left(_) => Err("it is not connected".to_owned()),
-            Either::Right(_) => Err("it did not respond in time".to_owned()),
+        match self.runtime.timeout(TIMEOUT, peers.call(node, &call)).await {
+            Some(Some(CallAnswer::Report(json))) => Ok(json),
+            Some(Some(CallAnswer::Refused(reason))) => Err(reason),
+            Some(_) => Err("it is not connected".to_owned()),
+            None => Err("it did not respond in time".to_owned()),
         }
     }
 
@@ -94,11 +92,10 @@ impl Nodes {
         after: u64,
     ) -> Option<StreamBatch> {
         let call = Call::Tell { topic, after };
-        let answer = pin!(self.peers.as_ref()?.call(node, &call));
-        let limit = pin!(self.runtime.sleep(TIMEOUT));
-        match select(answer, limit).await {
-            Either::Left((Some(CallAnswer::StreamBatch(batch)), _)) => Some(batch),
-            Either::Left(_) | Either::Right(_) => None,
+        let answer = self.peers.as_ref()?.call(node, &call);
+        match self.runtime.timeout(TIMEOUT, answer).await {
+            Some(Some(CallAnswer::StreamBatch(batch))) => Some(batch),
+            _ => None,
         }
     }
 
@@ -107,11 +104,9 @@ impl Nodes {
         let Some(peers) = self.peers.as_ref().filter(|_| node != self.this) else {
             return Vec::new();
         };
-        match select(pin!(peers.call(node, &Call::Positions)), pin!(self.runtime.sleep(TIMEOUT)))
-            .await
-        {
-            Either::Left((Some(CallAnswer::Positions(served)), _)) => served,
-            Either::Left(_) | Either::Right(_) => Vec::new(),
+        match self.runtime.timeout(TIMEOUT, peers.call(node, &Call::Positions)).await {
+            Some(Some(CallAnswer::Positions(served))) => served,
+            _ => Vec::new(),
         }
     }
 
@@ -147,12 +142,11 @@ impl Nodes {
             return NodeState::Serving(self.describe());
         }
         let Some(peers) = &self.peers else { return NodeState::Away };
-        let answer = pin!(peers.call(node, &Call::Describe));
-        let limit = pin!(self.runtime.sleep(TIMEOUT));
-        match select(answer, limit).await {
-            Either::Left((Some(CallAnswer::Description(of)), _)) => NodeState::Serving(of),
-            Either::Left((Some(CallAnswer::Refused(_)), _)) => NodeState::Starting,
-            Either::Left(_) | Either::Right(_) => NodeState::Away,
+        let answer = peers.call(node, &Call::Describe);
+        match self.runtime.timeout(TIMEOUT, answer).await {
+            Some(Some(CallAnswer::Description(of))) => NodeState::Serving(of),
+            Some(Some(CallAnswer::Refused(_))) => NodeState::Starting,
+            _ => NodeState::Away,
         }
     }
 }

@@ -191,7 +191,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             let (sender, woken) = oneshot::channel();
             check.task.set(Some(sender));
             match self.pause(others, next_raise.get()) {
-                Some(pause) => drop(select(woken, pin!(self.runtime.sleep(pause))).await),
+                Some(pause) => drop(self.runtime.timeout(pause, woken).await),
                 None => drop(woken.await),
             }
         }

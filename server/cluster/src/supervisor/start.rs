@@ -1,12 +1,10 @@
 //! Opens a drive when its node starts. The node does not wait for a drive that hangs meanwhile.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 
 use super::{DriveLocation, DriveSupervisor};
 use crate::format::{Plan, Step};
@@ -33,8 +31,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 this.note_down(error.to_string());
             }
         };
-        let timeout = pin!(self.runtime.sleep(OPEN_TIMEOUT));
-        if let Either::Right(((), opening)) = select(opening.boxed_local(), timeout).await {
+        let mut opening = opening.boxed_local();
+        if self.runtime.timeout(OPEN_TIMEOUT, &mut opening).await.is_none() {
             self.note_down("it is still being opened; check dmesg for device errors".to_owned());
             // The set may change its map meanwhile, so the drive's membership is checked again.
             self.awaits_quorum.set(true);

@@ -16,7 +16,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::service::Service;
 use basalt_net::wire::message::{self, CallAnswer, MinioMessage, RequestBatch};
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, join_all, select};
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::calls::{self, Answer, Call, Conclusion, Failure, Outcome};
 use super::description::{KeyFingerprint, Slot};
@@ -239,12 +239,12 @@ impl LocalService {
             shared.suspended_until.store(0, Relaxed);
             outcome
         }));
-        match select(running, pin!(self.runtime.sleep(timeout))).await {
-            Either::Left((outcome, _)) => match outcome.map_err(Failure::of).flatten() {
+        match self.runtime.timeout(timeout, running).await {
+            Some(outcome) => match outcome.map_err(Failure::of).flatten() {
                 Err(Failure::Failed(reason)) => failed(&reason),
                 outcome => outcome,
             },
-            Either::Right(_) => {
+            None => {
                 if drive.suspended_until.swap(self.runtime.now().plus(BACK_OFF).0, Relaxed) == 0 {
                     tracing::warn!(drive = %path, "access to MinIO's files timed out; check dmesg for device errors");
                 }

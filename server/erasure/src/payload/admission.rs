@@ -17,7 +17,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use futures_util::future::{Either, select};
+use futures_util::future::select;
 
 use crate::error::{Error, Result};
 
@@ -109,11 +109,8 @@ impl Admission {
         if let Some(permit) = self.try_admit(bytes) {
             return Ok(permit);
         }
-        let turn = pin!(self.admit_at_last(bytes));
-        match select(turn, pin!(clock.sleep(WAIT_MAX))).await {
-            Either::Left((permit, _)) => Ok(permit),
-            Either::Right(_) => Err(Error::Busy),
-        }
+        let turn = self.admit_at_last(bytes);
+        clock.timeout(WAIT_MAX, turn).await.ok_or(Error::Busy)
     }
 
     /// As [`Self::admit`], however long it takes: for what has begun and would have to be broken off.

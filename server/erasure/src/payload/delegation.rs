@@ -8,7 +8,6 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
@@ -21,7 +20,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::call::RebuildJob;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, Shared, select};
+use futures_util::future::{LocalBoxFuture, Shared};
 
 use super::rebuild::rebuild_shards;
 use super::{HEALING_BUFFERS_MIN, PayloadIo};
@@ -99,9 +98,8 @@ impl PayloadIo {
             if is_backed_off || tried.contains(&node) {
                 continue;
             }
-            let (answer, timeout) =
-                (transport.send(node, job.clone()), pin!(clock.sleep(deadline)));
-            if let Either::Left((Some(rebuilt), _)) = select(answer, timeout).await {
+            let answer = transport.send(node, job.clone());
+            if let Some(rebuilt) = clock.timeout(deadline, answer).await.flatten() {
                 return rebuilt & job.drives;
             }
             let until =

@@ -1,7 +1,6 @@
 //! Finds the shards of a record's payloads that drives lack, and has them rebuilt.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
@@ -11,7 +10,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::wire::message::call::RebuildJob;
 use futures_channel::oneshot;
-use futures_util::future::{LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 
 use super::PayloadIo;
 use super::rebuild::rebuild_shards;
@@ -167,7 +166,7 @@ impl PayloadIo {
             }
             drop(rebuilding);
         });
-        select(rebuilt, pin!(self.runtime().sleep(MAKING_UP_MAX))).await;
+        self.runtime().timeout(MAKING_UP_MAX, rebuilt).await;
     }
 }
 

@@ -9,7 +9,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,7 +16,6 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
 use basalt_net::cross_set::Ballot;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 
 use super::Registers;
 use super::bucket_record::{CachedBucket, bucket_key};
@@ -82,11 +80,10 @@ impl Registers {
         if lookups.lease_failed_at.get().is_some_and(|at| runtime.now().since(at) < LEASE_BACKOFF) {
             return None;
         }
-        let read = pin!(lookups.cached.read(runtime, fetch));
-        let timeout = pin!(runtime.sleep(LEASE_WAIT_MAX));
-        match select(read, timeout).await {
-            Either::Left((Ok((_, bucket)), _)) => return Some(CachedBucket::of(&bucket)),
-            Either::Left((Err(Error::NoSuchBucket | Error::BucketClosing), _)) => {}
+        let read = lookups.cached.read(runtime, fetch);
+        match runtime.timeout(LEASE_WAIT_MAX, read).await {
+            Some(Ok((_, bucket))) => return Some(CachedBucket::of(&bucket)),
+            Some(Err(Error::NoSuchBucket | Error::BucketClosing)) => {}
             _ => lookups.lease_failed_at.set(Some(runtime.now())),
         }
         None

@@ -23,7 +23,6 @@ use basalt_net::mailbox::{BatchInfo, Mailbox, Replies, ReplyObserver};
 use basalt_net::node::NodeIndex;
 use basalt_net::queueing_delay::QueueingDelay;
 use basalt_net::quorum::Quorums;
-use futures_util::future::{Either, select};
 use smallvec::{SmallVec, smallvec};
 
 use super::ErasureSets;
@@ -254,12 +253,8 @@ impl ErasureSets {
         deadline: Moment,
     ) -> Option<(DriveIndex, Reply)> {
         let clock = self.runtime();
-        let next = std::pin::pin!(replies.next());
-        let limit = std::pin::pin!(clock.sleep(deadline.since(clock.now())));
-        match select(next, limit).await {
-            Either::Left((arrival, _)) => arrival,
-            Either::Right(_) => None,
-        }
+        let next = replies.next();
+        clock.timeout(deadline.since(clock.now()), next).await.flatten()
     }
 
     /// How long an answer is waited for that others could do without.

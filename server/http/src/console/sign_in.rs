@@ -1,7 +1,6 @@
 //! Creates, verifies and ends console sessions. A session's secret is looked up on every request,
 //! in the same way as for a signed request.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random, Spawn};
@@ -10,7 +9,6 @@ use basalt_notify::trace::Signer;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::target::Target;
 use basalt_wire::secret::Secret;
-use futures_util::future::{Either, select};
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderValue, StatusCode, Uri};
 use hyper::body::Incoming;
@@ -109,8 +107,8 @@ impl ConsoleRequest {
 
     async fn providers(&self) -> Vec<Value> {
         let server = &self.server;
-        let late = pin!(server.runtime().sleep(PROVIDERS_TIMEOUT));
-        let Either::Left((Ok(all), _)) = select(pin!(server.identities().providers()), late).await
+        let Some(Ok(all)) =
+            server.runtime().timeout(PROVIDERS_TIMEOUT, server.identities().providers()).await
         else {
             return Vec::new();
         };

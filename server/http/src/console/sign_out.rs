@@ -6,7 +6,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,7 +16,6 @@ use basalt_s3::auth::Authorizer;
 use basalt_s3::error::S3Error;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -160,9 +158,6 @@ impl SignOuts {
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(work), pin!(self.runtime.sleep(DRIVES_TIMEOUT))).await {
-            Either::Left((outcome, _)) => Some(outcome),
-            Either::Right(_) => None,
-        }
+        self.runtime.timeout(DRIVES_TIMEOUT, work).await
     }
 }

@@ -143,10 +143,10 @@ fn spaces_then_result(
     is_put: bool,
 ) -> impl Stream<Item = Bytes> {
     stream::unfold(Some((work, runtime)), move |running| async move {
-        let (work, runtime) = running?;
-        Some(match select(work, pin!(runtime.sleep(INTERVAL))).await {
-            Either::Left((response, _)) => (late_document(response, is_put).await, None),
-            Either::Right(((), work)) => (Bytes::from(" "), Some((work, runtime.clone()))),
+        let (mut work, runtime) = running?;
+        Some(match runtime.timeout(INTERVAL, &mut work).await {
+            Some(response) => (late_document(response, is_put).await, None),
+            None => (Bytes::from(" "), Some((work, runtime.clone()))),
         })
     })
 }

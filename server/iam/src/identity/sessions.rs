@@ -7,13 +7,12 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
-use futures_util::future::{Either, LocalBoxFuture, select, try_join};
+use futures_util::future::{LocalBoxFuture, try_join};
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::records::User;
@@ -70,8 +69,7 @@ impl Identities {
             return;
         }
         let storing = self.add_to_stored(holder, vec![session]).boxed_local();
-        let timeout = pin!(self.store.runtime().sleep(RECORD_TIMEOUT));
-        if !matches!(select(storing, timeout).await, Either::Left((true, _))) {
+        if !matches!(self.store.runtime().timeout(RECORD_TIMEOUT, storing).await, Some(true)) {
             tracing::debug!(
                 holder,
                 "temporary credentials were issued, but nodes of an earlier release may not list them"
@@ -105,15 +103,15 @@ impl Identities {
     /// those of the other nodes: if they stop too, they need this node's drives until that is done.
     pub fn store_sessions(&self, own: SessionList) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut timeout = pin!(self.store.runtime().sleep(STORE_TIMEOUT));
-            let storing = pin!(self.store_valid(own));
-            if !matches!(select(storing, timeout.as_mut()).await, Either::Left((true, _))) {
+            let runtime = self.store.runtime();
+            let deadline = runtime.now().plus(STORE_TIMEOUT);
+            if runtime.timeout(STORE_TIMEOUT, self.store_valid(own)).await != Some(true) {
                 tracing::info!(
                     "listings may omit some temporary credentials that this node issued, because they could not be stored; they remain valid, and can be revoked"
                 );
             } else if let Some(gather) = &self.gather_sessions {
                 let of_others = async { self.store_valid(gather(Default::default()).await).await };
-                select(pin!(of_others), timeout).await;
+                runtime.timeout(deadline.since(runtime.now()), of_others).await;
             }
         })
     }

@@ -8,14 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::pin::pin;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_wire::secret::random_text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -91,9 +89,8 @@ impl Identities {
                 one.until_ms >= expires_ms && one.federated_user == *federated_user
             })
         };
-        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
-        if let Either::Left((Ok(stored), _)) =
-            select(self.cached_if(&name, is_current), pin!(late)).await
+        if let Some(Ok(stored)) =
+            self.store.runtime().timeout(RECORD_TIMEOUT, self.cached_if(&name, is_current)).await
             && is_current(&stored)
         {
             return stored.map(|stored| stored.visit);
@@ -109,8 +106,8 @@ impl Identities {
         });
         let publishing = publishing.boxed_local().shared();
         self.store.runtime().spawn(publishing.clone());
-        let late = self.store.runtime().sleep(RECORD_TIMEOUT);
-        let Either::Left(((Some(visit), _), _)) = select(writing, pin!(late)).await else {
+        let Some((Some(visit), _)) = self.store.runtime().timeout(RECORD_TIMEOUT, writing).await
+        else {
             tracing::warn!(
                 owner = federated_user.name,
                 "a sign-in could not be written to the drives: it gets credentials for {UNRECORDED_LIFETIME_SECONDS} s only, or none if its groups do not fit into a session token"

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::pin::pin;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
@@ -20,7 +19,6 @@ use basalt_store::wrapping::{cipher, open, seal};
 use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -201,8 +199,10 @@ impl Identities {
         let mut identity = self.identity_of(claims).await?;
         if identity.is_none() {
             // Site sync may not have seen an older user yet. Sign-in must work without write quorum.
-            let timeout = self.store.runtime().sleep(RECORD_TIMEOUT);
-            select(pin!(self.user_with_birth(&claims.parent)), pin!(timeout)).await;
+            self.store
+                .runtime()
+                .timeout(RECORD_TIMEOUT, self.user_with_birth(&claims.parent))
+                .await;
             identity = self.identity_of(claims).await?;
         }
         let Some(identity) = identity else { return Ok(None) };

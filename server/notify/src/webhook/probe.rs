@@ -1,11 +1,9 @@
 //! Checks that a target is usable without sending it an entry.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::{Runtime, SpawnBlocking};
 use basalt_transport::outbound::Transport;
-use futures_util::future::{Either, select};
 use http::Uri;
 
 use super::delivery::{INVALID_SETTINGS, NO_BROKERS};
@@ -20,9 +18,9 @@ pub async fn reach(
     endpoint: &Uri,
     timeout: Duration,
 ) -> Result<(), String> {
-    match select(transport.probe(endpoint), pin!(runtime.sleep(timeout))).await {
-        Either::Left((outcome, _)) => outcome.map_err(|fault| fault.reason),
-        Either::Right(_) => Err("timed out".to_owned()),
+    match runtime.timeout(timeout, transport.probe(endpoint)).await {
+        Some(outcome) => outcome.map_err(|fault| fault.reason),
+        None => Err("timed out".to_owned()),
     }
 }
 

@@ -10,7 +10,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +18,6 @@ use basalt_engine::seam::Clock;
 use basalt_store::shared_memory::{Charge, SharedMemory};
 use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 
 use crate::error::{Code, S3Error};
 
@@ -123,7 +121,7 @@ impl MemoryAccount {
         if let Ok(Some(reservation)) = granted.try_recv() {
             return Some(reservation);
         }
-        if let Either::Left((granted, _)) = select(granted, pin!(clock.sleep(WAIT_MAX))).await {
+        if let Some(granted) = clock.timeout(WAIT_MAX, granted).await {
             return granted.ok();
         }
         // The claims that waited behind this one may fit.

@@ -6,7 +6,6 @@
 //! By then drives store the deployment's key under their drive keys, so they retain no copy that a
 //! previous master key can decrypt.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use basalt_engine::drive_key::KEY_OF_OBJECTS;
 use basalt_engine::seam::{Clock, Spawn};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 
 use super::Keyring;
 use super::cache::{Load, Lookup, Purpose};
@@ -50,10 +48,7 @@ impl Keyring {
             Lookup::Failed(error) => Err(error),
             Lookup::Loading(load, None) => load.await,
             Lookup::Loading(load, Some(error)) => {
-                match select(load, pin!(self.runtime().sleep(WAIT_AFTER_FAILURE))).await {
-                    Either::Left((loaded, _)) => loaded,
-                    Either::Right(_) => Err(error),
-                }
+                self.runtime().timeout(WAIT_AFTER_FAILURE, load).await.unwrap_or(Err(error))
             }
         }
     }

@@ -1,12 +1,11 @@
 //! Queries several erasure sets at once, without waiting for sets that are not needed.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::SetIndex;
 use basalt_net::cross_set::Members;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
@@ -100,10 +99,7 @@ impl ClusterRecords {
             let next = if has_enough || queried < sets.len() {
                 let are_suspect = awaited.iter().all(|set| self.is_suspect(*set));
                 let wait = if are_suspect { patience / SUSPECT_DIVISOR } else { patience };
-                match select(in_flight.next(), pin!(self.runtime().sleep(wait))).await {
-                    Either::Left((next, _)) => next,
-                    Either::Right(_) => None,
-                }
+                self.runtime().timeout(wait, in_flight.next()).await.flatten()
             } else {
                 in_flight.next().await
             };

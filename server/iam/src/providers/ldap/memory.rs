@@ -4,7 +4,6 @@
 //! a few seconds for that one. Connections that hold memory therefore never wait for each other in a cycle.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use basalt_engine::seam::Clock;
 use basalt_store::shared_memory::{Account, CHARGE_BYTES_MIN, Lease};
 use basalt_transport::outbound::{Dialer, RawConnection};
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 
 /// A byte that was received is buffered, decoded, and copied into the user's list of groups.
@@ -70,9 +69,8 @@ impl ConnectionMemory {
         let lease = self.account.try_reserve(missing);
         if lease.is_none() && self.used_bytes > CHARGE_BYTES_MIN && !self.has_waited {
             self.has_waited = true;
-            let timeout = pin!(self.runtime.sleep(WAIT_MAX));
-            if let Either::Left((turn, _)) =
-                select(Arc::clone(&self.turns).lock_owned(), timeout).await
+            if let Some(turn) =
+                self.runtime.timeout(WAIT_MAX, Arc::clone(&self.turns).lock_owned()).await
             {
                 self._turn = Some(turn);
             }

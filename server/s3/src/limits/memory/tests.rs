@@ -16,7 +16,7 @@ fn one_oversized_request_is_served_at_a_time_and_delays_no_other() {
         (RequestMemory::new(BUDGET, &SharedMemory::unlimited()), TestRuntime::default().handle());
     let [first, second, third] = [1, 2, 3].map(|host| memory.account(address(host)));
     assert_eq!(run(first.reserve(BUDGET, &clock)), Ok(()));
-    let mut waiting = pin!(second.reserve(BUDGET, &clock));
+    let mut waiting = std::pin::pin!(second.reserve(BUDGET, &clock));
     assert_eq!((&mut waiting).now_or_never(), None);
     assert!(first.is_in_the_way());
     assert_eq!(run(third.reserve(BUDGET / 16, &clock)), Ok(()));
