@@ -9,6 +9,7 @@
 
 pub mod abort_guard;
 pub mod acceptor;
+pub mod backoff;
 pub mod boxing;
 pub mod changes;
 mod checkpoint;

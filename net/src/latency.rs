@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::request::Request;
 use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
@@ -27,9 +28,8 @@ use crate::quorum::Quorums;
 /// A drive is slow if it takes this many times the usual latency, and at least `SLOW_MIN`.
 const SLOW_FACTOR: f32 = 4.0;
 const SLOW_MIN: Duration = Duration::from_millis(1);
-/// The first back-off of a drive. It doubles up to [`REST_MAX`].
-const REST: Duration = Duration::from_secs(1);
-const REST_MAX: Duration = Duration::from_secs(16);
+/// How long a slow drive is queried last.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 /// The number of replies after which the usual latency is recomputed.
 const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
@@ -217,7 +217,7 @@ impl DriveLatency {
             return false;
         }
         let is_on_trial = self.rest > Duration::ZERO && now < self.backoff_until.plus(self.rest);
-        self.rest = if is_on_trial { (self.rest * 2).min(REST_MAX) } else { REST };
+        self.rest = if is_on_trial { BACKOFF.after(self.rest) } else { BACKOFF.first };
         self.backoff_until = now.plus(self.rest);
         true
     }

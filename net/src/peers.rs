@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::SMALL_SHARD_BYTES_MAX;
 use basalt_engine::request::{Reply, Request};
@@ -62,9 +63,8 @@ const SUSPICION_CHECK_INTERVAL: Duration = CLIENT_CHECK_INTERVAL;
 /// The maximum length of each queue of request batches: those that wait for flow-control credit,
 /// and those that wait for an unreachable node.
 const WAITING_MAX: usize = 1024;
-/// The initial delay between connection attempts. It doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The delay between connection attempts.
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// A disconnection is logged only after this long, because restarts cause brief ones.
 const LOG_AFTER: Duration = Duration::from_secs(1);
 
@@ -284,21 +284,22 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     async fn keep_connected(self, node: NodeIndex, channel: ChannelKind) {
-        let mut pause = PAUSE;
+        let mut retry = 0u32;
         loop {
+            let pause = RECONNECT.delay(retry, self.shared.runtime.random_u64());
             let returns = self.shared.reach.returns(node);
             let looking = std::pin::pin!(self.look_for(node, channel, pause));
             let found_by_another = std::pin::pin!(self.another_return(node, returns));
-            pause = match select(looking, found_by_another).await {
+            retry = match select(looking, found_by_another).await {
                 Either::Left((Some(connection), _)) => {
                     self.run(node, channel, connection).await;
-                    self.shared.runtime.sleep(PAUSE).await;
-                    PAUSE
+                    self.shared.runtime.sleep(RECONNECT.first).await;
+                    0
                 }
-                Either::Left((None, _)) => (pause * 2).min(PAUSE_MAX),
+                Either::Left((None, _)) => retry.saturating_add(1),
                 // Another channel has reconnected. Start a new attempt, because a connection
                 // request sent during the outage would be retransmitted only much later.
-                Either::Right(_) => PAUSE,
+                Either::Right(_) => 0,
             };
         }
     }

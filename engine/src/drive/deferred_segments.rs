@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::format::Extent;
 use crate::seam::Moment;
 use crate::units::BlockIndex;
 
-/// The delay before the first retry. It doubles with each failure, up to the maximum.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// How long a segment is skipped.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 #[derive(Default)]
 pub(super) struct DeferredSegments(BTreeMap<BlockIndex, Failure>);
@@ -25,7 +25,7 @@ impl DeferredSegments {
     /// Records that `segment` could not be emptied. Returns how long it is skipped.
     pub(super) fn add(&mut self, segment: Extent, now: Moment) -> Duration {
         let before = self.0.get(&segment.start).map(|failure| failure.delay);
-        let delay = before.map_or(RETRY_AFTER, |delay| (2 * delay).min(RETRY_AFTER_MAX));
+        let delay = BACKOFF.after(before.unwrap_or_default());
         self.0.insert(segment.start, Failure { segment, at: now, delay });
         delay
     }

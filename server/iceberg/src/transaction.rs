@@ -16,6 +16,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::backoff::{Backoff, full_jitter};
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Random};
 use basalt_store::Error as StoreError;
@@ -31,8 +32,7 @@ use crate::warehouse::Warehouse;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long an operation is repeated after lost races.
 const RETRY_PERIOD: Duration = Duration::from_secs(20);
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
 /// How often a record may be rewritten with the same value during one compare-and-swap.
 const REWRITES_MAX: usize = 8;
 const GUARD_PAGE: u32 = 16;
@@ -69,14 +69,14 @@ impl Transaction {
 impl Warehouse<'_> {
     /// Runs `attempt` again while it loses races.
     pub(crate) async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-        let (deadline, mut pause) = (self.runtime().now().plus(RETRY_PERIOD), FIRST_PAUSE);
+        let (deadline, mut retry) = (self.runtime().now().plus(RETRY_PERIOD), 0);
         loop {
             match attempt().await {
                 Err(Error { kind: ErrorKind::Raced(other), .. })
                     if self.runtime().now() < deadline =>
                 {
-                    self.back_off(other, pause).await?;
-                    pause = PAUSE_MAX.min(pause * 2);
+                    self.back_off(other, BACKOFF.ceiling(retry)).await?;
+                    retry += 1;
                 }
                 outcome => return outcome,
             }
@@ -90,7 +90,7 @@ impl Warehouse<'_> {
     ) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let runtime = self.runtime();
-            let (deadline, mut pause) = (runtime.now().plus(PATIENCE), FIRST_PAUSE);
+            let (deadline, mut retry) = (runtime.now().plus(PATIENCE), 0);
             while let Some(other) = &other
                 && let Some((false, etag)) = self.is_committed(other).await?
             {
@@ -98,10 +98,10 @@ impl Warehouse<'_> {
                     self.overwrite(other, etag, None).await?;
                     break;
                 }
-                runtime.sleep(pause).await;
-                pause = PAUSE_MAX.min(pause * 2);
+                runtime.sleep(BACKOFF.delay(retry, runtime.random_u64())).await;
+                retry += 1;
             }
-            runtime.sleep(pause_max * (runtime.random_u64() % 1024) as u32 / 1024).await;
+            runtime.sleep(full_jitter(pause_max, runtime.random_u64())).await;
             Ok(())
         })
     }

@@ -21,8 +21,9 @@ use basalt_cluster::takeover::node::{LocalService, Mode, Node};
 use basalt_cluster::takeover::router::{MinioDrives, Router};
 use basalt_cluster::takeover::{fence, is_takeover};
 use basalt_config::error::CommandError;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_http::server::Server;
 use basalt_jobs::Jobs;
@@ -297,7 +298,8 @@ impl Follower {
 
     async fn retry<T>(&self, attempt: impl AsyncFn() -> Outcome<T>) -> T {
         let runtime = self.server.store().runtime();
-        let (mut logged_at, mut pause) = (runtime.now(), START_POLL_INTERVAL);
+        let backoff = Backoff::new(START_POLL_INTERVAL, PHASE_POLL_INTERVAL);
+        let (mut logged_at, mut retry) = (runtime.now(), 0);
         loop {
             match attempt().await {
                 Ok(result) => return result,
@@ -308,8 +310,8 @@ impl Follower {
                 }
                 Err(_) => {}
             }
-            runtime.sleep(pause).await;
-            pause = (pause * 2).min(PHASE_POLL_INTERVAL);
+            runtime.sleep(backoff.delay(retry, runtime.random_u64())).await;
+            retry += 1;
         }
     }
 }

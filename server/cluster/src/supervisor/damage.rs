@@ -11,6 +11,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::drive::{Drive, SalvageProgress};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DriveId;
@@ -20,8 +21,7 @@ use basalt_store::membership::other_drives::OtherDrives;
 use super::{DriveLocation, DriveSupervisor};
 
 /// From the finding to the first time. Then twice as long each time, up to the most.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
-const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
+const READ_AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Between two lines about a salvage.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -63,9 +63,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.read_again.replace(Rc::downgrade(drive));
         let (supervisor, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
         self.runtime.spawn(async move {
-            let (mut rest, since) = (READ_AGAIN_AFTER, supervisor.runtime.now());
-            loop {
-                supervisor.runtime.sleep(rest).await;
+            let since = supervisor.runtime.now();
+            for retry in 0.. {
+                supervisor.runtime.sleep(READ_AGAIN.ceiling(retry)).await;
                 let Some(drive) = drive.upgrade().filter(|drive| supervisor.has(drive)) else {
                     return;
                 };
@@ -84,7 +84,6 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 {
                     return supervisor.retire_for_salvage(&drive);
                 }
-                rest = (2 * rest).min(READ_AGAIN_AFTER_MAX);
             }
         });
     }

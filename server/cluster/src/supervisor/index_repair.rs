@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::drive::{Drive, KeyRange, RebuildReport};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
@@ -184,7 +185,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     fn retry_later(&self, error: &dyn std::fmt::Display, delay_max: Duration) {
         let repair = &self.index_repair;
         let before = repair.delay.get();
-        let delay = (2 * before).clamp(RETRY_AFTER, delay_max.max(before));
+        let delay = Backoff::new(RETRY_AFTER, delay_max.max(before)).after(before);
         repair.delay.set(delay);
         repair.not_before.set(self.runtime.now().plus(delay));
         if delay > before {

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::seam::{Clock, Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
@@ -26,8 +27,8 @@ use moved::{RebalanceTotals, latest_decommission};
 /// Between two steps, while keys are moving and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause after a step without progress doubles up to this.
-const STALLED_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The pause after a step without progress.
+const STALLED: Backoff = Backoff::new(BUSY_INTERVAL, Duration::from_secs(30));
 /// How long a decommission waits for an offline drive of its pool.
 const OFFLINE_DRIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two lines about progress.
@@ -46,7 +47,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         at_rest: None,
         is_interrupted: false,
         clean_at: None,
-        stalled_interval: BUSY_INTERVAL,
+        stalled_steps: 0,
         offline_since: None,
         moved: Rc::clone(&moved),
     };
@@ -78,7 +79,7 @@ struct SetRebalancer {
     at_rest: Option<u32>,
     /// The plan and the set's surplus when it last had no forwarding records. It gets none while both stay.
     clean_at: Option<(u32, u16)>,
-    stalled_interval: Duration,
+    stalled_steps: u32,
     /// The drives that have held up the current move.
     offline_since: Option<(DriveSet, Moment)>,
     is_interrupted: bool,
@@ -108,12 +109,12 @@ impl Worker for SetRebalancer {
         {
             tracing::info!(set = self.set.0, %error, "rebalancing interrupted; will retry");
         }
-        let stalled = std::mem::replace(&mut self.stalled_interval, BUSY_INTERVAL);
+        let stalled = std::mem::take(&mut self.stalled_steps);
         Ok(match activity? {
             Activity::Busy => Next::After(BUSY_INTERVAL),
             Activity::Stalled => {
-                self.stalled_interval = STALLED_INTERVAL_MAX.min(2 * stalled);
-                Next::After(stalled)
+                self.stalled_steps = stalled + 1;
+                Next::After(STALLED.ceiling(stalled))
             }
             Activity::Idle => Next::Interval,
         })
@@ -260,7 +261,7 @@ impl SetRebalancer {
         if !offline.is_empty() && now.since(since) >= OFFLINE_DRIVE_TIMEOUT {
             self.offline_since = None;
             self.store.membership().vacate(self.set, offline).await?;
-            self.stalled_interval = BUSY_INTERVAL;
+            self.stalled_steps = 0;
             tracing::warn!(set = self.set.0, positions = ?offline, "decommission continues without offline drives; if they return, they are healed");
         }
         Ok(())

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::backoff::{Backoff, full_jitter};
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random};
@@ -58,8 +59,8 @@ fn hedge_delay_min(work: LatencyClass) -> Duration {
 /// The longest back-off after `lost` ballots. A competitor needs two or three undisturbed round
 /// trips to win, so proposers that retry sooner keep outbidding each other.
 fn backoff_window(lost: u32, round_trip: Duration) -> Duration {
-    let scaled = round_trip * (1 << lost.min(BACKOFF_DOUBLINGS_MAX));
-    scaled.min(BACKOFF_MAX).max(BACKOFF_STEP * lost)
+    let scaled = Backoff::new(round_trip, BACKOFF_MAX).ceiling(lost.min(BACKOFF_DOUBLINGS_MAX));
+    scaled.max(BACKOFF_STEP * lost)
 }
 
 /// A core's estimates of drive latency.
@@ -461,8 +462,8 @@ impl ErasureSets {
                 }
                 Step::Pause => {
                     round += 1;
-                    let limit = backoff_window(round, round_trip).as_micros() as u64;
-                    let pause = Duration::from_micros(self.runtime().random_u64() % limit);
+                    let limit = backoff_window(round, round_trip);
+                    let pause = full_jitter(limit, self.runtime().random_u64());
                     self.runtime().sleep(pause).await;
                     step = machine.retry();
                     continue;

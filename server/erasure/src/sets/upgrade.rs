@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use futures_util::future::LocalBoxFuture;
@@ -20,8 +21,8 @@ use crate::placement::LEGACY_RECORD_SET;
 
 /// For a set to get its first generation, when nothing stands in the way.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Between two looks: at first, and at the most.
-pub const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// Between two checks.
+pub const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 pub(super) type OldestPeerVersion = Box<dyn Fn() -> Option<u8>>;
 
@@ -91,14 +92,14 @@ impl ErasureSets {
     /// Whether the set has a generation, or gets one shortly. After one timeout it no longer waits:
     /// an upgrade may take days, and requests would pile up.
     pub async fn await_generation(&self, set: SetIndex) -> bool {
-        let (end, mut pause) = (self.runtime().now().plus(WAIT_MAX), PAUSES.0);
+        let (end, mut retry) = (self.runtime().now().plus(WAIT_MAX), 0);
         while !self.has_generation(set).await {
             if self.state.upgrade_wait_timed_out.get() || self.runtime().now() >= end {
                 self.state.upgrade_wait_timed_out.set(true);
                 return false;
             }
-            self.runtime().sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            self.runtime().sleep(PAUSES.delay(retry, self.runtime().random_u64())).await;
+            retry += 1;
         }
         true
     }

@@ -13,10 +13,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::drive::STAGING_RENEWAL;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 
@@ -31,7 +32,7 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long drives may take to open a shard, or to answer a probe.
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Between two attempts on a drive that is online. It doubles, so that a slow or full drive costs little.
-const BACKOFF: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(32);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(32));
 
 /// The drives that receive the shards of one payload. The writer and the catch-up share it.
 pub(crate) struct Recipients {
@@ -96,7 +97,7 @@ impl Target<'_> {
     /// Runs beside the writer, and is dropped when the body has ended.
     pub(crate) async fn catch_up_forever(&self) -> Infallible {
         let clock = self.stager.runtime();
-        let mut backoff = BTreeMap::<DriveIndex, (Duration, Moment)>::new();
+        let mut backoff = BTreeMap::<DriveIndex, (u32, Moment)>::new();
         let (mut runs_seen, mut seen_at) = (0, clock.now());
         let (mut has_rebuilt, mut renewed) = (false, clock.now());
         loop {
@@ -122,9 +123,9 @@ impl Target<'_> {
             let is_due = |drive: &DriveIndex| backoff.get(drive).is_none_or(|(_, at)| *at <= now);
             let due = self.dropped_out().iter().filter(is_due).collect();
             for drive in Box::pin(self.reopen(due)).await.iter() {
-                let pause = backoff.get(&drive).map_or(BACKOFF.start, |(pause, _)| *pause * 2);
-                let pause = pause.min(BACKOFF.end);
-                backoff.insert(drive, (pause, clock.now().plus(pause)));
+                let retry = backoff.get(&drive).map_or(0, |(retry, _)| retry + 1);
+                let pause = BACKOFF.delay(retry, clock.random_u64());
+                backoff.insert(drive, (retry, clock.now().plus(pause)));
             }
             has_rebuilt = Box::pin(self.rebuild_next_run()).await;
         }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::backoff::Backoff;
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_s3::bucket::initial::InitialBucket;
 use basalt_s3::error::{Code, S3Error};
 
@@ -17,7 +18,7 @@ use super::Server;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The first and the longest pause between attempts.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The initial buckets of a node, each with whether it is still pending. Its cores share them.
@@ -78,8 +79,8 @@ impl Server {
         remove_folder: impl AsyncFn(&str),
     ) {
         let runtime = self.runtime();
-        let (mut pause, mut warn_at) = (RETRY_PAUSES.0, runtime.now().plus(START_TIMEOUT));
-        loop {
+        let mut warn_at = runtime.now().plus(START_TIMEOUT);
+        for retry in 0.. {
             let warns = runtime.now() >= warn_at;
             for (bucket, is_pending) in buckets.pending() {
                 match self.create_bucket(bucket, &remove_folder).await {
@@ -98,8 +99,7 @@ impl Server {
             if warns {
                 warn_at = runtime.now().plus(WARNING_INTERVAL);
             }
-            runtime.sleep(pause).await;
-            pause = RETRY_PAUSES.1.min(pause * 2);
+            runtime.sleep(RETRY_PAUSES.delay(retry, runtime.random_u64())).await;
         }
     }
 

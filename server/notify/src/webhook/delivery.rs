@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
 use basalt_engine::units::SetIndex;
@@ -34,6 +35,7 @@ const AT_ONCE: usize = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Of a file, with pauses of a minute together.
 const READS_MAX: u32 = 6;
+const READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), PAUSE_MAX);
 /// The rest of a longer response is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
@@ -362,7 +364,7 @@ impl DeliveryState {
     async fn read(&self, kept: &QueueFile) -> Option<Vec<Bytes>> {
         for attempt in 0..READS_MAX {
             if attempt > 0 {
-                self.runtime.sleep(Duration::from_secs(1 << attempt)).await;
+                self.runtime.sleep(READ_BACKOFF.ceiling(attempt - 1)).await;
             }
             let kept = kept.clone();
             let read = move || match kept.read() {
@@ -391,15 +393,18 @@ impl DeliveryState {
     }
 
     async fn post_with_retries(&self, documents: &[Bytes]) -> bool {
-        let (mut attempt, mut pause) = (1, self.target.borrow().pause);
+        let mut retry = 0;
         while let Err(asked_pause) = self.post(documents).await {
-            let is_given_up = self.target.borrow().attempts.is_some_and(|most| attempt >= most);
+            let is_given_up =
+                self.target.borrow().attempts.is_some_and(|most| u64::from(retry) + 1 >= most);
             if is_given_up || self.is_dismissed.get() {
                 return is_given_up;
             }
-            self.runtime.sleep(pause.max(asked_pause.min(PAUSE_MAX))).await;
-            attempt += 1;
-            pause = (pause * 2).min(PAUSE_MAX).max(self.target.borrow().pause);
+            let interval = self.target.borrow().pause;
+            // No jitter: the operator's interval and attempts decide how long an outage may last.
+            let pause = Backoff::new(interval, PAUSE_MAX).ceiling(retry);
+            self.runtime.sleep(pause.max(interval).max(asked_pause.min(PAUSE_MAX))).await;
+            retry += 1;
         }
         true
     }

@@ -19,7 +19,7 @@ use basalt_store::rules::replication::{Rules, TargetId};
 use basalt_store::{Bucket, LastError, RulesRevision};
 use futures_util::lock::Mutex;
 
-use super::queue::{Backoff, RETRY_MAX};
+use super::queue::{RETRY_MAX, RetryDelay};
 use super::scheduler::Sender;
 use super::transfer::{ReplicationOutcome, TransferResult};
 use crate::remote::RemoteError;
@@ -60,7 +60,7 @@ pub(super) struct Link {
     reading: Mutex<()>,
     window: Cell<usize>,
     /// Set while the target is offline.
-    pause: Cell<Option<Backoff>>,
+    pause: Cell<Option<RetryDelay>>,
     logged: RefCell<BTreeMap<String, Moment>>,
     workers: Cell<u64>,
     sample: RefCell<Sample>,
@@ -114,8 +114,9 @@ impl Link {
             self.refusal.take();
             self.merges.set(None);
             // The change may have ended an outage, so the next attempt is due at once.
-            self.pause
-                .update(|pause| pause.map(|_| Backoff::after_failure(None, Duration::ZERO, asked)));
+            self.pause.update(|pause| {
+                pause.map(|_| RetryDelay::after_failure(None, Duration::ZERO, asked))
+            });
         }
         Ok(config)
     }
@@ -154,7 +155,7 @@ impl Link {
             let max = self
                 .last_config()
                 .map_or(RETRY_MAX, |config| Duration::from_secs(config.target.pause_max_s));
-            self.pause.set(Some(Backoff::after_failure(Some(pause), max, self.sender.now())));
+            self.pause.set(Some(RetryDelay::after_failure(Some(pause), max, self.sender.now())));
         }
         self.workers.update(|workers| workers + 1);
         let mut sample = self.sample.borrow_mut();
@@ -187,7 +188,7 @@ impl Link {
             Err(error) if error.is_of_target => {
                 self.window.set(WINDOW_MIN);
                 if self.pause.get().is_none() {
-                    self.pause.set(Some(Backoff::after_failure(None, RETRY_MAX, now)));
+                    self.pause.set(Some(RetryDelay::after_failure(None, RETRY_MAX, now)));
                     tracing::warn!(
                         bucket,
                         target = target(),

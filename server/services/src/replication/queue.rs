@@ -12,6 +12,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
+use basalt_engine::backoff::Backoff;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::SetIndex;
@@ -73,18 +74,19 @@ pub(super) enum JobResult {
 
 /// An increasing retry delay.
 #[derive(Clone, Copy)]
-pub(super) struct Backoff {
+pub(super) struct RetryDelay {
     length: Duration,
     pub until: Moment,
 }
 
-impl Backoff {
+impl RetryDelay {
     fn new(length: Duration, now: Moment) -> Self {
         Self { length, until: now.plus(length) }
     }
 
     pub(super) fn after_failure(former: Option<Self>, max: Duration, now: Moment) -> Self {
-        Self::new(former.map_or(INTERVAL, |former| INTERVAL.max(former.length * 2)).min(max), now)
+        let former = former.map_or(Duration::ZERO, |former| former.length);
+        Self::new(Backoff::new(INTERVAL, max).after(former), now)
     }
 
     fn after(former: Option<Self>, result: JobResult, now: Moment) -> Option<Self> {
@@ -112,7 +114,7 @@ pub(super) struct Queue {
     jobs: RefCell<BTreeMap<(SetIndex, PendingSubject), Task>>,
     key_locks: RefCell<BTreeMap<Bytes, Weak<Mutex<()>>>>,
     /// By the item's revision.
-    backoffs: RefCell<BTreeMap<u64, Backoff>>,
+    backoffs: RefCell<BTreeMap<u64, RetryDelay>>,
     backoffs_memory: RefCell<Charge>,
     next_pruning: Cell<Moment>,
     is_woken: Cell<bool>,
@@ -266,7 +268,7 @@ impl Queue {
             backoffs.retain(|_, backoff| now.since(backoff.until) < 5 * RETRY_MAX);
             self.next_pruning.set(now.plus(RETRY_MAX));
         }
-        let next = Backoff::after(backoffs.remove(&revision), result, now);
+        let next = RetryDelay::after(backoffs.remove(&revision), result, now);
         let bytes = (backoffs.len() as u64 + u64::from(next.is_some())) * BYTES_PER_BACKOFF;
         let has_room = self.backoffs_memory.borrow_mut().try_resize(bytes);
         match next {

@@ -37,7 +37,7 @@ fn the_support_of_all_nodes_skips_no_level() {
 #[test]
 fn a_generation_that_is_about_to_begin_is_waited_for() {
     asked_before(Duration::ZERO).unwrap();
-    asked_before(WAIT_MAX - PAUSES.1).unwrap();
+    asked_before(WAIT_MAX - PAUSES.max).unwrap();
     assert!(matches!(asked_before(WAIT_MAX * 2), Err(Error::NotUpgraded { .. })));
 }
 
@@ -49,7 +49,7 @@ fn an_upgrade_that_takes_longer_is_waited_for_once() {
         assert!(!store.sets().await_generation(SET).await);
         let began = store.runtime().now();
         assert!(!store.sets().await_generation(SET).await);
-        assert!(store.runtime().now().since(began) < PAUSES.0);
+        assert!(store.runtime().now().since(began) < PAUSES.first / 2);
     });
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::seam::{Runtime, WallMs};
 use http::header::RETRY_AFTER;
 use time::OffsetDateTime;
@@ -9,14 +10,14 @@ use time::format_description::well_known::Rfc2822;
 
 use super::{Cause, Fault, Response};
 
-/// The first pause is between half of this and all of it; each further one doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// A request's budget limits the pauses.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::MAX);
 
 /// The retries that one request has left.
 #[derive(Clone, Copy, Debug)]
 pub struct Retries {
     left: u32,
-    pause: Duration,
+    made: u32,
     /// For all pauses together.
     budget: Duration,
 }
@@ -26,7 +27,7 @@ impl Retries {
 
     /// `attempts` includes the first one.
     pub const fn new(attempts: u32, budget: Duration) -> Self {
-        Self { left: attempts - 1, pause: FIRST_PAUSE, budget }
+        Self { left: attempts - 1, made: 0, budget }
     }
 
     /// Waits until the next attempt is due; `false` at once if there is none. `response` is that of the last attempt.
@@ -40,10 +41,9 @@ impl Retries {
     /// A server that asks for a longer pause than the budget allows gets no retry, rather than an early one.
     fn next(&mut self, asked: Option<Duration>, random: u64) -> Option<Duration> {
         self.left = self.left.checked_sub(1)?;
-        let jittered = self.pause * (500 + (random % 501) as u32) / 1000;
-        let pause = jittered.max(asked.unwrap_or_default());
+        let pause = BACKOFF.delay(self.made, random).max(asked.unwrap_or_default());
         self.budget = self.budget.checked_sub(pause)?;
-        self.pause *= 2;
+        self.made += 1;
         Some(pause)
     }
 }

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::backoff::Backoff;
 use basalt_engine::seam::Moment;
 use basalt_engine::units::{Key, Slot};
 use basalt_store::Error;
@@ -22,8 +23,7 @@ const WRITER_GRACE: Duration = Duration::from_secs(1);
 const TAKEOVER_AFTER: Duration = Duration::from_secs(6);
 /// A key that is rewritten all the time is healed anyway when it has been listed for this long.
 const HOT_KEY_AFTER: Duration = Duration::from_secs(10);
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(32);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(32));
 /// The attempt after which a key is named in the log.
 const ATTEMPTS_TO_REPORT: u32 = 5;
 /// Keys that are remembered of each kind.
@@ -159,8 +159,8 @@ impl Triage {
         let attempts = before.map_or(1, |retry| retry.attempts.saturating_add(1));
         let lacks_space = matches!(error, Some(Error::Full { .. }));
         if self.retries.len() < REMEMBERED_MAX {
-            let pause = RETRY_FIRST.saturating_mul(2u32.saturating_pow(attempts - 1));
-            let (slot, at, cycle) = (tried.slot, now.plus(pause.min(RETRY_MAX)), self.cycle);
+            let pause = BACKOFF.ceiling(attempts - 1);
+            let (slot, at, cycle) = (tried.slot, now.plus(pause), self.cycle);
             self.retries
                 .insert(tried.key.clone(), Retry { slot, attempts, at, lacks_space, cycle });
         }

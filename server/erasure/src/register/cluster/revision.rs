@@ -7,6 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::backoff::full_jitter;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use bytes::Bytes;
@@ -47,8 +48,8 @@ async fn replace(records: ClusterRecords, key: Key) -> Result<()> {
     let value = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
     loop {
         let before = records.read(&key, Consistency::Acknowledged).await?;
-        let pause_us = runtime.random_u64() % PAUSE_MAX.as_micros() as u64;
-        runtime.sleep(Duration::from_micros(pause_us)).await;
+        let pause = full_jitter(PAUSE_MAX, runtime.random_u64());
+        runtime.sleep(pause).await;
         match records.write(&key, before.unchanged(), Some(records.content(value.clone()))).await {
             // Another writer's value was chosen after the read, which is just as good. That writer
             // may fail before a write quorum has it, so complete it here.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::backoff::{Backoff, full_jitter};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, OperationId, SetIndex};
 use basalt_net::cross_set::{Ballot, Change, Copies, CopyState, Expected, Members, Verdict};
@@ -20,9 +21,8 @@ use crate::error::{Error, Result};
 
 /// A writer that keeps conflicting with other ballots gives up after this long.
 const CONTENTION_MAX: Duration = Duration::from_secs(20);
-/// The initial and the largest upper bound of the random pause between attempts. The bound doubles
-/// after each attempt.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+/// The upper bound of the random pause between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 /// How long another writer's ballot may run before it counts as abandoned.
 const BALLOT_MAX: Duration = Duration::from_secs(1);
 /// How many attempts may fail for another reason than contention.
@@ -191,7 +191,7 @@ impl Writer {
     async fn run(mut self) -> Result<Stored> {
         let runtime = self.records.runtime().clone();
         let deadline = runtime.now().plus(CONTENTION_MAX);
-        let (mut backoff, mut failures) = (BACKOFF.0, 0);
+        let (mut backoff, mut failures) = (Duration::ZERO, 0);
         let error = loop {
             let began = runtime.now();
             let error = match self.attempt().await {
@@ -209,12 +209,10 @@ impl Writer {
             // Retry soon. The record keeps a short history of change ids, from which this writer
             // learns whether its proposal was applied, and later changes push entries out of it.
             if self.has_proposed() {
-                backoff = BACKOFF.0;
+                backoff = Duration::ZERO;
             }
-            backoff = backoff.max(runtime.now().since(began)).min(BACKOFF.1);
-            let pause = runtime.random_u64() % backoff.as_micros() as u64;
-            runtime.sleep(Duration::from_micros(pause)).await;
-            backoff *= 2;
+            backoff = BACKOFF.after(backoff).max(runtime.now().since(began)).min(BACKOFF.max);
+            runtime.sleep(full_jitter(backoff, runtime.random_u64())).await;
             if failures == FAILURES_MAX || runtime.now() >= deadline {
                 break error;
             }
