@@ -19,6 +19,7 @@ pub mod format;
 pub mod handle;
 pub mod key_service;
 mod last_error;
+pub mod lru;
 pub mod payload;
 pub mod placement;
 pub mod preview;

@@ -8,11 +8,11 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use ahash::AHashMap;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Moment;
 
 use crate::handle::Handle;
+use crate::lru::Lru;
 use crate::payload::{PayloadIo, PayloadState};
 use crate::renewal::RenewalTimers;
 use crate::sets::ErasureSets;
@@ -50,6 +50,8 @@ pub mod slot;
 pub(crate) mod version_cache;
 pub mod write;
 
+const BUCKETS_MAX: u64 = 10_000;
+
 /// Reads, writes and scans keys through consensus.
 pub type Registers = Handle<RegisterState>;
 
@@ -60,8 +62,8 @@ pub struct RegisterState {
 
     assignment_cache: AssignmentCache,
     taken_over: TakenOver,
-    /// Each bucket as it was last read. Never iterated, so its order cannot affect a replay.
-    buckets: RefCell<AHashMap<String, CachedBucket>>,
+    /// Each bucket as it was last read.
+    buckets: RefCell<Lru<String, CachedBucket, BUCKETS_MAX>>,
     bucket_confirmations: RefCell<BucketConfirmations>,
     unfinished_bucket_ops: RefCell<UnfinishedBucketOps>,
     bucket_lookups: PerBucket<BucketLookups>,

@@ -27,6 +27,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 pub enum Purpose {
     /// Users and policies, which every request needs. No other cache may displace them.
     IdentityCaches,
+    BucketPolicies,
     /// The temporary credentials that cores remember for listings.
     Sessions,
     VersionCaches,
@@ -50,6 +51,7 @@ impl Purpose {
         match self {
             // These may stay idle for long, so each takes only half of what the others leave.
             Self::IdentityCaches
+            | Self::BucketPolicies
             | Self::Sessions
             | Self::VersionCaches
             | Self::ManifestCaches
@@ -158,6 +160,16 @@ impl Charge {
 
     pub fn grow(&mut self, bytes: u64) {
         self.resize(self.bytes + bytes);
+    }
+
+    /// Whether the limit of the charge's purpose allows it a total of `bytes`. That may be less than
+    /// it holds, if other consumers have grown.
+    pub(crate) fn may_hold(&self, bytes: u64) -> bool {
+        let allows = |purpose: Purpose| {
+            let others = self.pool.counters.used_for[purpose as usize].load(Relaxed) - self.bytes;
+            purpose.allows(self.pool.capacity_bytes(), others, bytes, bytes)
+        };
+        bytes <= CHARGE_BYTES_MIN || self.pool.purpose.is_none_or(allows)
     }
 
     /// Grows unless that exceeds the limit of the charge's purpose.

@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
 
 use crate::error::{Error, Result};
+use crate::lru::Lru;
 use crate::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
 
 /// How long a core trusts a value, from the start of its read.
@@ -157,8 +158,10 @@ impl<T: Clone + 'static> Leased<T> {
     }
 }
 
+const BUCKETS_MAX: u64 = 512;
+
 /// One core's state for each bucket in use. Dropping an entry only costs a read.
-pub struct PerBucket<T>(RefCell<ahash::AHashMap<String, Rc<T>>>);
+pub struct PerBucket<T>(RefCell<Lru<String, Rc<T>, BUCKETS_MAX>>);
 
 impl<T> Default for PerBucket<T> {
     fn default() -> Self {
@@ -167,17 +170,8 @@ impl<T> Default for PerBucket<T> {
 }
 
 impl<T: Default> PerBucket<T> {
-    const BUCKETS_MAX: usize = 512;
-
     pub fn of(&self, bucket: &str) -> Rc<T> {
-        let mut buckets = self.0.borrow_mut();
-        if let Some(state) = buckets.get(bucket) {
-            return state.clone();
-        }
-        if buckets.len() >= Self::BUCKETS_MAX {
-            buckets.clear();
-        }
-        buckets.entry(bucket.to_owned()).or_default().clone()
+        self.0.borrow_mut().get_or_insert_with(bucket, Rc::default).clone()
     }
 }
 

@@ -4,11 +4,11 @@
 //! that a deleted file or a disabled encryption key is noticed.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_store::lru::Lru;
+use basalt_store::shared_memory::{Purpose, SharedMemory};
 use bytes::Bytes;
 
 use crate::records::Entry;
@@ -27,12 +27,9 @@ pub(crate) enum Encryption {
 pub(crate) struct FileCache(RefCell<State>);
 
 struct State {
-    /// By the entry's ID.
-    files: BTreeMap<String, CachedFile>,
+    /// By the entry's ID. Only shared memory limits them.
+    files: Lru<String, CachedFile, { u64::MAX }>,
     last_sweep: Moment,
-    /// A file did not fit. The next sweep empties the cache, so that idle tables cannot keep out busy ones.
-    is_full: bool,
-    memory: Charge,
 }
 
 struct CachedFile {
@@ -41,23 +38,17 @@ struct CachedFile {
     expires: Moment,
 }
 
-impl CachedFile {
-    fn bytes(&self) -> u64 {
-        (OVERHEAD_BYTES + self.text.len()) as u64
-    }
-}
-
 impl FileCache {
     pub(crate) fn new(pool: &SharedMemory) -> Self {
-        let memory = pool.for_purpose(Purpose::ManifestCaches).charge(0);
-        let (files, last_sweep) = Default::default();
-        Self(RefCell::new(State { files, last_sweep, is_full: false, memory }))
+        let files = Lru::charged(pool, Purpose::ManifestCaches);
+        Self(RefCell::new(State { files, last_sweep: Moment::default() }))
     }
 
     pub(crate) fn get(&self, entry: &Entry, now: Moment) -> Option<Bytes> {
         let mut state = self.0.borrow_mut();
         if now.since(state.last_sweep) >= ENCRYPTED_LIFETIME {
-            state.sweep(now);
+            state.files.retain(|file| now < file.expires);
+            state.last_sweep = now;
         }
         let file = state.files.get(&entry.id)?;
         (file.checksum == entry.checksum && now < file.expires).then(|| file.text.clone())
@@ -69,24 +60,8 @@ impl FileCache {
             Encryption::Possible => ENCRYPTED_LIFETIME,
         });
         let file = CachedFile { checksum: entry.checksum, text: text.clone(), expires };
-        let mut state = self.0.borrow_mut();
-        let freed = state.files.remove(&entry.id).map_or(0, |former| former.bytes());
-        let kept = state.memory.bytes() - freed;
-        state.memory.resize(kept);
-        if state.memory.try_grow(file.bytes()) {
-            state.files.insert(entry.id.clone(), file);
-        } else {
-            state.is_full = true;
-        }
-    }
-}
-
-impl State {
-    fn sweep(&mut self, now: Moment) {
-        let was_full = std::mem::take(&mut self.is_full);
-        self.files.retain(|_, file| !was_full && now < file.expires);
-        self.memory.resize(self.files.values().map(CachedFile::bytes).sum());
-        self.last_sweep = now;
+        let bytes = (OVERHEAD_BYTES + text.len()) as u64;
+        self.0.borrow_mut().files.insert_if_fits(entry.id.clone(), file, bytes);
     }
 }
 
@@ -128,9 +103,6 @@ mod tests {
         for entry in [&idle, &busy] {
             cache.insert(entry, &text, Encryption::None, at(0));
         }
-        assert!(cache.get(&idle, at(1)).is_some() && cache.get(&busy, at(1)).is_none());
-        assert!(cache.get(&busy, at(10)).is_none());
-        cache.insert(&busy, &text, Encryption::None, at(10));
-        assert!(cache.get(&busy, at(11)).is_some());
+        assert!(cache.get(&idle, at(1)).is_none() && cache.get(&busy, at(1)).is_some());
     }
 }

@@ -9,7 +9,6 @@ mod configuration;
 pub mod listening;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
@@ -17,6 +16,7 @@ use basalt_notify::events::{Event, EventSource, Kind, Listeners, Outbox, Version
 use basalt_notify::subscription::PollNodes;
 use basalt_notify::webhook::Webhooks;
 use basalt_settings::Settings;
+use basalt_store::lru::Lru;
 use basalt_store::{Deleted, Deletion, Feature, Store, VersionName, Written};
 use http::HeaderMap;
 
@@ -27,7 +27,7 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::notification::Rules;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
-use configuration::CachedNotificationRules;
+use configuration::{BUCKETS_MAX, CachedNotificationRules};
 
 pub(super) use listening::SignedListenRequest;
 
@@ -42,7 +42,7 @@ pub struct Notifier {
     outbox: Outbox,
     pub listeners: Rc<Listeners>,
     /// By bucket.
-    rules: RefCell<BTreeMap<String, CachedNotificationRules>>,
+    rules: RefCell<Lru<String, CachedNotificationRules, BUCKETS_MAX>>,
     sequencer: Cell<u64>,
     /// Each listener that this core answers has a clone.
     listening: Rc<()>,

@@ -8,7 +8,6 @@
 pub mod tasks;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::format::metadata::decode_metadata;
 use crate::format::replication_status::VersionReplication;
 use crate::layer::Layer;
+use crate::lru::Lru;
 use crate::register::head::KeyRead;
 use crate::register::records::own_id;
 use crate::register::{RegisterState, Registers};
@@ -36,7 +36,7 @@ use crate::sets::{ErasureSets, Feature};
 pub use tasks::PendingRemoval;
 
 /// How many revisions a core caches.
-const REVISIONS_MAX: usize = 1000;
+const REVISIONS_MAX: u64 = 1000;
 /// Times that rules are looked for which others replace meanwhile.
 const ATTEMPTS: u32 = 16;
 /// What is written within this time is taken to be there when a listing for later rules begins.
@@ -44,7 +44,7 @@ pub const QUICK_WRITE: Duration = Duration::from_millis(500);
 
 /// A core's cache of replication rules. Revisions are immutable.
 #[derive(Default)]
-pub(crate) struct ReplicationRulesCache(RefCell<BTreeMap<RulesRevision, Rc<Rules>>>);
+pub(crate) struct ReplicationRulesCache(RefCell<Lru<RulesRevision, Rc<Rules>, REVISIONS_MAX>>);
 
 fn setting_of(revision: RulesRevision) -> String {
     format!("replication/{:016x}", revision.0)
@@ -229,7 +229,7 @@ impl ReplicationQueue {
         let mut named = bucket.replication;
         for _ in 0..ATTEMPTS {
             let Some(revision) = named else { return Ok(None) };
-            if let Some(rules) = self.state.rules_cache.0.borrow().get(&revision) {
+            if let Some(rules) = self.state.rules_cache.0.borrow_mut().get(&revision) {
                 return Ok(Some(Rc::clone(rules)));
             }
             let setting = setting_of(revision);
@@ -239,10 +239,7 @@ impl ReplicationQueue {
             };
             let Ok(rules) = serde_json::from_slice(&stored) else { break };
             let mut known = self.state.rules_cache.0.borrow_mut();
-            if known.len() >= REVISIONS_MAX {
-                known.clear();
-            }
-            return Ok(Some(Rc::clone(known.entry(revision).or_insert(Rc::new(rules)))));
+            return Ok(Some(Rc::clone(known.get_or_insert_with(&revision, || Rc::new(rules)))));
         }
         Err(Error::ReplicationUnreadable)
     }

@@ -118,7 +118,7 @@ pub struct Quota {
 }
 
 /// Identifies a revision of rules, uniquely across all buckets.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RulesRevision(pub u64);
 
 impl RulesRevision {

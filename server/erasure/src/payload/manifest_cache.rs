@@ -4,7 +4,6 @@
 //! entry therefore cannot be stale, and that of a deleted object is not used again. Entries expire, so
 //! that such ones free their memory and clients' reads still reach the manifest's shards.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +13,8 @@ use basalt_engine::units::PayloadId;
 use bytes::Bytes;
 
 use crate::format::manifest::Manifest;
-use crate::shared_memory::{Charge, Purpose, SharedMemory};
+use crate::lru::Lru;
+use crate::shared_memory::{Purpose, SharedMemory};
 
 const LIFETIME: Duration = Duration::from_secs(300);
 /// The limit where shared memory would allow more.
@@ -24,10 +24,8 @@ const ENTRY_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(super) struct ManifestCache {
-    manifests: BTreeMap<PayloadId, Rc<Manifest>>,
-    /// When each was read, oldest first.
-    order: VecDeque<(Moment, PayloadId)>,
-    memory: Option<Charge>,
+    /// Each with the time when it was read.
+    manifests: Lru<PayloadId, (Rc<Manifest>, Moment), BYTES_MAX>,
 }
 
 fn bytes_of(manifest: &Manifest) -> u64 {
@@ -36,10 +34,8 @@ fn bytes_of(manifest: &Manifest) -> u64 {
 
 impl ManifestCache {
     pub(super) fn get(&mut self, id: PayloadId, now: Moment) -> Option<Rc<Manifest>> {
-        while self.order.front().is_some_and(|(read, _)| now.since(*read) >= LIFETIME) {
-            self.evict_oldest();
-        }
-        self.manifests.get(&id).cloned()
+        let is_expired = |(_, read): &(_, Moment)| now.since(*read) >= LIFETIME;
+        self.manifests.get_unexpired(&id, is_expired).map(|entry| Rc::clone(&entry.0))
     }
 
     /// Returns `manifest`, and caches it if evicting older ones makes enough room.
@@ -57,29 +53,9 @@ impl ManifestCache {
         manifest.parts = Bytes::copy_from_slice(&manifest.parts);
         manifest.payloads.shrink_to_fit();
         let manifest = Rc::new(manifest);
-        while !self.try_charge(bytes_of(&manifest), pool) {
-            if !self.evict_oldest() {
-                return manifest;
-            }
-        }
-        self.manifests.insert(id, Rc::clone(&manifest));
-        self.order.push_back((now, id));
+        self.manifests.charge_to(pool, Purpose::ManifestCaches);
+        self.manifests.insert_if_fits(id, (Rc::clone(&manifest), now), bytes_of(&manifest));
         manifest
-    }
-
-    fn try_charge(&mut self, bytes: u64, pool: &SharedMemory) -> bool {
-        let open = || pool.for_purpose(Purpose::ManifestCaches).charge(0);
-        let memory = self.memory.get_or_insert_with(open);
-        memory.bytes() + bytes <= BYTES_MAX && memory.try_grow(bytes)
-    }
-
-    /// Returns false if the cache is empty.
-    fn evict_oldest(&mut self) -> bool {
-        let Some((_, id)) = self.order.pop_front() else { return false };
-        let manifest = self.manifests.remove(&id).expect("both have the same ids");
-        let memory = self.memory.as_mut().expect("every entry was charged");
-        memory.resize(memory.bytes() - bytes_of(&manifest));
-        true
     }
 }
 

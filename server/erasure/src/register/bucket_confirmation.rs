@@ -7,7 +7,6 @@
 //! closing, in a read that started after it learned that map. Usually this is the request's first
 //! read.
 
-use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 
@@ -15,24 +14,22 @@ use super::Registers;
 use crate::api::Bucket;
 use crate::error::{Error, Result};
 use crate::format::set_keys::EVENTS_INCARNATION;
+use crate::lru::Lru;
 
-const BUCKETS_MAX: usize = 10_000;
+const BUCKETS_MAX: u64 = 10_000;
 
 /// The last confirmation of each bucket. Time is the number of maps that the core has
 /// learned, over all sets.
 #[derive(Default)]
 pub(crate) struct BucketConfirmations {
     /// For each bucket, the start time of the last read that found it, and its name.
-    buckets: AHashMap<Incarnation, (u64, String)>,
+    buckets: Lru<Incarnation, (u64, String), BUCKETS_MAX>,
 }
 
 impl BucketConfirmations {
     pub(crate) fn note_bucket(&mut self, bucket: &Bucket, begun: u64) {
-        if self.buckets.len() >= BUCKETS_MAX {
-            self.buckets.clear();
-        }
         let known =
-            self.buckets.entry(bucket.incarnation).or_insert_with(|| (begun, bucket.name.clone()));
+            self.buckets.get_or_insert_with(&bucket.incarnation, || (begun, bucket.name.clone()));
         known.0 = known.0.max(begun);
     }
 }
@@ -54,7 +51,7 @@ impl Registers {
         }
         let learned_at = self.sets().map_learned_at(set);
         let is_confirmed = || {
-            let confirmed = self.state.bucket_confirmations.borrow();
+            let mut confirmed = self.state.bucket_confirmations.borrow_mut();
             confirmed.buckets.get(&key.bucket()).is_some_and(|(begun, _)| *begun >= learned_at)
         };
         if is_confirmed() {
@@ -67,7 +64,8 @@ impl Registers {
 
     /// Reads the bucket that `key` belongs to.
     pub async fn bucket_of(&self, key: &Key) -> Result<Bucket> {
-        let known = self.state.bucket_confirmations.borrow().buckets.get(&key.bucket()).cloned();
+        let known =
+            self.state.bucket_confirmations.borrow_mut().buckets.get(&key.bucket()).cloned();
         let name = match known {
             Some((_, name)) => name,
             None => {

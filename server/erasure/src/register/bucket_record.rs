@@ -1,7 +1,6 @@
 //! Reads and writes the registers of buckets, and reopens a bucket whose deletion was abandoned.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::record::Record;
@@ -17,6 +16,7 @@ use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
 use crate::format::bucket::{OPENING_CLASS, State, Value};
+use crate::lru::Lru;
 use crate::shared_read::LEASE_EXPIRY;
 
 pub const NAME_PREFIX: &[u8] = b"bucket/";
@@ -24,18 +24,15 @@ pub const NAME_PREFIX: &[u8] = b"bucket/";
 /// The time after which any request may finish an interrupted closing or opening of a bucket.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
-const UNFINISHED_MAX: usize = 10_000;
+const UNFINISHED_MAX: u64 = 10_000;
 
 /// When this core first saw each unfinished bucket operation of another caller.
 #[derive(Default)]
-pub(crate) struct UnfinishedBucketOps(BTreeMap<Incarnation, (OperationId, Moment)>);
+pub(crate) struct UnfinishedBucketOps(Lru<Incarnation, (OperationId, Moment), UNFINISHED_MAX>);
 
 impl UnfinishedBucketOps {
     fn met(&mut self, bucket: Incarnation, operation: OperationId, now: Moment) -> Moment {
-        if self.0.len() >= UNFINISHED_MAX {
-            self.0.clear();
-        }
-        let known = self.0.entry(bucket).or_insert((operation, now));
+        let known = self.0.get_or_insert_with(&bucket, || (operation, now));
         if known.0 != operation {
             *known = (operation, now);
         }
@@ -213,7 +210,7 @@ impl Registers {
 
     /// The bucket's attributes when this core last read them. It may have been deleted since.
     pub fn cached_bucket(&self, name: &str) -> Option<CachedBucket> {
-        self.state.buckets.borrow().get(name).copied()
+        self.state.buckets.borrow_mut().get(name).copied()
     }
 
     pub fn cache_bucket(&self, name: &str, bucket: Option<&Bucket>) {
@@ -221,10 +218,8 @@ impl Registers {
         match bucket {
             None => drop(buckets.remove(name)),
             Some(bucket) => {
-                if buckets.len() >= BUCKETS_REMEMBERED_MAX {
-                    buckets.clear();
-                }
-                buckets.insert(name.to_owned(), CachedBucket::of(bucket));
+                let cached = CachedBucket::of(bucket);
+                *buckets.get_or_insert_with(name, || cached) = cached;
             }
         }
     }
@@ -233,8 +228,6 @@ impl Registers {
         &self.state.unfinished_bucket_ops
     }
 }
-
-const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
 /// A core's cached attributes of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,6 @@
 //! only if the key is still absent on the new set afterwards.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 
 use basalt_engine::seam::Random;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
@@ -24,6 +23,7 @@ use super::range::Range;
 use super::write::Write;
 use crate::error::{Error, Result};
 use crate::format::forwarding::{ForwardingRecord, seal, sealed};
+use crate::lru::Lru;
 use crate::placement::assignment::{Assignment, Move};
 use crate::version::archived_in;
 
@@ -33,12 +33,12 @@ const ATTEMPTS: u32 = 16;
 const IN_FLIGHT: usize = 32;
 
 /// The capacity of [`TakenOver`].
-const TAKEN_OVER_MAX: usize = 1024;
+const TAKEN_OVER_MAX: u64 = 1024;
 
 /// The objects whose version keys have all been taken over, each with the assignment number. An
 /// entry stays true: once the new set accepts writes, writers create version keys only there.
 #[derive(Default)]
-pub(crate) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
+pub(crate) struct TakenOver(RefCell<Lru<(u32, SetIndex, Key), (), TAKEN_OVER_MAX>>);
 
 /// The source that may still hold the log of a key that is absent on its new set.
 pub(crate) struct Source {
@@ -236,7 +236,7 @@ impl Registers {
         let assignment = self.assignment_cache().known();
         let Some(from) = assignment.move_to(home).map(|one| one.from) else { return Ok(()) };
         let object = (assignment.number, home, prefix.clone());
-        if self.state.taken_over.0.borrow().contains(&object) {
+        if self.state.taken_over.0.borrow_mut().get(&object).is_some() {
             return Ok(());
         }
         let mut count = 0;
@@ -257,11 +257,7 @@ impl Registers {
             }
         }
         if prefix.space() == Keyspace::Versions && count > 1 {
-            let mut taken_over = self.state.taken_over.0.borrow_mut();
-            if taken_over.len() >= TAKEN_OVER_MAX {
-                taken_over.clear();
-            }
-            taken_over.insert(object);
+            self.state.taken_over.0.borrow_mut().insert(object, ());
         }
         Ok(())
     }

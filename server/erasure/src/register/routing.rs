@@ -11,7 +11,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use ahash::AHashMap;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::proposer::ProposalContext;
@@ -27,6 +26,7 @@ use crate::error::{Error, Result};
 use crate::format::set_keys::MAPS;
 use crate::format::upload::object_key;
 use crate::handle::KeyScope;
+use crate::lru::Lru;
 use crate::placement::assignment::Assignment;
 use crate::placement::{self, KeyLocation, Partition};
 use crate::sets::Feature;
@@ -40,7 +40,7 @@ const READS_MAX: usize = 16;
 const OPENING_MAX: Duration = Duration::from_secs(5);
 const OPENING_LOOK: Duration = Duration::from_millis(10);
 
-const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+const BUCKETS_REMEMBERED_MAX: u64 = 10_000;
 
 /// A core's cached partition assignment.
 pub struct AssignmentCache {
@@ -50,7 +50,7 @@ pub struct AssignmentCache {
     maps_then: Cell<Option<u64>>,
     /// Bucket names by incarnation, for placing stored keys. `None` means that the bucket was
     /// deleted.
-    buckets: RefCell<AHashMap<Incarnation, Option<String>>>,
+    buckets: RefCell<Lru<Incarnation, Option<String>, BUCKETS_REMEMBERED_MAX>>,
 }
 
 impl AssignmentCache {
@@ -72,11 +72,7 @@ impl AssignmentCache {
     }
 
     fn remember(&self, incarnation: Incarnation, name: Option<String>) {
-        let mut buckets = self.buckets.borrow_mut();
-        if buckets.len() >= BUCKETS_REMEMBERED_MAX {
-            buckets.clear();
-        }
-        buckets.insert(incarnation, name);
+        self.buckets.borrow_mut().insert(incarnation, name);
     }
 
     fn is_due(&self, maps_learned: u64) -> bool {
@@ -140,7 +136,7 @@ impl Registers {
 
     /// The name of a bucket; `None` if it was deleted.
     pub(crate) async fn cached_bucket_name(&self, bucket: Incarnation) -> Result<Option<String>> {
-        if let Some(known) = self.assignment_cache().buckets.borrow().get(&bucket) {
+        if let Some(known) = self.assignment_cache().buckets.borrow_mut().get(&bucket) {
             return Ok(known.clone());
         }
         let found = self.name_of_bucket(bucket).await?;

@@ -22,17 +22,17 @@ use super::Registers;
 use super::position::Position;
 use super::range::Range;
 use crate::error::Result;
-use crate::shared_memory::{Charge, Purpose, SharedMemory};
+use crate::lru::Lru;
+use crate::shared_memory::{Purpose, SharedMemory};
 use crate::version::{VersionName, VersionSelector, archived_in, archives_of, generation_of};
 
 /// The number of slots up to which a key is not cached: its version keys are listed each time.
 const FEW: u32 = 8;
-/// The most cached versions over all keys, if shared memory allows it.
-const VERSIONS_MAX: usize = 1 << 17;
+/// The limit where shared memory would allow more.
+const BYTES_MAX: u64 = 20 << 20;
 const BYTES_PER_VERSION: usize = 150;
 /// The memory overhead of a key, excluding its name and its versions.
 const BYTES_PER_KEY: usize = 512;
-const KEYS_MAX: usize = 1024;
 const MANIFESTS_MAX: usize = 1 << 15;
 /// After this long the version keys are listed again, which drops the versions that other cores
 /// have removed.
@@ -40,11 +40,10 @@ const LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct VersionCache {
-    keys: RefCell<BTreeMap<Key, SharedIndex>>,
-    /// For each manifest, the lowest and the highest payload id that it lists.
+    keys: RefCell<Lru<Key, SharedIndex, BYTES_MAX>>,
+    /// For each manifest, the lowest and the highest payload id that it lists. Callers pass all
+    /// manifests of a key in order, so evicting by last use would leave a large key without a hit.
     manifests: RefCell<BTreeMap<PayloadId, RangeInclusive<PayloadId>>>,
-    /// The memory charged for `keys`, measured when an index last grew.
-    memory: RefCell<Option<Charge>>,
 }
 
 pub(crate) type SharedIndex = Rc<RefCell<Archived>>;
@@ -59,6 +58,10 @@ pub(crate) struct Archived {
     by_name: BTreeSet<(u64, Slot)>,
     by_slot: BTreeMap<Slot, Position>,
     by_position: BTreeMap<Position, VersionSelector>,
+}
+
+fn bytes_of(key: &Key, index: &SharedIndex) -> u64 {
+    (BYTES_PER_KEY + key.name().len() + index.borrow().by_name.len() * BYTES_PER_VERSION) as u64
 }
 
 fn hash(name: VersionName) -> u64 {
@@ -128,28 +131,18 @@ impl VersionCache {
         {
             return Rc::clone(cached);
         }
-        if keys.len() >= KEYS_MAX {
-            keys.clear();
-        }
         let empty = Archived::empty(generation, now);
-        keys.insert(key.clone(), Rc::clone(&empty));
+        keys.insert_weighted(key.clone(), Rc::clone(&empty), bytes_of(key, &empty));
         empty
     }
 
-    /// Drops the other keys if `grown` has taken the cache beyond its limit.
+    /// Charges for the new size of the index of `grown`, which may evict other keys.
     fn make_room(&self, grown: &Key, pool: &SharedMemory) {
-        let (mut keys, mut memory) = (self.keys.borrow_mut(), self.memory.borrow_mut());
-        let memory =
-            memory.get_or_insert_with(|| pool.for_purpose(Purpose::VersionCaches).charge(0));
-        let measure = |keys: &BTreeMap<Key, SharedIndex>| {
-            let versions: usize = keys.values().map(|one| one.borrow().by_name.len()).sum();
-            let names: usize = keys.keys().map(|key| BYTES_PER_KEY + key.name().len()).sum();
-            (versions, (names + versions * BYTES_PER_VERSION) as u64)
-        };
-        let (versions, bytes) = measure(&keys);
-        if versions > VERSIONS_MAX || !memory.try_resize(bytes) {
-            keys.retain(|key, _| key == grown);
-            memory.resize(measure(&keys).1);
+        let mut keys = self.keys.borrow_mut();
+        keys.charge_to(pool, Purpose::VersionCaches);
+        if let Some(index) = keys.remove(grown) {
+            let bytes = bytes_of(grown, &index);
+            keys.insert_weighted(grown.clone(), index, bytes);
         }
     }
 }
@@ -237,7 +230,8 @@ mod tests {
             let index = cache.of_key(&key, 0, Moment::default());
             index.borrow_mut().by_name.extend((0..1000).map(|name| (name, Slot::default())));
             cache.make_room(&key, &pool);
-            assert!(cache.keys.borrow().contains_key(&key) && cache.keys.borrow().len() < 8);
+            assert!(cache.keys.borrow_mut().get(&key).is_some());
+            assert_eq!(cache.keys.borrow().count(), usize::from(number + 1).min(6));
             assert!((150_000..=1 << 20).contains(&pool.used_bytes()));
         }
     }

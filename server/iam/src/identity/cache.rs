@@ -6,13 +6,13 @@
 //! state, even on an unreachable node. The protocol compares only durations, never two clocks.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
+use basalt_store::lru::Lru;
 use basalt_store::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_store::shared_memory::{Purpose, SharedMemory};
 use basalt_store::{Error, Revision};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -35,9 +35,12 @@ const LEASE: Duration = Duration::from_millis(400);
 const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
 /// A change whose maker failed before it wrote the revision binds after this and a lease.
 const REMEMBERED_FOR: Duration = Duration::from_secs(59);
-const SUBJECTS_MAX: usize = 100_000;
+/// The limit of each map where shared memory would allow more.
+const BYTES_MAX: u64 = 64 << 20;
 /// The memory of a map entry, beside its name and what it points to.
 const ENTRY_BYTES: u64 = 96;
+
+type ByName<T> = RefCell<Lru<String, Option<T>, BYTES_MAX>>;
 
 pub(super) struct IamCache {
     /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
@@ -54,28 +57,23 @@ pub(super) struct IamCache {
     keys: RefCell<Option<Rc<Keys>>>,
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` caches an unknown key.
-    subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
-    /// By name; `None` caches an unknown one.
-    policies: RefCell<BTreeMap<String, Option<Rc<Policy>>>>,
+    subjects: ByName<Rc<Subject>>,
+    /// By name; `None` caches an unknown one. A policy stays while a subject uses it.
+    policies: ByName<Rc<Policy>>,
     /// What the lookups of many credentials have in common, by the name of its stored value.
-    records: RefCell<BTreeMap<String, Option<Bytes>>>,
+    records: ByName<Bytes>,
     site_ids: RefCell<Option<Rc<[String]>>>,
-    /// Of `subjects`, `policies` and `records`.
-    memory: RefCell<Charge>,
 }
 
-/// The memory of a cached subject, with those of its policies that `is_counted` selects.
-fn entry_bytes(
-    access_key: &str,
-    subject: Option<&Subject>,
-    is_counted: impl Fn(&Rc<Policy>) -> bool,
-) -> u64 {
+/// The memory of a cached subject. A policy with another owner is counted in [`IamCache::policies`].
+fn entry_bytes(access_key: &str, subject: Option<&Subject>) -> u64 {
     let of_subject = |subject: &Subject| {
         let policies = match &subject.rights {
             Rights::All => &[][..],
             Rights::Of(policies) => policies.as_slice(),
         };
-        let counted = policies.iter().filter(|policy| is_counted(policy)).chain(&subject.bounds);
+        let counted =
+            policies.iter().filter(|policy| Rc::strong_count(policy) == 1).chain(&subject.bounds);
         let own = 2 * size_of::<Subject>() + subject.name.len() + subject.secret.reveal().len();
         (own + size_of_val(policies)) as u64
             + counted.map(|policy| policy.memory_bytes()).sum::<u64>()
@@ -87,6 +85,8 @@ fn entry_bytes(
 
 impl IamCache {
     pub(super) fn new(pool: &SharedMemory) -> Self {
+        let is_in_use =
+            |policy: &Option<Rc<Policy>>| policy.iter().any(|it| Rc::strong_count(it) > 1);
         Self {
             generation: Cell::default(),
             revision: RefCell::default(),
@@ -97,11 +97,10 @@ impl IamCache {
             timer: RenewalTimers::new(1),
             keys: RefCell::default(),
             providers: RefCell::default(),
-            subjects: RefCell::default(),
-            policies: RefCell::default(),
-            records: RefCell::default(),
+            subjects: RefCell::new(Lru::charged(pool, Purpose::IdentityCaches)),
+            policies: RefCell::new(Lru::charged(pool, Purpose::IdentityCaches).pinning(is_in_use)),
+            records: RefCell::new(Lru::charged(pool, Purpose::IdentityCaches)),
             site_ids: RefCell::default(),
-            memory: RefCell::new(pool.for_purpose(Purpose::IdentityCaches).charge(0)),
         }
     }
 
@@ -130,18 +129,15 @@ impl IamCache {
     }
 
     pub(super) fn policy(&self, name: &str) -> Option<Option<Rc<Policy>>> {
-        self.policies.borrow().get(name).cloned()
+        self.policies.borrow_mut().get(name).cloned()
     }
 
     pub(super) fn keep_policy(&self, generation: u64, name: &str, policy: &Option<Rc<Policy>>) {
         let bytes =
             ENTRY_BYTES + name.len() as u64 + policy.as_deref().map_or(0, Policy::memory_bytes);
         let mut policies = self.policies.borrow_mut();
-        if generation == self.generation.get()
-            && !policies.contains_key(name)
-            && self.memory.borrow_mut().try_grow(bytes)
-        {
-            policies.insert(name.to_owned(), policy.clone());
+        if generation == self.generation.get() && policies.get(name).is_none() {
+            policies.insert_if_fits(name.to_owned(), policy.clone(), bytes);
         }
     }
 
@@ -149,37 +145,21 @@ impl IamCache {
         if generation != self.generation.get() {
             return;
         }
-        let (mut records, mut memory) = (self.records.borrow_mut(), self.memory.borrow_mut());
-        let bytes = |record: Option<&[u8]>| {
-            ENTRY_BYTES + (name.len() + record.map_or(0, <[u8]>::len)) as u64
-        };
-        let freed = records.remove(&name).map_or(0, |former| bytes(former.as_deref()));
-        let kept = memory.bytes() - freed;
-        memory.resize(kept);
-        if memory.try_grow(bytes(record)) {
-            // The bytes that were read may be part of a much larger buffer.
-            records.insert(name, record.map(Bytes::copy_from_slice));
-        }
+        let bytes = ENTRY_BYTES + (name.len() + record.map_or(0, <[u8]>::len)) as u64;
+        // The bytes that were read may be part of a much larger buffer.
+        self.records.borrow_mut().insert_if_fits(name, record.map(Bytes::copy_from_slice), bytes);
     }
 
     fn subject(&self, access_key: &str) -> Option<Option<Rc<Subject>>> {
-        self.subjects.borrow().get(access_key).cloned()
+        self.subjects.borrow_mut().get(access_key).cloned()
     }
 
     fn keep_subject(&self, generation: u64, access_key: &str, subject: &Option<Rc<Subject>>) {
-        if generation != self.generation.get() || self.subjects.borrow().contains_key(access_key) {
+        if generation != self.generation.get() || self.subject(access_key).is_some() {
             return;
         }
-        // A policy with another owner is in `policies`, and counted there.
-        let bytes =
-            entry_bytes(access_key, subject.as_deref(), |policy| Rc::strong_count(policy) == 1);
-        let is_full = self.subjects.borrow().len() >= SUBJECTS_MAX
-            || !self.memory.borrow_mut().try_grow(bytes);
-        if is_full {
-            self.clear_entries();
-            self.memory.borrow_mut().grow(entry_bytes(access_key, subject.as_deref(), |_| true));
-        }
-        self.subjects.borrow_mut().insert(access_key.to_owned(), subject.clone());
+        let bytes = entry_bytes(access_key, subject.as_deref());
+        self.subjects.borrow_mut().insert_weighted(access_key.to_owned(), subject.clone(), bytes);
     }
 
     fn forget(&self) {
@@ -188,14 +168,9 @@ impl IamCache {
         *self.keys.borrow_mut() = None;
         *self.providers.borrow_mut() = None;
         *self.site_ids.borrow_mut() = None;
-        self.clear_entries();
-    }
-
-    fn clear_entries(&self) {
         self.subjects.borrow_mut().clear();
         self.policies.borrow_mut().clear();
         self.records.borrow_mut().clear();
-        self.memory.borrow_mut().resize(0);
     }
 
     /// The revision was read, beginning at `began`.
@@ -263,7 +238,7 @@ impl Identities {
         Box::pin(async move {
             self.revalidate_cache().await?;
             let stored_name = name_of::<T>(name);
-            let cached = self.known.records.borrow().get(&stored_name).cloned();
+            let cached = self.known.records.borrow_mut().get(&stored_name).cloned();
             if let Some(bytes) = cached
                 && let Ok(record) = self.open_if_present(name, bytes).await
                 && suffices(&record)
@@ -361,6 +336,8 @@ impl Identities {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use basalt_wire::secret::Secret;
 
     use super::*;
@@ -375,7 +352,7 @@ mod tests {
             cache.keep_subject(0, &number.to_string(), &Some(Rc::new(subject())));
             assert!(cache.subject(&number.to_string()).is_some());
             assert!((1..=1 << 20).contains(&pool.used_bytes()));
-            cache.subjects.borrow().len()
+            cache.subjects.borrow().count()
         };
         let most = (0..1000).map(keep).max().unwrap();
         cache.forget();

@@ -4,11 +4,11 @@
 //!
 //! Invariants: an unreachable directory changes nothing. The sync never removes or enables a key.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_store::lru::Lru;
 use basalt_store::shared_memory::Purpose;
 use futures_util::future::LocalBoxFuture;
 
@@ -48,8 +48,8 @@ impl Identities {
             );
             return Ok(());
         }
-        let mut people = BTreeMap::new();
-        let mut memory = self.store.shared_memory().for_purpose(Purpose::WorkerLists).charge(0);
+        let mut people =
+            Lru::<_, _, { u64::MAX }>::charged(&self.store.shared_memory(), Purpose::WorkerLists);
         let (mut sign_ins, mut keys) =
             (signed_in_users.into_iter(), self.records::<AccessKey>().await?);
         loop {
@@ -68,19 +68,15 @@ impl Identities {
             if providers.standing(was).is_none() {
                 continue;
             }
-            if !people.contains_key(user) {
+            if people.get(user).is_none() {
                 let known = client.known(directory, user).await.inspect_err(|error| {
                     tracing::warn!(user, %error, "LDAP sync failed for a user, whose access keys and sessions are unchanged");
                 });
                 let found = known.as_ref().ok().and_then(Option::as_ref);
                 let bytes = found.unwrap_or(was).memory_bytes();
-                if !memory.try_grow(bytes) {
-                    people.clear();
-                    memory.resize(bytes);
-                }
-                people.insert(user.clone(), known);
+                people.insert_weighted(user.clone(), known, bytes);
             }
-            let Ok(known) = &people[user] else { continue };
+            let Some(Ok(known)) = people.get(user) else { continue };
             // The login name may belong to another user by now.
             let mut now = known.clone().filter(|now| now.name == was.name);
             // Tokens find their visitor by the address that the directory had at the sign-in.

@@ -4,7 +4,7 @@
 //! state is cleared only for the exact record that was sent, so a concurrent change stays pending.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::ListAfter;
@@ -12,6 +12,7 @@ use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_store::api::Bucket;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::replication_status::VersionReplication;
+use basalt_store::lru::Lru;
 use basalt_store::object::routed::{RoutedKey, WritableKey};
 use basalt_store::register::noncurrent::Version;
 use basalt_store::register::range::Range;
@@ -32,7 +33,7 @@ use crate::core_state;
 const FEW_SLOTS: u32 = 32;
 /// How many pending versions of one key are returned at once, oldest first.
 const PENDING_VERSIONS_MAX: usize = 1000;
-const STATUS_WRITES_MAX: usize = 16_384;
+const STATUS_WRITES_MAX: u64 = 16_384;
 
 /// A version that is pending replication.
 #[derive(Clone, Debug)]
@@ -78,20 +79,16 @@ impl PendingVersion {
 /// The result for one target therefore does not outdate a transfer to another. A forgotten entry
 /// costs one metadata update.
 #[derive(Default)]
-pub(crate) struct StatusWrites(RefCell<BTreeMap<OperationId, OperationId>>);
+pub(crate) struct StatusWrites(RefCell<Lru<OperationId, OperationId, STATUS_WRITES_MAX>>);
 
 impl StatusWrites {
     fn origin(&self, operation: OperationId) -> OperationId {
-        self.0.borrow().get(&operation).copied().unwrap_or(operation)
+        self.0.borrow_mut().get(&operation).copied().unwrap_or(operation)
     }
 
     fn add(&self, operation: OperationId, former: OperationId) {
         let origin = self.origin(former);
-        let mut origins = self.0.borrow_mut();
-        if origins.len() >= STATUS_WRITES_MAX {
-            origins.clear();
-        }
-        origins.insert(operation, origin);
+        self.0.borrow_mut().insert(operation, origin);
     }
 }
 

@@ -2,13 +2,13 @@
 //! first read calls KES. A cache spares further reads, such as those of its ranges.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_minio::{Error, KesDecrypt, KesRequest, Result};
 use basalt_store::key_service::{KeyService, KeyServiceErrorKind};
+use basalt_store::lru::Lru;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
@@ -16,22 +16,21 @@ use super::Kes;
 use crate::endpoints::TIMEOUT;
 
 /// Several pages of a listing, in about 2 MiB.
-const KEYS_MAX: usize = 4096;
+const KEYS_MAX: u64 = 4096;
 
 struct Decryptor {
     kes: Rc<Kes>,
     cache_time: Duration,
-    keys: RefCell<BTreeMap<Rc<KesRequest>, [u8; 32]>>,
-    /// When each of `keys` was asked for, oldest first.
-    ages: RefCell<VecDeque<(Moment, Rc<KesRequest>)>>,
+    /// Each with the time when it was asked for.
+    keys: RefCell<Lru<KesRequest, ([u8; 32], Moment), KEYS_MAX>>,
     /// Why KES is offline. Only one call at a time then waits for it.
     outage: RefCell<Option<Error>>,
     retried_at: Cell<Option<Moment>>,
 }
 
 pub(crate) fn decrypt_with(kes: Rc<Kes>, cache_time: Duration) -> KesDecrypt {
-    let (keys, ages, outage, retried_at) = Default::default();
-    let decryptor = Rc::new(Decryptor { kes, cache_time, keys, ages, outage, retried_at });
+    let (keys, outage, retried_at) = Default::default();
+    let decryptor = Rc::new(Decryptor { kes, cache_time, keys, outage, retried_at });
     Rc::new(move |request| {
         let decryptor = Rc::clone(&decryptor);
         Box::pin(async move { decryptor.decrypt(request).await })
@@ -41,9 +40,8 @@ pub(crate) fn decrypt_with(kes: Rc<Kes>, cache_time: Duration) -> KesDecrypt {
 impl Decryptor {
     async fn decrypt(&self, request: KesRequest) -> Result<[u8; 32]> {
         let now = self.kes.endpoints.runtime.now();
-        self.evict(now);
-        if let Some(key) = self.keys.borrow().get(&request) {
-            return Ok(*key);
+        if let Some(key) = self.cached(&request, now) {
+            return Ok(key);
         }
         if let Some(error) = self.outage.borrow().clone() {
             if self.retried_at.get().is_some_and(|at| now.since(at) < TIMEOUT) {
@@ -62,22 +60,13 @@ impl Decryptor {
         });
         self.retried_at.take();
         self.outage.replace(decrypted.clone().err().filter(|_| is_offline));
-        let (key, request) = (decrypted?, Rc::new(request));
-        if self.keys.borrow_mut().insert(Rc::clone(&request), key).is_none() {
-            let mut ages = self.ages.borrow_mut();
-            let at = ages.partition_point(|(asked, _)| *asked <= now);
-            ages.insert(at, (now, request));
-        }
+        let key = decrypted?;
+        self.keys.borrow_mut().insert(request, (key, now));
         Ok(key)
     }
 
-    fn evict(&self, now: Moment) {
-        let mut ages = self.ages.borrow_mut();
-        while let Some((asked, request)) = ages.front()
-            && (ages.len() > KEYS_MAX || now.since(*asked) >= self.cache_time)
-        {
-            self.keys.borrow_mut().remove(request);
-            ages.pop_front();
-        }
+    fn cached(&self, request: &KesRequest, now: Moment) -> Option<[u8; 32]> {
+        let is_expired = |(_, asked): &(_, Moment)| now.since(*asked) >= self.cache_time;
+        self.keys.borrow_mut().get_unexpired(request, is_expired).map(|(key, _)| *key)
     }
 }

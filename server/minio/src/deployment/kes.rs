@@ -13,7 +13,7 @@ use crate::{Error, Keys, Result, Version};
 const CALLS_IN_FLIGHT: usize = 8;
 
 /// The arguments of KES's `decrypt`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct KesRequest {
     pub key: String,
     pub ciphertext: Vec<u8>,

@@ -26,7 +26,7 @@ use crate::protocol::request::Request;
 use crate::protocol::response::{self, S3Response};
 
 const FRESH: Duration = Duration::from_millis(500);
-const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+pub(super) const BUCKETS_MAX: u64 = 10_000;
 /// For this long after a failed read, requests use the cached rules without waiting for the next
 /// read.
 const FAILING: Duration = Duration::from_secs(10);
@@ -133,7 +133,7 @@ impl Notifier {
     /// Returns the bucket's rules, or the last known rules while the drives cannot be read.
     pub async fn recent_rules(self: &Rc<Self>, bucket: &str) -> Result<Rc<Rules>, S3Error> {
         let now = self.store.runtime().now();
-        let known = self.rules.borrow().get(bucket).cloned();
+        let known = self.rules.borrow_mut().get(bucket).cloned();
         let CachedNotificationRules { answer, last, failed, .. } = match known {
             Some(known) if now.since(known.asked) < FRESH => known,
             known => self.ask_for_rules(bucket, known),
@@ -160,11 +160,7 @@ impl Notifier {
             last,
             failed,
         };
-        let mut all = self.rules.borrow_mut();
-        if all.len() >= BUCKETS_REMEMBERED_MAX {
-            all.clear();
-        }
-        all.insert(bucket.to_owned(), known.clone());
+        self.rules.borrow_mut().insert(bucket.to_owned(), known.clone());
         let (notifier, bucket) = (self.clone(), bucket.to_owned());
         self.store.runtime().spawn(async move {
             let answer = match notifier.kept_rules(&bucket).await {
@@ -172,7 +168,7 @@ impl Notifier {
                 Err(basalt_store::Error::NoSuchBucket) => Ok(Rc::default()),
                 answer => answer.map(Rc::new),
             };
-            if let Some(known) = notifier.rules.borrow_mut().get_mut(&bucket) {
+            if let Some(known) = notifier.rules.borrow_mut().get(&bucket) {
                 known.failed = answer.is_err().then(|| notifier.store.runtime().now());
                 known.last = answer.clone().ok().or(known.last.take());
             }

@@ -8,7 +8,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ahash::AHashMap;
 use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
@@ -17,6 +16,7 @@ use super::Buckets;
 use crate::api::Versioning;
 use crate::api::bucket_config::Quota;
 use crate::error::{Error, Result};
+use crate::lru::Lru;
 use crate::version::is_null;
 
 /// How long reported usage is trusted. After that it is refreshed in the background.
@@ -25,11 +25,17 @@ const FRESH: Duration = Duration::from_secs(1);
 const STALE: Duration = Duration::from_secs(5);
 /// Drives count a write once they have its certificate, which waits for a late drive.
 pub(super) const COUNTED_AFTER: Duration = Duration::from_millis(100);
-const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+const BUCKETS_REMEMBERED_MAX: u64 = 10_000;
 
 /// This core's cached usage of buckets that have a quota.
-#[derive(Clone, Default)]
-pub(crate) struct QuotaCache(Rc<RefCell<AHashMap<Incarnation, QuotaUsage>>>);
+#[derive(Clone)]
+pub(crate) struct QuotaCache(Rc<RefCell<Lru<Incarnation, QuotaUsage, BUCKETS_REMEMBERED_MAX>>>);
+
+impl Default for QuotaCache {
+    fn default() -> Self {
+        Self(Rc::new(RefCell::new(Lru::default().pinning(|used: &QuotaUsage| used.under_way > 0))))
+    }
+}
 
 #[derive(Default)]
 struct QuotaUsage {
@@ -91,18 +97,15 @@ impl Drop for QuotaReservation {
 
 impl QuotaCache {
     fn with<T>(&self, bucket: Incarnation, look: impl FnOnce(&mut QuotaUsage) -> T) -> T {
-        look(self.0.borrow_mut().entry(bucket).or_default())
+        look(self.0.borrow_mut().get_or_insert_with(&bucket, QuotaUsage::default))
     }
 
     /// Drives are asked from now on. What has ended by now is in their answer, but for what they learn just then.
     fn ask(&self, bucket: Incarnation, now: Moment) -> u64 {
-        let mut known = self.0.borrow_mut();
-        if known.len() >= BUCKETS_REMEMBERED_MAX {
-            known.retain(|_, used| used.under_way > 0);
-        }
-        let used = known.entry(bucket).or_default();
-        used.asked = Some(now);
-        used.ended
+        self.with(bucket, |used| {
+            used.asked = Some(now);
+            used.ended
+        })
     }
 
     fn claim(&self, Quota { bucket, bytes_max }: Quota, bytes: u64) -> Result<QuotaReservation> {

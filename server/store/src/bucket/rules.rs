@@ -4,7 +4,6 @@
 //! with the bucket.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,33 +14,32 @@ use super::{ATTEMPTS, Buckets};
 use crate::api::bucket_config::RulesRevision;
 use crate::error::{Error, Result};
 use crate::format::bucket::Value;
+use crate::lru::Lru;
 use crate::rules::lifecycle::{Presentation, Rules};
 use crate::sets::Feature;
 
 /// How long responses use cached rules without reading the bucket.
 const CACHED_FOR: Duration = Duration::from_secs(1);
 /// The limit on rules, over all revisions that a core caches.
-const RULES_MAX: usize = 10_000;
+const RULES_MAX: u64 = 10_000;
 
 /// The revisions that a core has cached, and when each was last seen to be current.
 #[derive(Default)]
-pub(crate) struct LifecycleRulesCache(RefCell<BTreeMap<RulesRevision, (Rc<Rules>, Moment)>>);
+pub(crate) struct LifecycleRulesCache(RefCell<Lru<RulesRevision, (Rc<Rules>, Moment), RULES_MAX>>);
 
 impl LifecycleRulesCache {
     fn confirm(&self, revision: RulesRevision, now: Moment) -> Option<Rc<Rules>> {
         let mut known = self.0.borrow_mut();
-        let (rules, seen) = known.get_mut(&revision)?;
+        let (rules, seen) = known.get(&revision)?;
         *seen = now;
         Some(Rc::clone(rules))
     }
 
     fn learn(&self, revision: RulesRevision, stored: &[u8], now: Moment) -> Result<Rc<Rules>> {
-        let rules = Rc::new(serde_json::from_slice(stored).map_err(|_| Error::RulesUnreadable)?);
-        let mut known = self.0.borrow_mut();
-        if known.values().map(|(rules, _)| rules.0.len()).sum::<usize>() >= RULES_MAX {
-            known.clear();
-        }
-        known.insert(revision, (Rc::clone(&rules), now));
+        let rules: Rc<Rules> =
+            Rc::new(serde_json::from_slice(stored).map_err(|_| Error::RulesUnreadable)?);
+        let weight = rules.0.len().max(1) as u64;
+        self.0.borrow_mut().insert_weighted(revision, (Rc::clone(&rules), now), weight);
         Ok(rules)
     }
 }
@@ -132,7 +130,7 @@ impl Buckets {
     /// when this core last read it.
     pub async fn rules_for_response(&self, bucket: &str) -> Option<Rc<Rules>> {
         let revision = self.registers().cached_bucket(bucket)?.rules?;
-        let known = self.state.lifecycle_rules.0.borrow().get(&revision).cloned();
+        let known = self.state.lifecycle_rules.0.borrow_mut().get(&revision).cloned();
         match known {
             Some((rules, seen)) if self.runtime().now().since(seen) < CACHED_FOR => Some(rules),
             _ => {

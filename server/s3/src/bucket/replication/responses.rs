@@ -4,12 +4,12 @@
 //! Invariant: the write is durable and queued already, so nothing here fails it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_jobs::Jobs;
+use basalt_store::lru::Lru;
 use basalt_store::rules::replication::Targets;
 use basalt_store::{Bucket, Feature, VersionName};
 use basalt_wire::date;
@@ -44,7 +44,7 @@ pub(super) const BUCKETS_MAX: usize = 10_000;
 #[derive(Default)]
 pub struct ResponseState {
     pub(super) received: ReceivedReplicas,
-    summaries: RefCell<BTreeMap<String, Rc<CachedTargets>>>,
+    summaries: RefCell<Lru<String, Rc<CachedTargets>, { BUCKETS_MAX as u64 }>>,
 }
 
 /// The lock lets concurrent writes share one read.
@@ -116,13 +116,8 @@ impl ReplicationConfig {
     }
 
     async fn target_summary(&self, name: &str) -> Result<Rc<TargetSummary>, S3Error> {
-        let entry = {
-            let mut entries = self.responses.summaries.borrow_mut();
-            if entries.len() >= BUCKETS_MAX {
-                entries.clear();
-            }
-            Rc::clone(entries.entry(name.to_owned()).or_default())
-        };
+        let entry =
+            self.responses.summaries.borrow_mut().get_or_insert_with(name, Rc::default).clone();
         let mut cached = entry.lock().await;
         let runtime = self.store.runtime();
         if let Some(fresh) =

@@ -5,8 +5,8 @@
 //! repeated slashes are preserved.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
+use basalt_store::lru::Lru;
 use basalt_wire::hex::hex_into;
 use basalt_wire::percent::{encode_into, hex_digit};
 use basalt_wire::secret::Secret;
@@ -79,33 +79,30 @@ fn mac(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("a key of any length")
 }
 
+/// Days and regions are the client's choice, so their number is bounded.
+const KEYS_MAX: u64 = 1_000;
+
 /// Caches signing keys that verified a request, because deriving one costs four HMACs. Entries are
 /// keyed by access key, day and region, and must never match another user or a previous secret.
 #[derive(Default)]
 pub(crate) struct SigningKeys {
-    keys: RefCell<BTreeMap<String, (Secret, SigningKey)>>,
+    keys: RefCell<Lru<String, (Secret, SigningKey), KEYS_MAX>>,
 }
 
 impl SigningKeys {
-    /// Days and regions are the client's choice, so their number is bounded.
-    const KEYS_MAX: usize = 1_000;
-
     pub(crate) fn get(
         &self,
         (access_key, secret): (&str, &str),
         scope: &Scope,
     ) -> Option<SigningKey> {
         let name = scope.key_name(access_key);
-        let keys = self.keys.borrow();
+        let mut keys = self.keys.borrow_mut();
         keys.get(&name).filter(|(of, _)| of.reveal() == secret).map(|(_, key)| key.clone())
     }
 
     /// Keeps a key that has just verified a request.
     pub(crate) fn keep(&self, (access_key, secret): (&str, &str), scope: &Scope, key: &SigningKey) {
         let mut keys = self.keys.borrow_mut();
-        if keys.len() >= Self::KEYS_MAX {
-            keys.clear();
-        }
         let name = scope.key_name(access_key);
         keys.insert(name, (Secret::new(secret), key.clone()));
     }
@@ -423,6 +420,6 @@ mod tests {
             assert!(keys.get(("other", SECRET), &scope).is_none());
             assert!(keys.get(("user", "an earlier secret"), &scope).is_none());
         }
-        assert!(keys.keys.borrow().len() <= SigningKeys::KEYS_MAX);
+        assert!(keys.keys.borrow().count() as u64 <= KEYS_MAX);
     }
 }
