@@ -288,7 +288,7 @@ impl TcpStream {
     ) -> Poll<io::Result<usize>> {
         let sent = match &self.zero_copy {
             Some(sender) => sender.send(slices),
-            None => syscalls::send(self.socket.as_raw_fd(), slices, 0),
+            None => syscalls::send(self.socket.as_raw_fd(), slices),
         };
         self.release_if_pending(self.writable.or_wait(context, sent))
     }

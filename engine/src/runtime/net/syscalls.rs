@@ -9,7 +9,21 @@ const SLICES_MAX: usize = 1024;
 const SO_EE_ORIGIN_ZEROCOPY: u8 = 5;
 
 /// Sends the front of `slices` and returns its length.
-pub(super) fn send(socket: RawFd, slices: &[IoSlice<'_>], flags: libc::c_int) -> io::Result<usize> {
+pub(super) fn send(socket: RawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    // SAFETY: without flags the kernel copies the bytes during the call.
+    unsafe { send_with_flags(socket, slices, 0) }
+}
+
+/// As [`send`].
+///
+/// # Safety
+/// With `MSG_ZEROCOPY` the kernel reads the bytes after the call has returned. They must stay
+/// allocated and unchanged until [`next_completion`] has reported this send.
+pub(super) unsafe fn send_with_flags(
+    socket: RawFd,
+    slices: &[IoSlice<'_>],
+    flags: libc::c_int,
+) -> io::Result<usize> {
     // SAFETY: an all-zero message header is a valid, empty one.
     let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
     // An `IoSlice` has the layout of an iovec, and the kernel only reads what it points to.

@@ -127,7 +127,7 @@ impl Sender {
     /// Sends the front of `slices` without waiting, and returns its length.
     pub(super) fn send(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let socket = &self.0;
-        let copy = |slices| syscalls::send(socket.descriptor, slices, 0);
+        let copy = |slices| syscalls::send(socket.descriptor, slices);
         if length(slices) < SEND_BYTES_MIN {
             return copy(slices);
         }
@@ -147,7 +147,9 @@ impl Sender {
         if length(head) > 0 {
             return copy(head);
         }
-        match syscalls::send(socket.descriptor, shared, libc::MSG_ZEROCOPY) {
+        // SAFETY: `shared` lies within the immutable `buffers`, which `in_flight` holds until the
+        // kernel has completed the send.
+        match unsafe { syscalls::send_with_flags(socket.descriptor, shared, libc::MSG_ZEROCOPY) } {
             // The limit of locked memory or of the socket's option memory is reached.
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => copy(slices),
             sent => sent.inspect(|_| in_flight.push(buffers)),

@@ -9,10 +9,12 @@
 //! the thread has flagged itself asleep.
 
 use std::fs::File;
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
+use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_queue::ArrayQueue;
@@ -26,6 +28,7 @@ use super::threads::AT_ONCE_MAX;
 
 /// In the place of an operation's number.
 const BELL: u64 = u64::MAX;
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a core and the submitter of one of its drives share.
 struct Shared {
@@ -88,6 +91,8 @@ pub(super) struct SubmitterThread {
     kernel: IoUring,
     /// The kernel tells when the bell is rung.
     listening: bool,
+    file: RawFd,
+    has_failed: bool,
 }
 
 /// Must be called on the thread that is to serve.
@@ -100,34 +105,63 @@ pub(super) fn make(file: RawFd, home: Arc<Doorbell>) -> io::Result<(Submitter, S
         ending: AtomicBool::new(false),
         home,
     });
-    let submitter_thread =
-        SubmitterThread { shared: Arc::clone(&shared), kernel: new_ring()?, listening: false };
+    let submitter_thread = SubmitterThread {
+        shared: Arc::clone(&shared),
+        kernel: new_ring()?,
+        listening: false,
+        file,
+        has_failed: false,
+    };
     Ok((Submitter { file, shared }, submitter_thread))
 }
 
 impl SubmitterThread {
     /// The life of the thread. The file is closed at its end, after the ring.
     pub(super) fn serve(mut self, file: File) {
+        // A panic must leave the file open: the core still uses its descriptor, and the kernel
+        // would give that number to another file.
+        let file = ManuallyDrop::new(file);
         while !self.shared.ending.load(Ordering::SeqCst) {
-            self.fill();
-            // First say that we sleep, then look: what is left in between is seen, or rings.
-            self.shared.asleep.store(true, Ordering::SeqCst);
-            let ending = self.shared.ending.load(Ordering::SeqCst);
-            let wanted = usize::from(self.shared.entries.is_empty() && !ending);
-            let entered = self.kernel.submit_and_wait(wanted);
-            self.shared.asleep.store(false, Ordering::SeqCst);
-            if let Err(error) = entered {
-                match error.raw_os_error() {
-                    // Completions that did not fit are taken in now.
-                    Some(libc::EINTR | libc::EBUSY) => {}
-                    Some(libc::EAGAIN) => thread::sleep(NO_MEMORY_PAUSE),
-                    _ => panic!("the kernel refuses submissions: {error}"),
-                }
-            }
-            self.collect();
+            self.turn();
         }
         drop(self);
-        drop(file);
+        drop(ManuallyDrop::into_inner(file));
+    }
+
+    /// Submits the queued operations, waits for a completion and passes on the results.
+    fn turn(&mut self) {
+        self.fill();
+        // The flag is set before the queue is checked, so a later entry rings the bell.
+        self.shared.asleep.store(true, Ordering::SeqCst);
+        let ending = self.shared.ending.load(Ordering::SeqCst);
+        let wanted = usize::from(self.shared.entries.is_empty() && !ending);
+        let entered = self.kernel.submit_and_wait(wanted);
+        self.shared.asleep.store(false, Ordering::SeqCst);
+        self.has_failed &= entered.is_err();
+        if let Err(error) = entered {
+            match error.raw_os_error() {
+                // Completions that did not fit are taken in now.
+                Some(libc::EINTR | libc::EBUSY) => {}
+                Some(libc::EAGAIN) => thread::sleep(NO_MEMORY_PAUSE),
+                _ => self.pause_after(&error),
+            }
+        }
+        self.collect();
+    }
+
+    /// Pending operations cannot be failed, because the kernel may still use their memory. If the
+    /// error lasts, the drive goes offline like one that hangs.
+    fn pause_after(&mut self, error: &io::Error) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            let file =
+                std::fs::read_link(format!("/proc/self/fd/{}", self.file)).unwrap_or_default();
+            tracing::error!(
+                file = %file.display(),
+                %error,
+                "io_uring rejects a drive's operations; will retry. If the drive goes offline, restart the node"
+            );
+        }
+        thread::sleep(ERROR_PAUSE);
     }
 
     /// Moves what was handed over into the submission queue, as far as it fits.
@@ -163,5 +197,46 @@ impl SubmitterThread {
         if any {
             self.shared.home.ring();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::BorrowedFd;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+
+    /// A submitter with one queued operation.
+    fn submitter(file: &File, id: u64) -> Option<(Submitter, SubmitterThread)> {
+        let made = make(file.as_raw_fd(), Arc::new(Doorbell::new().unwrap()));
+        let made = made.inspect_err(|error| println!("SKIPPED: no io_uring: {error}")).ok()?;
+        made.0.shared.entries.push(opcode::Nop::new().build().user_data(id)).unwrap();
+        Some(made)
+    }
+
+    #[test]
+    fn an_operation_is_answered_after_io_uring_has_rejected_it() {
+        let file = tempfile::tempfile().unwrap();
+        let Some((submitter, mut thread)) = submitter(&file, 7) else { return };
+        let ring = thread.kernel.as_raw_fd();
+        // SAFETY: `thread` keeps the descriptor open.
+        let original = unsafe { BorrowedFd::borrow_raw(ring) }.try_clone_to_owned().unwrap();
+        for (target, answer) in [(file.as_raw_fd(), None), (original.as_raw_fd(), Some((7, 0)))] {
+            // SAFETY: this test owns both descriptors.
+            assert_eq!(unsafe { libc::dup2(target, ring) }, ring);
+            thread.turn();
+            assert_eq!(submitter.answer(), answer);
+        }
+    }
+
+    #[test]
+    fn a_panic_leaves_the_file_open() {
+        let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+        file.lock().unwrap();
+        // No operation has such a number.
+        let Some((_submitter, thread)) = submitter(&file, 1 << 40) else { return };
+        assert!(catch_unwind(AssertUnwindSafe(|| thread.serve(file))).is_err());
+        assert!(File::open(&path).unwrap().try_lock().is_err());
     }
 }
