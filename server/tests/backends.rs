@@ -5,13 +5,13 @@
 use std::io::Write;
 use std::thread;
 
-use basalt_harness::{Cluster, Denial, ROOT, forbid_io_uring, has_io_uring, text};
+use basalt_harness::{Cluster, Denial, ROOT, forbid_io_uring, has_io_uring, server_program, text};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const BACKEND: &str = "BASALT_IO_BACKEND";
 
 fn new_cluster(nodes: usize) -> Cluster {
-    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, nodes).with(&[("BASALT_BROWSER", "off")])
+    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), nodes)
+        .with(&[("BASALT_BROWSER", "off")])
 }
 
 /// Runs `test` on a thread whose child processes cannot use io_uring.

@@ -9,18 +9,18 @@ use std::process::Stdio;
 use std::thread;
 
 use basalt_bench::s3::{Trust, text_of};
-use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, Variables, text};
+use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, Variables, server_program, text};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const SHORT: [&str; 4] = ["--duration=200ms", "--sizes=4KiB,1MiB", "--connections=4", "--json"];
 
 /// Starts nodes with two drives each.
 fn start(nodes: usize, scheme: &str, variables: &Variables) -> Cluster {
     let usual = [("BASALT_BROWSER", "off"), ("BASALT_USERS_FILE", "users.json")];
-    let mut cluster =
-        Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, nodes).with(&usual).with(variables);
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), nodes)
+        .with(&usual)
+        .with(variables);
     cluster.trust = (scheme == "https").then(|| write_certificate(&cluster.path("")));
     let drive = |number: usize| match nodes {
         1 => format!("d{number}"),
@@ -246,6 +246,6 @@ fn a_server_without_probes_is_explained() {
         }
     };
     thread::Builder::new().spawn(serve).unwrap();
-    let (code, error) = Cluster::new(BASALT, 0).refusal(&["bench", &url], &ROOT);
+    let (code, error) = Cluster::new(server_program!(), 0).refusal(&["bench", &url], &ROOT);
     assert!(code == 1 && error.contains("upgrade it, or use --only s3"), "{error}");
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use basalt_bench::s3::{Answer, Request};
 use basalt_harness::broker::{Broker, Kind, PASSWORD};
-use basalt_harness::{Cluster, SECRET, expect_ok, free_address, text};
+use basalt_harness::{Cluster, SECRET, expect_ok, free_address, server_program, text};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use basalt_wire::percent;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ impl Setup {
     fn new(kind: Kind) -> Option<Self> {
         let skip = |reason: &String| drop(writeln!(std::io::stdout(), "SKIPPED: {reason}"));
         let broker = Broker::start(kind).inspect_err(skip).ok()?;
-        let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_basalt"), 1);
+        let mut cluster = Cluster::new(server_program!(), 1);
         cluster.set("MINIO_BROWSER", "off");
         cluster.set("MINIO_PROMETHEUS_AUTH_TYPE", "public");
         cluster.drives = vec!["d{1...4}".into()];

@@ -1,16 +1,16 @@
 //! Tests the binary's start-up errors, exit codes and help.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use basalt_harness::{Cluster, free_address, has_io_uring, text};
+use basalt_harness::{Cluster, free_address, has_io_uring, server_program, text};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const LIMIT: Duration = Duration::from_secs(300);
 
 #[test]
 fn help_is_as_reviewed() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let output = cluster.run(&["server", "--help"], &[]);
     assert!(output.status.success());
     assert_eq!(
@@ -19,7 +19,11 @@ fn help_is_as_reviewed() {
         "after a review: basalt server --help </dev/null | cat > server/tests/help-server.txt"
     );
     let version = text(&cluster.run(&["--version"], &[]).stdout);
-    let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_COMMIT"));
+    let release = env!("CARGO_PKG_VERSION");
+    // Only the optimised server, which the full run tests, names the commit of a checkout.
+    let head = Command::new("git").args(["rev-parse", "HEAD"]).output().map(|it| text(&it.stdout));
+    let head = head.ok().filter(|_| server_program!().ends_with("release/basalt"));
+    let commit = head.as_ref().and_then(|head| head.get(..12)).unwrap_or(env!("SOURCE_COMMIT"));
     assert_eq!(
         version.trim(),
         format!("basalt {release} (commit {commit}, drive formats up to 7)")
@@ -32,7 +36,7 @@ fn a_start_through_cargo_warns_about_no_variable() {
     let settings = include_str!("../build.rs").split("cargo::rustc-env=").skip(1);
     let variables = Vec::from_iter(settings.map(|it| (it.split_once('=').unwrap().0, "1")));
     assert!(!variables.is_empty());
-    let mut cluster = Cluster::new(BASALT, 1).with(&variables);
+    let mut cluster = Cluster::new(server_program!(), 1).with(&variables);
     cluster.start(&["d1"]);
     let log = cluster.stop(0);
     assert!(variables.iter().all(|(name, _)| !log.contains(name)), "{log}");
@@ -40,7 +44,7 @@ fn a_start_through_cargo_warns_about_no_variable() {
 
 #[test]
 fn the_reference_of_settings_is_current() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let made = text(&cluster.run(&["manual", "settings"], &[]).stdout);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
     let read = |page| std::fs::read_to_string(folder.join(page)).unwrap();
@@ -52,7 +56,7 @@ fn the_reference_of_settings_is_current() {
 
 #[test]
 fn the_doctor_examines_drives_and_changes_nothing() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let volumes = format!("http://127.0.0.{{1...2}}{}", cluster.path("d{1...2}").display());
     let output = cluster.run(&["doctor"], &[("MINIO_VOLUMES", &volumes)]);
     let report = text(&output.stdout);
@@ -70,7 +74,7 @@ fn the_doctor_examines_drives_and_changes_nothing() {
 
 #[test]
 fn a_wrong_command_line_ends_with_two() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     for (arguments, expected) in [
         (&["server"][..], "no drive is named"),
         (&["server", "/"], "root directory"),
@@ -100,7 +104,7 @@ fn a_wrong_command_line_ends_with_two() {
 
 #[test]
 fn a_node_that_is_none_of_those_named_ends() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let root = [("MINIO_ROOT_USER", "operator"), ("MINIO_ROOT_PASSWORD", "a good secret")];
     // Below the test's own place, should one of them be taken for this machine after all.
     let at = |host: &str, path: &str| format!("http://{host}{}", cluster.path(path).display());
@@ -124,7 +128,7 @@ fn a_node_that_is_none_of_those_named_ends() {
 
 #[test]
 fn a_wrong_environment_ends_with_two() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     for (variables, expected) in [
         (&[("MINIO_ROOT_USER", "operator")][..], "credentials are incomplete"),
         (&[("MINIO_ROOT_USER", "ab"), ("MINIO_ROOT_PASSWORD", "12345678")], "3 characters"),
@@ -143,7 +147,7 @@ fn a_wrong_environment_ends_with_two() {
 
 #[test]
 fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let letter = cluster.path("d1/letter.txt");
     std::fs::create_dir(cluster.path("d1")).unwrap();
     std::fs::write(&letter, "dear all").unwrap();
@@ -157,7 +161,7 @@ fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
 
 #[test]
 fn refusals_are_json_where_logs_are() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let (code, said) = cluster.refusal(&["server", "--json", "/"], &[]);
     assert_eq!(code, 2);
     let line = said.trim();
@@ -167,7 +171,7 @@ fn refusals_are_json_where_logs_are() {
 
 #[test]
 fn only_a_stopped_drive_is_inspected() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let (code, said) = cluster.refusal(&["inspect", "."], &[]);
     assert_eq!(code, 1);
     assert!(said.contains("it has no basalt.data"), "{said}");
@@ -181,7 +185,7 @@ fn only_a_stopped_drive_is_inspected() {
 
 #[test]
 fn only_an_empty_directory_is_given_to_a_new_drive() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     let [full, empty] = ["full", "empty"].map(|name| cluster.path(name));
     std::fs::create_dir(&full).unwrap();
     std::fs::create_dir(&empty).unwrap();
@@ -199,7 +203,7 @@ fn only_an_empty_directory_is_given_to_a_new_drive() {
 
 #[test]
 fn a_set_is_given_up_only_with_confirmation() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     std::fs::create_dir(cluster.path("empty")).unwrap();
     let marker = cluster.path("empty").join("basalt.replace");
     let (code, said) = cluster.refusal(&["give-up-set", "empty"], &[]);
@@ -210,7 +214,7 @@ fn a_set_is_given_up_only_with_confirmation() {
 
 #[test]
 fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     cluster.environment.clear();
     let said = cluster.start(&["d{1...4}"]);
     assert!(said.contains("4 drives in 1 set of 4"), "{said}");
@@ -237,7 +241,7 @@ fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
 /// Whoever read its log may have ended: that is no reason not to serve, nor not to stop.
 #[test]
 fn a_server_whose_log_nobody_reads_serves_and_stops() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     cluster.spawn(
@@ -292,7 +296,7 @@ fn ask_securely(
 #[test]
 fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
     use std::io::{Read, Write};
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let certificates = cluster.path("certs");
     std::fs::create_dir(&certificates).unwrap();
     let first = write_certificate(&certificates);

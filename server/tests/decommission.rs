@@ -8,10 +8,9 @@ use std::time::Duration;
 use basalt_bench::s3::text_of;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::sim::Prng;
-use basalt_harness::{Client, Cluster, text};
+use basalt_harness::{Client, Cluster, server_program, text};
 use serde_json::Value;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 2] = [("MINIO_BROWSER", "off"), ("BASALT_CORES", "2")];
 const VERSIONING: &[u8] =
     b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -21,8 +20,9 @@ const POOL: &str = "d{1...4}";
 const ONE_DRIVE: &str = "a";
 
 fn new_cluster(drives: &str, listed: &[usize]) -> Cluster {
-    let mut cluster =
-        Cluster::new(BASALT, NODES).with(&VARIABLES).polling(Duration::from_millis(200), 1200);
+    let mut cluster = Cluster::new(server_program!(), NODES)
+        .with(&VARIABLES)
+        .polling(Duration::from_millis(200), 1200);
     restart(&mut cluster, drives, listed);
     cluster.client(0).put("/photos", &[]);
     cluster

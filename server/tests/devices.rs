@@ -12,10 +12,9 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::runtime::{DirectStorage, Options, start};
 use basalt_engine::seam::{Storage, WriteSync};
 use basalt_engine::units::{BlockCount, BlockIndex};
-use basalt_harness::{Cluster, ROOT, free_address, text};
+use basalt_harness::{Cluster, ROOT, free_address, server_program, text};
 use tempfile::NamedTempFile;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const BYTES: u64 = 128 << 20;
 
 /// The kernel takes it apart when it is not open any more, however the test ends.
@@ -59,7 +58,7 @@ fn run(command: &mut Command) -> String {
 }
 
 fn new_node() -> Cluster {
-    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1)
+    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1)
 }
 
 /// Uses another address than the node, which may be running.

@@ -7,10 +7,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use basalt_bench::s3::{Payload, Request};
-use basalt_harness::{Client, Cluster, Server, text};
+use basalt_harness::{Client, Cluster, Server, server_program, text};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const BUDGET_MIB: u64 = 256;
 /// More than any core serves for one address.
 const IDLE_CONNECTIONS: usize = 4200;
@@ -19,7 +18,7 @@ const HEALTH: &[u8] = b"GET /minio/health/live HTTP/1.1\r\nhost: h\r\n\r\n";
 fn new_cluster(nodes: usize) -> Cluster {
     let memory = format!("{BUDGET_MIB}MiB");
     let variables = [("BASALT_CORES", "1"), ("BASALT_MEMORY", &memory), ("MINIO_BROWSER", "off")];
-    Cluster::new(BASALT, nodes).with(&variables)
+    Cluster::new(server_program!(), nodes).with(&variables)
 }
 
 fn connect(client: &Client, bytes: &[u8]) -> TcpStream {

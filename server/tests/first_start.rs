@@ -7,10 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use basalt_engine::level::NEWEST_FORMAT;
-use basalt_harness::{Client, Cluster, expect_ok, text};
+use basalt_harness::{Client, Cluster, expect_ok, server_program, text};
 use serde_json::Value;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 3] = [
     ("MINIO_KMS_SECRET_KEY", "first:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="),
     ("MINIO_ERASURE_SET_DRIVE_COUNT", "4"),
@@ -51,12 +50,12 @@ fn start_and_set_up(mut cluster: Cluster, arguments: &[&str]) {
 
 #[test]
 fn a_new_node_of_two_sets_can_do_everything_at_once() {
-    start_and_set_up(Cluster::new(BASALT, 1).with(&VARIABLES), &["d{1...8}"]);
+    start_and_set_up(Cluster::new(server_program!(), 1).with(&VARIABLES), &["d{1...8}"]);
 }
 
 #[test]
 fn a_new_cluster_can_do_everything_at_once() {
-    let mut cluster = Cluster::new(BASALT, 2).with(&VARIABLES);
+    let mut cluster = Cluster::new(server_program!(), 2).with(&VARIABLES);
     cluster.drives =
         (1..=8).map(|drive| cluster.drive_url(drive % 2, &format!("d{drive}"))).collect();
     start_and_set_up(cluster, &[]);
@@ -64,7 +63,7 @@ fn a_new_cluster_can_do_everything_at_once() {
 
 #[test]
 fn a_new_node_reports_the_workers_of_all_its_cores() {
-    let mut cluster = Cluster::new(BASALT, 1).with(&VARIABLES);
+    let mut cluster = Cluster::new(server_program!(), 1).with(&VARIABLES);
     cluster.set("MINIO_PROMETHEUS_AUTH_TYPE", "public");
     cluster.start(&["d{1...8}"]);
     let get = |path: &str| text(&expect_ok(cluster.client(0).exchange("GET", path, &[], &[])).body);

@@ -10,9 +10,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
-use basalt_harness::Cluster;
+use basalt_harness::{Cluster, server_program};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const CLIENTS: usize = 8;
 
 /// Mounts ext4 at `hanging`, on a loop device with a short queue whose file is in `backing`. Freezing
@@ -114,7 +113,8 @@ fn read_and_write(cluster: &Cluster, round: u8) {
 fn a_hung_device_does_not_block_the_core_that_owns_it() {
     let variables =
         [("BASALT_CORES", "1"), ("BASALT_BROWSER", "off"), ("BASALT_CONFIRM", "mounts")];
-    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1).with(&variables);
+    let mut cluster =
+        Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1).with(&variables);
     // It is dropped before the cluster, because a server cannot end while its device hangs.
     let Some(device) = Device::mount(&cluster) else {
         let _ =

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use basalt_harness::{Cluster, SECRET, free_address, text};
+use basalt_harness::{Cluster, SECRET, free_address, server_program, text};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 2] =
     [("BASALT_CORES", "2"), ("MINIO_PROMETHEUS_AUTH_TYPE", "public")];
 const NODES: usize = 4;
@@ -29,7 +28,7 @@ fn has_default_classes(cluster: &Cluster, node: usize) -> Option<String> {
 
 #[test]
 fn an_idle_cluster_stops_polling_and_still_follows_its_settings() {
-    let mut cluster = Cluster::new(BASALT, NODES).with(&VARIABLES);
+    let mut cluster = Cluster::new(server_program!(), NODES).with(&VARIABLES);
     cluster.drives = (0..NODES).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();
     for node in 0..NODES {
         cluster.begin(node, &["--console-address", &free_address().unwrap().to_string()]);

@@ -12,11 +12,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use basalt_bench::s3::sha256_hex;
-use basalt_harness::{Cluster, text};
+use basalt_harness::{Cluster, server_program, text};
 use md5::{Digest, Md5};
 use serde_json::Value;
-
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
@@ -76,8 +74,9 @@ fn images() -> Vec<PathBuf> {
 
 impl Image {
     fn unpack(image: &Path) -> Self {
-        let mut cluster =
-            Cluster::new(BASALT, 1).with(&VARIABLES).polling(Duration::from_millis(50), 1200);
+        let mut cluster = Cluster::new(server_program!(), 1)
+            .with(&VARIABLES)
+            .polling(Duration::from_millis(50), 1200);
         cluster.drives = vec!["d{1...4}".into(), "e{1...4}".into()];
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(image.join("drives.tar.gz")).arg("-C").arg(cluster.path(""));

@@ -6,13 +6,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use basalt_bench::s3::text_of;
-use basalt_harness::{Cluster, ROOT};
+use basalt_harness::{Cluster, ROOT, server_program};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLE: &str = "MINIO_DEFAULT_BUCKETS";
 
 fn new_cluster(nodes: usize) -> Cluster {
-    Cluster::new(BASALT, nodes).with(&[("BASALT_BROWSER", "off"), ("BASALT_CORES", "2")])
+    Cluster::new(server_program!(), nodes).with(&[("BASALT_BROWSER", "off"), ("BASALT_CORES", "2")])
 }
 
 fn make_folders(cluster: &Cluster, names: &[&str]) {

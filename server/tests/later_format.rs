@@ -6,9 +6,7 @@ use std::path::Path;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::superblock::COPIES;
-use basalt_harness::{Cluster, ROOT};
-
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
+use basalt_harness::{Cluster, ROOT, server_program};
 
 /// Gives the first `copies` of a superblock format 99, and nothing else that is known here.
 fn bring_forward(data_file: &Path, copies: usize) {
@@ -25,7 +23,7 @@ fn bring_forward(data_file: &Path, copies: usize) {
 
 #[test]
 fn drives_of_a_later_release_are_left_as_they_are() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let files = [1, 2, 3, 4].map(|number| cluster.path(&format!("d{number}/basalt.data")));
     let written = || files.each_ref().map(|file| fs::metadata(file).unwrap().modified().unwrap());
     let mut serve = || {

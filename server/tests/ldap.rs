@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, free_address, text};
+use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, free_address, server_program, text};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const SLAPD: &str = "/usr/sbin/slapd";
@@ -34,7 +34,7 @@ impl Setup {
             let _ = writeln!(std::io::stdout(), "SKIPPED: LDAP. It needs slapd and openssl.");
             return None;
         }
-        let cluster = Cluster::new(env!("CARGO_BIN_EXE_basalt"), 1).with(&ROOT);
+        let cluster = Cluster::new(server_program!(), 1).with(&ROOT);
         let [plain, secure] = [(); 2].map(|()| free_address().expect("a port"));
         let mut setup = Self { cluster, plain, secure, slapd: None };
         for directory in ["certs/CAs", "entries"] {

@@ -3,10 +3,9 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use basalt_harness::{Cluster, ROOT, SECRET, USER, expect_ok, text};
+use basalt_harness::{Cluster, ROOT, SECRET, USER, expect_ok, server_program, text};
 use serde_json::Value;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const MASTER_KEY: &str = "one:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 
 /// Starts the only node with `words` and an address, but without the word `server` added.
@@ -23,7 +22,7 @@ fn assert_contains(said: &str, parts: &[&str]) {
 
 #[test]
 fn the_command_of_minios_chart_serves_and_names_what_it_ignores() {
-    let mut cluster = Cluster::new(BASALT, 1).with(&[
+    let mut cluster = Cluster::new(server_program!(), 1).with(&[
         ("MINIO_CONFIG_ENV_FILE", "config.env"),
         ("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key"),
         ("MINIO_PORT", "tcp://127.0.0.1:9000"),
@@ -46,7 +45,7 @@ fn the_command_of_minios_chart_serves_and_names_what_it_ignores() {
 fn the_binary_serves_and_restarts_under_the_name_minio() {
     let links = tempfile::tempdir().unwrap();
     let link = links.path().join("minio");
-    symlink(BASALT, &link).unwrap();
+    symlink(server_program!(), &link).unwrap();
     let mut cluster = Cluster::new(&link, 1);
     let version = cluster.run(&["version"], &[]).stdout;
     for line in [&["--version"][..], &["minio", "-v"]] {
@@ -65,7 +64,7 @@ fn the_binary_serves_and_restarts_under_the_name_minio() {
 
 #[test]
 fn credentials_and_the_master_key_come_from_files() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     for (name, value) in [("user", USER), ("password", SECRET), ("key", MASTER_KEY)] {
         fs::write(cluster.path(name), format!("{value}\n")).unwrap();
     }
@@ -89,7 +88,7 @@ fn credentials_and_the_master_key_come_from_files() {
 
 #[test]
 fn a_pool_from_a_file_is_examined_served_and_decommissioned_by_its_name() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let write = |cluster: &Cluster, pools: &str| {
         let root = format!("rootUser: {USER}\nrootPassword: {SECRET}");
         fs::write(cluster.path("pools.yaml"), format!("version: v2\n{root}\npools:\n{pools}"))
@@ -124,7 +123,7 @@ fn a_pool_from_a_file_is_examined_served_and_decommissioned_by_its_name() {
 
 #[test]
 fn certificates_are_found_in_a_kubernetes_volume_without_cas() {
-    let mut cluster = Cluster::new(BASALT, 2);
+    let mut cluster = Cluster::new(server_program!(), 2);
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let revision = cluster.path("certs/..2026_01_01");
     fs::create_dir_all(&revision).unwrap();
@@ -146,7 +145,7 @@ fn certificates_are_found_in_a_kubernetes_volume_without_cas() {
 
 #[test]
 fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
-    let cluster = Cluster::new(BASALT, 1);
+    let cluster = Cluster::new(server_program!(), 1);
     // The port is taken, so a start that is not refused ends too.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("--address={}", taken.local_addr().unwrap());

@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use basalt_bench::s3::text_of;
 use basalt_engine::units::DeploymentId;
-use basalt_harness::{Client, Cluster, SECRET, expect_ok, text};
+use basalt_harness::{Client, Cluster, SECRET, expect_ok, server_program, text};
 use basalt_store::placement::{partition, set_of};
 use basalt_wire::admin::encryption::encrypt_admin_body;
 use serde_json::{Value, json};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 3] = [
     ("BASALT_CORES", "2"),
     ("MINIO_BROWSER", "off"),
@@ -35,8 +34,9 @@ struct Deployment {
 
 impl Deployment {
     fn new(nodes: usize, sets: usize) -> Self {
-        let mut cluster =
-            Cluster::new(BASALT, nodes).with(&VARIABLES).polling(Duration::from_millis(100), 1200);
+        let mut cluster = Cluster::new(server_program!(), nodes)
+            .with(&VARIABLES)
+            .polling(Duration::from_millis(100), 1200);
         for set in 0..sets {
             let drives = format!("set{set}/d{{1...2}}");
             cluster.drives.push(if nodes == 1 { drives } else { cluster.drive_url(set, &drives) });

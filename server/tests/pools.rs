@@ -4,10 +4,9 @@ use std::fs;
 use std::ops::Range;
 use std::time::Duration;
 
-use basalt_harness::{Client, Cluster, ROOT, text};
+use basalt_harness::{Client, Cluster, ROOT, server_program, text};
 use serde_json::Value;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const REBALANCE: &str = "/minio/admin/v3/rebalance/status";
 
 /// Small ones are stored as copies, large ones in shards.
@@ -54,7 +53,7 @@ fn await_rebalance(client: &Client, is_wanted: impl Fn(&Value) -> bool) -> Value
 
 #[test]
 fn a_pool_is_added_to_a_node_and_takes_its_share() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let client = cluster.client(0);
     cluster.start(&["a{1...4}"]);
     client.put("/photos", &[]);
@@ -91,7 +90,7 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
 
 #[test]
 fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let serve = |cluster: &mut Cluster, drives: &[&str]| {
         cluster.start(drives);
         cluster.stop(0);
@@ -129,7 +128,7 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
 
 #[test]
 fn nodes_are_joined_by_one_that_brings_a_pool() {
-    let mut cluster = Cluster::new(BASALT, 3);
+    let mut cluster = Cluster::new(server_program!(), 3);
     let pool = |cluster: &Cluster, node| cluster.drive_url(node, &format!("n{node}/d{{1...2}}"));
     let clients = [0, 1, 2].map(|node| cluster.client(node));
     cluster.drives = vec![pool(&cluster, 0), pool(&cluster, 1)];

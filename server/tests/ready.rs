@@ -3,14 +3,12 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 
-use basalt_harness::{Cluster, text};
+use basalt_harness::{Cluster, server_program, text};
 use serde_json::Value;
-
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 
 #[test]
 fn it_waits_for_a_server_that_starts_later() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let url = cluster.url(0);
     let (code, said) = cluster.refusal(&["ready", &url, "--timeout", "100ms"], &[]);
     assert!(code == 1 && said.contains("Connection refused"), "{said}");
@@ -35,7 +33,7 @@ fn it_waits_for_a_server_that_starts_later() {
 
 #[test]
 fn only_the_local_server_is_trusted_without_a_ca() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     fs::create_dir(cluster.path("certs")).unwrap();
     fs::write(cluster.path("certs/public.crt"), made.cert.pem()).unwrap();

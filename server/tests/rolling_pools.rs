@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use basalt_bench::s3::text_of;
 use basalt_engine::abort_guard::AbortGuard;
-use basalt_harness::{Client, Cluster, text};
+use basalt_harness::{Client, Cluster, server_program, text};
 use serde_json::Value;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 2] = [("MINIO_BROWSER", "off"), ("BASALT_CORES", "2")];
 const NODES: usize = 6;
 /// The directory and the nodes of each pool. Two nodes are in both, and get other numbers in the end.
@@ -137,8 +136,9 @@ fn drop_pool(cluster: &mut Cluster, balancer: &Balancer) {
 
 #[test]
 fn pools_are_added_and_dropped_by_rolling_restarts() {
-    let mut cluster =
-        Cluster::new(BASALT, NODES).with(&VARIABLES).polling(Duration::from_millis(200), 1200);
+    let mut cluster = Cluster::new(server_program!(), NODES)
+        .with(&VARIABLES)
+        .polling(Duration::from_millis(200), 1200);
     for (directory, nodes) in [OLD, NEW] {
         let create = |node| fs::create_dir_all(cluster.path(&format!("node{node}/{directory}")));
         nodes.into_iter().try_for_each(create).unwrap();

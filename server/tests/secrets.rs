@@ -14,14 +14,13 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
-use basalt_harness::{Cluster, SECRET, USER, Variables};
+use basalt_harness::{Cluster, SECRET, USER, Variables, server_program};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_wire::admin::encryption::encrypt_admin_body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const DRIVES: [&str; 4] = ["d1", "d2", "d3", "d4"];
 /// What the first key of secrets, and the key of objects, are bound to.
 const KEYS: [&str; 2] = ["identity/keys 0", "encryption/key"];
@@ -94,7 +93,7 @@ fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
 /// Stores a user, and an object where there is a master key; starts anew by `change` while a drive is away; and `after`
 /// it is back.
 fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Variables) {
-    let mut cluster = Cluster::new(BASALT, 1).polling(Duration::from_millis(100), 1800);
+    let mut cluster = Cluster::new(server_program!(), 1).polling(Duration::from_millis(100), 1800);
     let (place, client) = (cluster.path(""), cluster.client(0));
     let encrypts = before.iter().any(|(name, _)| *name == "MINIO_KMS_SECRET_KEY");
     serve(&mut cluster, before);

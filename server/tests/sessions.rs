@@ -9,12 +9,11 @@ use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::hmac;
 use basalt_bench::s3::text_of;
-use basalt_harness::{Client, Cluster, SECRET, expect_ok};
+use basalt_harness::{Client, Cluster, SECRET, expect_ok, server_program};
 use basalt_wire::admin::encryption::{decrypt_admin_body, encrypt_admin_body_fast};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 2] = [("BASALT_CORES", "2"), ("MINIO_BROWSER", "off")];
 const ALICE: (&str, &str) = ("alice", "the secret of alice");
 
@@ -78,8 +77,9 @@ fn start(cluster: &mut Cluster, nodes: &[usize]) {
 
 #[test]
 fn sessions_are_listed_on_every_node_until_they_are_revoked() {
-    let mut cluster =
-        Cluster::new(BASALT, 2).with(&VARIABLES).polling(Duration::from_millis(100), 1200);
+    let mut cluster = Cluster::new(server_program!(), 2)
+        .with(&VARIABLES)
+        .polling(Duration::from_millis(100), 1200);
     cluster.drives =
         (0..4).map(|drive| cluster.drive_url(drive % 2, &format!("d{drive}"))).collect();
     start(&mut cluster, &[0, 1]);

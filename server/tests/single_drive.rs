@@ -6,9 +6,8 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use basalt_bench::s3::Request;
-use basalt_harness::{Cluster, expect_ok, free_address};
+use basalt_harness::{Cluster, expect_ok, free_address, server_program};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const TIMEOUT: Duration = Duration::from_secs(300);
 const CLIENTS: usize = 8;
 /// The optimised program's file and the kernel's rings add about 30 MiB, which makes 64 MiB.
@@ -16,7 +15,7 @@ const IDLE_ANONYMOUS_MIB_MAX: u64 = 34;
 
 fn new_node(cores: &str) -> Cluster {
     let console = free_address().expect("a port").to_string();
-    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1).with(&[
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1).with(&[
         ("BASALT_CORES", cores),
         ("BASALT_MEMORY", "128GiB"),
         ("BASALT_CONSOLE_ADDRESS", &console),

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use basalt_engine::record::SMALL_SHARD_BYTES_MAX;
 use basalt_engine::runtime::files::{capacity_bytes, further_files};
-use basalt_harness::{Cluster, ROOT, Variables, text};
+use basalt_harness::{Cluster, ROOT, Variables, server_program, text};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 /// No multiple of a segment or a run, so that reads and writes cross the ends of files.
 const FILE_BYTES: u64 = 49 << 20;
 const FILE_SIZE_MAX: &str = "BASALT_FILE_SIZE_MAX";
@@ -17,7 +16,7 @@ const SMALL_FILES: [(&str, &str); 1] = [(FILE_SIZE_MAX, "49MiB")];
 const OBJECTS: u8 = 6;
 
 fn new_node(variables: &Variables) -> Cluster {
-    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1)
+    Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1)
         .with(variables)
         .with(&[("BASALT_BROWSER", "off")])
 }

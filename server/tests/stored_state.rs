@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use basalt_bench::s3::text_of;
 use basalt_harness::broker::{Broker, Kind};
-use basalt_harness::{Client, Cluster, SECRET, USER, expect_ok, text};
+use basalt_harness::{Client, Cluster, SECRET, USER, expect_ok, server_program, text};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ const VERSIONING: &[u8] =
 
 /// A stopped node. Each of the `pools` is a folder with one erasure set of two drives.
 fn node(pools: &[&str]) -> Cluster {
-    let cluster = Cluster::new(env!("CARGO_BIN_EXE_basalt"), 1).with(&VARIABLES);
+    let cluster = Cluster::new(server_program!(), 1).with(&VARIABLES);
     let mut cluster = cluster.polling(Duration::from_millis(50), 2400);
     set_pools(&mut cluster, pools);
     cluster

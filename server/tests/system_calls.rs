@@ -10,10 +10,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use basalt_bench::s3::Request;
-use basalt_harness::{Cluster, expect_ok};
+use basalt_harness::{Cluster, expect_ok, server_program};
 use serde_json::json;
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const VARIABLES: [(&str, &str); 3] =
     [("BASALT_CORES", "16"), ("BASALT_BROWSER", "off"), ("BASALT_USERS_FILE", "users.json")];
 const READER: (&str, &str) = ("reader", "secret-of-the-reader");
@@ -57,7 +56,8 @@ fn a_lone_get_on_16_cores_stays_within_its_system_calls() {
 }
 
 fn new_node() -> Cluster {
-    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), BASALT, 1).with(&VARIABLES);
+    let mut cluster =
+        Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1).with(&VARIABLES);
     cluster.drives = vec!["d{1...16}".to_owned()];
     let read =
         json!({"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::*"]});
@@ -73,7 +73,7 @@ fn start_traced(cluster: &mut Cluster) {
     let server = cluster.server_command(0, &[]);
     let mut traced = Command::new("strace");
     // With -D, the child process becomes the server, and strace runs beside it.
-    traced.args(["-f", "-D", "-o", "calls", BASALT]).args(server.get_args());
+    traced.args(["-f", "-D", "-o", "calls"]).arg(server_program!()).args(server.get_args());
     traced.env_clear().envs(&cluster.environment).current_dir(cluster.path(""));
     cluster.spawn(0, traced.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
     cluster.await_serving(0);

@@ -5,9 +5,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use basalt_harness::{Cluster, ROOT, text};
+use basalt_harness::{Cluster, ROOT, server_program, text};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 /// Minutes of signs of life.
 const MESSAGES_MAX: usize = 200;
 
@@ -27,7 +26,7 @@ fn hear(socket: &UnixDatagram, wanted: &str) -> String {
 
 #[test]
 fn a_node_tells_of_its_start_its_restart_and_its_end() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let socket = UnixDatagram::bind(cluster.path("socket")).unwrap();
     let client = cluster.client(0);
     let variables = [ROOT[0], ROOT[1], ("NOTIFY_SOCKET", "socket"), ("WATCHDOG_USEC", "60000000")];
@@ -49,7 +48,7 @@ fn a_node_tells_of_its_start_its_restart_and_its_end() {
 
 #[test]
 fn a_node_is_not_ready_while_it_waits_for_its_peers() {
-    let mut cluster = Cluster::new(BASALT, 2);
+    let mut cluster = Cluster::new(server_program!(), 2);
     let name = cluster.path("").display().to_string();
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     cluster.drives = vec![cluster.drive_url(0, "n0"), cluster.drive_url(1, "n1")];

@@ -5,9 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use basalt_harness::{Client, Cluster, ROOT, SECRET, USER, Variables, text};
-
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
+use basalt_harness::{Client, Cluster, ROOT, SECRET, USER, Variables, server_program, text};
 
 /// Starts a server, lets `work` use it, and stops it; returns all that it printed.
 fn serve(
@@ -50,7 +48,7 @@ fn assert_says(said: &str, parts: &[&str]) {
 
 #[test]
 fn questions_do_not_become_drives() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     for (typed, meant) in [
         ("version", "--version"),
         ("server version", "--version"),
@@ -72,7 +70,7 @@ fn questions_do_not_become_drives() {
 
 #[test]
 fn files_that_were_saved_on_windows_are_read() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let settings = "MINIO_VOLUMES = 'd{1...2}' # two\r\nMINIO_ROOT_USER=\"root\" # me\r\n\
         MINIO_ROOT_PASSWORD_FILE=secret \r\nMINIO_USERS_FILE=users # others\r\n";
     let all = r#"{"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}}"#;
@@ -99,7 +97,7 @@ fn files_that_were_saved_on_windows_are_read() {
 
 #[test]
 fn an_odd_secret_stops_only_a_first_start() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let root = [ROOT[0], ("MINIO_ROOT_PASSWORD", "swordfish\r")];
     let said = refused(&cluster, &["d"], &root);
     assert_says(&said, &["MINIO_ROOT_PASSWORD", "carriage return", "--confirm secrets"]);
@@ -110,7 +108,7 @@ fn an_odd_secret_stops_only_a_first_start() {
 
 #[test]
 fn drives_that_were_made_of_quotes_are_not_left_behind() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let drives = "\"d{1...2}\"";
     assert_says(&refused(&cluster, &[drives], &ROOT), &["a quote", "--confirm names"]);
     serve(&mut cluster, &["--confirm", "names", drives], &ROOT, put);
@@ -119,7 +117,7 @@ fn drives_that_were_made_of_quotes_are_not_left_behind() {
 
 #[test]
 fn a_directory_with_other_files_than_certificates_is_no_reason_for_http() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let line = ["--certs-dir", "certs", "d"];
     fs::create_dir_all(cluster.path("certs/CAs")).unwrap();
     assert_says(&serve(&mut cluster, &line, &ROOT, |_| {}), &["HTTP is served, not HTTPS"]);
@@ -148,7 +146,7 @@ fn a_first_start_asks_where_only_some_drives_are_mounted() {
         let skipped = b"SKIPPED: no temporary directory is on the root file system\n";
         return std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
     };
-    let cluster = Cluster::new_in(&place, BASALT, 0);
+    let cluster = Cluster::new_in(&place, server_program!(), 0);
     let mounted = tempfile::tempdir_in("/dev/shm").unwrap();
     std::os::unix::fs::symlink(mounted.path(), cluster.path("d1")).unwrap();
     let said = refused(&cluster, &["d{1...2}"], &ROOT);
@@ -160,7 +158,7 @@ fn a_first_start_asks_where_only_some_drives_are_mounted() {
 
 #[test]
 fn a_pool_for_each_node_is_asked_about() {
-    let mut cluster = Cluster::new(BASALT, 2);
+    let mut cluster = Cluster::new(server_program!(), 2);
     let address = cluster.addresses[0].to_string();
     let [one, other] = [0, 1].map(|node| cluster.drive_url(node, &format!("n{node}")));
     let ranges = [&one, &other].map(|node| format!("{node}/d{{1...2}}"));
@@ -174,7 +172,7 @@ fn a_pool_for_each_node_is_asked_about() {
 
 #[test]
 fn drives_in_another_order_find_their_credentials() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     serve(&mut cluster, &["a", "b", "c", "d"], &[], |_| {});
     let said = serve(&mut cluster, &["b", "a", "c", "d"], &[], |_| {});
     assert_says(&said, &["Secret:     kept in", ".basalt-root-a"]);
@@ -183,7 +181,7 @@ fn drives_in_another_order_find_their_credentials() {
 
 #[test]
 fn drives_in_another_order_are_used_in_their_places() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     serve(&mut cluster, &["a", "b", "c", "d"], &ROOT, put);
     let said = serve(&mut cluster, &["b", "c", "a", "d"], &ROOT, get);
     assert_says(
@@ -195,7 +193,7 @@ fn drives_in_another_order_are_used_in_their_places() {
 
 #[test]
 fn a_wrong_value_in_valid_json_is_reported_with_its_line() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     let users = r#"[{"name": "alice", "secret": "[\"a\", {b}: \\"},
         {"name": "bob",
          "secret": "bob's secret",
@@ -240,7 +238,7 @@ fn a_wrong_value_in_valid_json_is_reported_with_its_line() {
 
 #[test]
 fn what_stands_beside_a_drive_is_named_and_left_alone() {
-    let mut cluster = Cluster::new(BASALT, 1);
+    let mut cluster = Cluster::new(server_program!(), 1);
     serve(&mut cluster, &["d"], &ROOT, put);
     fs::write(cluster.path("d/.DS_Store"), "mine").unwrap();
     fs::create_dir(cluster.path("d/.minio.sys")).unwrap();

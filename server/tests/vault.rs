@@ -1,5 +1,5 @@
 //! Tests encryption against the real Vault, with a private CA and storage that survives a restart.
-//! Without the program that `.ci/run` installs, each test reports that it is skipped.
+//! Without the program that `cargo xtask ci` installs, each test reports that it is skipped.
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 #![allow(clippy::disallowed_methods, reason = "the mock does not run on a core")]
 
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use basalt_bench::s3::Answer;
-use basalt_harness::{Cluster, KillOnDrop, expect_ok, free_address, text};
+use basalt_harness::{Cluster, KillOnDrop, expect_ok, free_address, server_program, text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
@@ -51,11 +51,10 @@ impl Setup {
     /// Vault has no storage yet.
     fn stopped() -> Option<Self> {
         if !Path::new(VAULT).exists() {
-            let _ = writeln!(std::io::stdout(), "SKIPPED: Vault. `.ci/run` installs it.");
+            let _ = writeln!(std::io::stdout(), "SKIPPED: Vault. `cargo xtask ci` installs it.");
             return None;
         }
-        let (mut cluster, address) =
-            (Cluster::new(env!("CARGO_BIN_EXE_basalt"), 1), free_address().unwrap());
+        let (mut cluster, address) = (Cluster::new(server_program!(), 1), free_address().unwrap());
         cluster.drives = vec!["d{1...4}".into()];
         let mut ca = rcgen::CertificateParams::default();
         ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

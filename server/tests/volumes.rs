@@ -6,9 +6,8 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use basalt_harness::{Cluster, ROOT, text};
+use basalt_harness::{Cluster, ROOT, server_program, text};
 
-const BASALT: &str = env!("CARGO_BIN_EXE_basalt");
 const TMPFS: &str = "mount -t tmpfs -o size=64m none data";
 const OVERLAY: &str = "mkdir lower upper work
     mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none data";
@@ -45,7 +44,7 @@ impl Drop for Mounts {
 }
 
 fn new_cluster(nodes: usize) -> Cluster {
-    Cluster::new(BASALT, nodes).with(&[("BASALT_BROWSER", "off"), ("BASALT_CORES", "1")])
+    Cluster::new(server_program!(), nodes).with(&[("BASALT_BROWSER", "off"), ("BASALT_CORES", "1")])
 }
 
 /// Unlike [`Cluster::start`], this passes no `--allow-buffered`.
@@ -294,7 +293,8 @@ fn a_volume_of_root_under_another_user() {
     const USER: u32 = 12_345;
     let mut cluster = new_cluster(1);
     let commands = format!(
-        "{TMPFS}; chmod 755 . data; mkdir -m 700 data/lost+found; mkdir data/events; cp {BASALT} ."
+        "{TMPFS}; chmod 755 . data; mkdir -m 700 data/lost+found; mkdir data/events; cp {} basalt",
+        server_program!()
     );
     let Some(_mounts) = Mounts::new(&cluster, &commands) else { return };
     let mut command = Command::new(cluster.path("basalt"));

@@ -88,7 +88,7 @@ fn walks() {
     let (walked, violation) = walk_all(first, walks, |rules| rules);
     if let Some((seed, violation)) = violation {
         violation.steps.iter().enumerate().for_each(|(at, step)| println!("  {at}: {step}"));
-        println!("BASALT_WALK={seed} cargo test --release -p basalt-tests --test model walks");
+        println!("BASALT_WALK={seed} cargo test -p basalt-model walks");
         panic!("walk {seed}, {}", violation.what);
     }
     println!("{} walks from {first}, {} events", walked.walks, walked.events);

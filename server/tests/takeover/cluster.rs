@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use basalt_bench::s3::{Answer, Client, Request, Trust, sha256_hex};
+use basalt_harness::server_program;
 use basalt_transport::certificates::TrustRoots;
 use serde_json::Value;
 
@@ -35,7 +36,7 @@ impl DerefMut for Cluster {
 /// A path to the program that works for a user who may not enter the build directory.
 fn program() -> String {
     static FILE: OnceLock<File> = OnceLock::new();
-    let file = FILE.get_or_init(|| File::open(env!("CARGO_BIN_EXE_basalt")).unwrap());
+    let file = FILE.get_or_init(|| File::open(server_program!()).unwrap());
     format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file))
 }
 

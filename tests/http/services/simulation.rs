@@ -31,21 +31,30 @@ fn deployments_converge() {
         (report.acknowledged, report.virtual_time.as_secs())
     };
     let (mut seeds, mut acknowledged, mut seconds) = (0, 0, 0);
-    check_seeds_on_all_cores("-p basalt-services deployments_converge", scaled(32), test, |run| {
-        seeds += 1;
-        acknowledged += run.0;
-        seconds += run.1;
-    });
+    check_seeds_on_all_cores(
+        "-p basalt-http-tests --test services deployments_converge",
+        scaled(32),
+        test,
+        |run| {
+            seeds += 1;
+            acknowledged += run.0;
+            seconds += run.1;
+        },
+    );
     println!("{seeds} seeds, {acknowledged} acknowledged operations, {seconds} virtual seconds");
     assert!(acknowledged > 0, "the clients achieved nothing");
 }
 
 #[test]
 fn one_seed_replays_one_run() {
-    check_seeds("-p basalt-services one_seed_replays_one_run", scaled(6), |seed| {
-        let [first, second] = [(); 2].map(|()| run(seed, Options::draw(seed), None));
-        assert_eq!(first.fingerprint, second.fingerprint, "{first}");
-    });
+    check_seeds(
+        "-p basalt-http-tests --test services one_seed_replays_one_run",
+        scaled(6),
+        |seed| {
+            let [first, second] = [(); 2].map(|()| run(seed, Options::draw(seed), None));
+            assert_eq!(first.fingerprint, second.fingerprint, "{first}");
+        },
+    );
 }
 
 /// With `BASALT_TRACE=1`, prints the servers' logs, the faults and all requests.

@@ -18,3 +18,11 @@ pub use cluster::{Cluster, ROOT, SECRET, USER, Variables};
 pub use ports::free_address;
 pub use seccomp::{Denial, forbid_io_uring, has_io_uring};
 pub use server::{KillOnDrop, Server, bytes_of};
+
+/// The server of a process test: `BASALT_TEST_SERVER`, or the program that cargo built with the test.
+#[macro_export]
+macro_rules! server_program {
+    () => {
+        std::env::var("BASALT_TEST_SERVER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_basalt").into())
+    };
+}

@@ -34,6 +34,7 @@ use crate::fleet::{Fleet, Shape};
 use crate::s3::{self, Credentials, Trust};
 use crate::server::{self, Launch, Layout};
 use crate::verdict::Verdict;
+use crate::workspace::Build;
 use crate::{command, random};
 use catalogue::{Client, Work};
 use install::{Installed, Origin, Program};
@@ -263,7 +264,7 @@ fn against_own(subjects: &[Subject], options: &Options, table: &mut Table) -> Re
         verdict += run_all(subjects.iter().filter(is_asked), &site, table);
         let alive = server.ensure_alive().map(|()| String::new());
         verdict.check(&format!("{name} server is still up"), alive);
-        if program == server::built_program() {
+        if program == Build::current().server() {
             inspect::run(&launch, server, &mut verdict);
         }
     }

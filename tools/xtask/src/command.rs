@@ -1,5 +1,6 @@
 //! Runs other programs to completion with a timeout, and shows or captures their output.
 
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub(crate) fn target() -> PathBuf {
 /// The cargo that runs this tool, in the repository.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(repository());
+    command.current_dir(repository()).env("PATH", search_path());
     // `cargo run` describes this package in the environment; a child is another program, and some
     // subcommands of cargo infer from these names how they were called. And ring is rebuilt, with
     // all that depends on it, whenever one of them differs from the last time.
@@ -52,10 +53,17 @@ pub(crate) fn lower_priority(command: &mut Command) {
     *command = niced;
 }
 
-/// The program of this name on PATH.
+/// PATH, after the programs of `install.sh`.
+pub(crate) fn search_path() -> OsString {
+    let (installed, path) =
+        (target().join("toolchains/bin"), std::env::var_os("PATH").unwrap_or_default());
+    let others = std::env::split_paths(&path).filter(|folder| *folder != installed);
+    std::env::join_paths([installed.clone()].into_iter().chain(others)).unwrap_or(path)
+}
+
+/// The program of this name on the [`search_path`].
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path)
+    std::env::split_paths(&search_path())
         .map(|folder| folder.join(name))
         .find(|candidate| candidate.is_file())
 }

@@ -124,6 +124,6 @@ fn npm(arguments: &[&str]) -> Result<Command> {
         command::find_program("npm").context("there is no npm on PATH: install Node.js 20")?;
     let mut npm = Command::new(npm);
     npm.args(arguments).current_dir(command::repository().join("server/console"));
-    npm.env("NO_COLOR", "1");
+    npm.env("NO_COLOR", "1").env("PATH", command::search_path());
     Ok(npm)
 }

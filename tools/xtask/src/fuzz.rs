@@ -13,7 +13,7 @@ use clap::Args;
 use crate::command;
 use crate::random;
 use crate::verdict::Verdict;
-use crate::workspace;
+use crate::workspace::Build;
 
 /// Beside the time of the targets themselves: for building the tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(25 * 60);
@@ -31,16 +31,13 @@ pub(crate) struct Options {
     /// Seed for the inputs; a failure prints its seed [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Use the test programs of `ci`, since optimising them takes longer than a short run
-    #[arg(long)]
-    unoptimised: bool,
     /// Only these; an unknown name lists them all [default: all]
     target: Vec<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
-    let targets = choose(targets(options)?, &options.target)?;
+    let targets = choose(targets()?, &options.target)?;
     let (name, amount, time) = match options.inputs {
         Some(inputs) => ("BASALT_FUZZ_INPUTS", inputs, inputs / INPUTS_PER_SECOND_MIN),
         None => ("BASALT_FUZZ_SECONDS", options.seconds, options.seconds),
@@ -49,7 +46,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     println!("seed {seed}, {amount} {unit} for each of {} targets", targets.len());
     let mut verdict = Verdict::default();
     for target in &targets {
-        let mut command = tests(options, target);
+        let mut command = tests(target);
         command
             .args(["--", "--exact", "--nocapture"])
             .env(name, amount.to_string())
@@ -73,17 +70,13 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 }
 
 /// Runs the tests of the server that have `name` in theirs.
-fn tests(options: &Options, name: &str) -> Command {
-    let mut command = workspace::tests(&format!("--quiet --lib {name}"));
-    if !options.unoptimised {
-        command.env_remove("RUSTC_WORKSPACE_WRAPPER");
-    }
-    command
+fn tests(name: &str) -> Command {
+    Build::current().cargo(&format!("test --quiet --workspace --lib {name}"))
 }
 
 /// Their full names, as the test program knows them.
-fn targets(options: &Options) -> Result<Vec<String>> {
-    let mut list = tests(options, "fuzz::");
+fn targets() -> Result<Vec<String>> {
+    let mut list = tests("fuzz::");
     // The drive format's decoders have a seeded unit test of that name, which reads other variables.
     list.args(["--", "--list", "--skip", "documented::fuzz::"]);
     let output = command::output(&mut list, BUILD_LIMIT)?;

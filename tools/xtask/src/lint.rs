@@ -1,7 +1,8 @@
-//! `cargo xtask lint`: finds unused Rust dependencies, and runs the usual linter on TypeScript, JavaScript, Python and
+//! `cargo xtask lint`: checks the Rust dependencies, and runs the usual linter on TypeScript, JavaScript, Python and
 //! shell files. The files in `.ci/unlinted.txt` are older than these checks and exempt. A linter is installed when a file
 //! needs it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +14,6 @@ use crate::command;
 use crate::verdict::Verdict;
 
 const EXEMPT: &str = include_str!("../../../.ci/unlinted.txt");
-const MACHETE: &str = "cargo-machete@0.9.2";
 const OXLINT: &str = "oxlint@1.99.0";
 const PYTHON_TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 const LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -42,6 +42,7 @@ impl Language {
 pub(crate) fn run() -> Result<Verdict> {
     let mut verdict = Verdict::default();
     verdict.check("no unused dependencies", unused_dependencies());
+    verdict.check("all packages share one build", one_build());
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
     match command::output(git.current_dir(command::repository()), LIMIT) {
@@ -99,12 +100,39 @@ fn python(files: &[&str]) -> Result<String> {
 }
 
 fn unused_dependencies() -> Result<String> {
-    if command::output(command::cargo().args(["machete", "--version"]), LIMIT).is_err() {
-        println!("installing {MACHETE}");
-        // Unoptimised: it runs for seconds, and optimising it takes minutes.
-        command::output(command::cargo().args(["install", "--debug", "--locked", MACHETE]), LIMIT)?;
+    let is_installed =
+        command::output(command::cargo().args(["machete", "--version"]), LIMIT).is_ok();
+    ensure!(is_installed, "cargo-machete is missing; run tools/xtask/install.sh");
+    // `tools/dependencies` uses none of its own.
+    let folders = ["benches", "engine", "net", "server", "tests", "tools/harness", "tools/xtask"];
+    succeed(command::cargo().arg("machete").args(folders))
+}
+
+/// Checks that the tests of each package, and the server alone, give every crate the workspace's features.
+fn one_build() -> Result<String> {
+    let crates = |selection: &str| -> Result<BTreeSet<String>> {
+        let mut tree = command::cargo();
+        tree.args([
+            "tree",
+            "--prefix=none",
+            "--format={p} [{f}]",
+            "--target=x86_64-unknown-linux-gnu",
+        ]);
+        let output = String::from_utf8(command::output(tree.args(selection.split(' ')), LIMIT)?)?;
+        Ok(output.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+    };
+    let (shared, packages) = (crates("--workspace")?, crates("--workspace --depth=0")?);
+    let tests = packages.iter().filter_map(|line| Some(format!("-p {}", line.split_once(' ')?.0)));
+    for selection in tests.chain(["-p basalt-server --edges=no-dev".to_owned()]) {
+        let own = &crates(&selection)? - &shared;
+        ensure!(
+            own.is_empty(),
+            "`{selection}` compiles these crates again, with other features: {own:?}. \
+             Each package needs the development dependency basalt-dependencies, which must list every third-party crate, \
+             and tests may enable no feature that the server lacks"
+        );
     }
-    succeed(command::cargo().arg("machete"))
+    Ok(String::new())
 }
 
 fn succeed(tool: &mut Command) -> Result<String> {

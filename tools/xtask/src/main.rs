@@ -41,18 +41,23 @@ use std::process::ExitCode;
 use basalt_bench::s3;
 use clap::{Parser, Subcommand};
 
+use workspace::Build;
+
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "The one tool of the project", version)]
 struct Cli {
     #[command(subcommand)]
     task: Task,
+    /// Use the optimised build, as `bench`, `soak` and `sim` with several seeds always do
+    #[arg(long, global = true)]
+    optimised: bool,
 }
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run everything that has to pass: format, lints, tests, and the short forms below
+    /// Install what the tests need, and run the linters and tests
     Ci(ci::Options),
-    /// Lint the scripts, and look for unused dependencies
+    /// Lint the scripts, and check the dependencies of the packages
     Lint,
     /// Run real S3 clients against a server of its own, or against a running one
     Clients(clients::Options),
@@ -87,7 +92,14 @@ enum Task {
 }
 
 fn main() -> ExitCode {
-    let outcome = match Cli::parse().task {
+    let Cli { task, optimised } = Cli::parse();
+    let needs_optimised = optimised
+        || matches!(task, Task::Bench(_) | Task::Soak(_))
+        || matches!(&task, Task::Sim(options) if !options.is_replay());
+    let outcome = match task {
+        _ if needs_optimised && Build::current() != Build::Optimised => {
+            Err(Build::Optimised.run_again())
+        }
         Task::Ci(options) => ci::run(&options),
         Task::Lint => lint::run(),
         Task::Clients(options) => clients::run(&options),

@@ -12,8 +12,8 @@ use anyhow::{Context, Result, ensure};
 pub(crate) use basalt_harness::{Server, bytes_of, free_address};
 
 use crate::authority::Authority;
-use crate::command;
 use crate::s3::{Access, Client, Credentials};
+use crate::workspace::Build;
 
 /// How many directories, and how many of them can be lost when everything is settled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -165,16 +165,7 @@ pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf> {
         ensure!(program.is_file(), "there is no program {}", program.display());
         return Ok(program.to_owned());
     }
-    let mut build = command::cargo();
-    build.args(["build", "--quiet", "--release", "--package", "basalt-server"]);
-    command::output(&mut build, Duration::from_secs(1800))?;
-    Ok(built_program())
-}
-
-/// Where cargo puts the optimised server.
-pub(crate) fn built_program() -> PathBuf {
-    let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(command::target, PathBuf::from);
-    folder.join("release/basalt")
+    Build::current().build_server()
 }
 
 #[cfg(test)]

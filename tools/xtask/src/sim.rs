@@ -14,6 +14,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::verdict::Verdict;
+use crate::workspace::Build;
 use crate::{command, random, workspace};
 use kinds::{KINDS, Kind};
 
@@ -26,7 +27,7 @@ pub(crate) struct Options {
     /// The time for all kinds together, without the build [default: 20, or no limit with --seeds]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: Option<u32>,
-    /// At most so many seeds of each kind
+    /// At most so many seeds of each kind. A single seed runs on the development build
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     seeds: Option<u32>,
     /// The first seed [default: random]
@@ -37,14 +38,20 @@ pub(crate) struct Options {
     of: Vec<String>,
 }
 
+impl Options {
+    pub(crate) fn is_replay(&self) -> bool {
+        self.seeds == Some(1)
+    }
+}
+
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let is_chosen = |kind: &&Kind| options.of.is_empty() || options.of.contains(&kind.name.into());
     let kinds = Vec::from_iter(KINDS.iter().filter(is_chosen));
-    let (commit, first) = (commit(), options.first.unwrap_or_else(random::fresh_seed));
+    let (commit, first) = (workspace::commit(), options.first.unwrap_or_else(random::fresh_seed));
     println!("commit {commit}, first seed {first}; building the simulations");
     let mut programs = BTreeMap::new();
     for (package, target) in BTreeSet::from_iter(kinds.iter().map(|kind| kind.program)) {
-        programs.insert((package, target), workspace::test_program(package, target)?);
+        programs.insert((package, target), Build::current().test_program(package, target)?);
     }
 
     let minutes = options.minutes.or(options.seeds.is_none().then_some(DEFAULT_MINUTES));
@@ -94,15 +101,6 @@ fn run_kind(
     let range = range.with_context(|| format!("{} reported no seeds ({status})", kind.test))?;
     ensure!(status.success(), "{range}; the output above has the assertion that failed");
     Ok(range)
-}
-
-fn commit() -> String {
-    let mut git = Command::new("git");
-    git.args(["describe", "--always", "--exclude=*", "--dirty= with uncommitted changes"]);
-    match command::output(git.current_dir(command::repository()), Duration::from_secs(60)) {
-        Ok(output) => String::from_utf8_lossy(&output).trim().to_owned(),
-        Err(_) => "unknown (not a git checkout)".to_owned(),
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
-//! The one build that all steps of a test run share, and its test targets. The build always selects the same packages,
-//! because cargo chooses the features of dependencies by that selection, and compiles them again when it differs.
+//! The two builds of the workspace. A task tests the build that this tool is itself part of.
 
-use std::collections::BTreeSet;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -18,53 +17,82 @@ pub(crate) const KEEP_FREED_MEMORY: (&str, &str) = (
     "glibc.malloc.trim_threshold=0x40000000:glibc.malloc.mmap_threshold=0x2000000:glibc.malloc.top_pad=0x4000000",
 );
 
-/// `cargo test` on the shared build. `arguments` are separated by spaces.
-pub(crate) fn tests(arguments: &str) -> Command {
-    let mut cargo = command::cargo();
-    cargo.args(["test", "--release", "--no-fail-fast", "--workspace", "--exclude=basalt-aarch64"]);
-    let wrapper = command::repository().join("tools/xtask/rustc-for-tests.sh");
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper).args(arguments.split_whitespace());
-    cargo
+pub(crate) const XTASK: &str = "--package xtask --example xtask";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Build {
+    /// Incremental and mostly unoptimised.
+    Development,
+    /// The build of `cargo run --release`.
+    Optimised,
 }
 
-/// Builds the integration test `target` of `package`, and returns its program.
-pub(crate) fn test_program(package: &str, target: &str) -> Result<PathBuf> {
-    let mut build = tests("--quiet --no-run --message-format=json-render-diagnostics --test");
-    let mut program = None;
-    let status = command::lines(build.arg(target), BUILD_LIMIT, |line| {
-        let artifact: Value = serde_json::from_str(line).unwrap_or_default();
-        let is_of_package = text(&artifact["package_id"]).contains(&format!("#{package}@"));
-        if is_of_package && artifact["target"]["name"] == target {
-            program = artifact["executable"].as_str().map(PathBuf::from);
-        }
-    })?;
-    ensure!(status.success(), "the test {target} of {package} does not compile");
-    program.with_context(|| format!("{package} has no test {target}"))
-}
-
-pub(crate) struct Workspace {
-    packages: Vec<Value>,
-}
-
-impl Workspace {
-    pub(crate) fn read() -> Result<Self> {
-        let mut metadata = command::cargo();
-        metadata.args(["metadata", "--no-deps", "--format-version", "1"]);
-        let output = command::output(&mut metadata, Duration::from_secs(600))?;
-        let metadata: Value = serde_json::from_slice(&output).context("cargo metadata")?;
-        let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
-        Ok(Self { packages: packages.clone() })
+impl Build {
+    pub(crate) fn current() -> Self {
+        if own_folder() == Self::Optimised.folder() { Self::Optimised } else { Self::Development }
     }
 
-    /// The integration tests of the chosen packages. They come from cargo, so that a new one cannot be forgotten.
-    pub(crate) fn test_targets(&self, is_chosen: impl Fn(&str) -> bool) -> BTreeSet<&str> {
-        let packages = self.packages.iter().filter(|package| is_chosen(text(&package["name"])));
-        let targets = packages.filter_map(|package| package["targets"].as_array()).flatten();
-        let tests = targets.filter(|target| target["kind"][0] == "test");
-        tests.map(|target| text(&target["name"])).collect()
+    pub(crate) fn folder(self) -> PathBuf {
+        own_folder().with_file_name(if self == Self::Optimised { "release" } else { "debug" })
+    }
+
+    pub(crate) fn server(self) -> PathBuf {
+        self.folder().join("basalt")
+    }
+
+    pub(crate) fn xtask(self) -> PathBuf {
+        self.folder().join("examples/xtask")
+    }
+
+    /// A cargo command for this build. `arguments` are separated by spaces.
+    pub(crate) fn cargo(self, arguments: &str) -> Command {
+        let mut cargo = command::cargo();
+        cargo.args(arguments.split(' ')).args((self == Self::Optimised).then_some("--release"));
+        cargo
+    }
+
+    /// Replaces this process with the same command of this build. Returns only on an error.
+    pub(crate) fn run_again(self) -> anyhow::Error {
+        let mut cargo = self.cargo(&format!("run {XTASK}"));
+        // The arguments may have relative paths.
+        let error = cargo.current_dir(".").arg("--").args(std::env::args_os().skip(1)).exec();
+        anyhow::Error::new(error).context("starting cargo")
+    }
+
+    pub(crate) fn build_server(self) -> Result<PathBuf> {
+        let status =
+            self.cargo("build --package basalt-server").status().context("starting cargo")?;
+        ensure!(status.success(), "the server does not compile");
+        Ok(self.server())
+    }
+
+    /// Builds the integration test `target` of `package`, and returns its program.
+    pub(crate) fn test_program(self, package: &str, target: &str) -> Result<PathBuf> {
+        let mut build = self.cargo("test --no-run --message-format=json-render-diagnostics");
+        build.args(["--package", package, "--test", target]);
+        let mut program = None;
+        let status = command::lines(&mut build, BUILD_LIMIT, |line| {
+            let artifact: Value = serde_json::from_str(line).unwrap_or_default();
+            if artifact["target"]["name"] == target {
+                program = artifact["executable"].as_str().map(PathBuf::from);
+            }
+        })?;
+        ensure!(status.success(), "the test {target} of {package} does not compile");
+        program.with_context(|| format!("{package} has no test {target}"))
     }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+fn own_folder() -> PathBuf {
+    let program = std::env::current_exe().expect("/proc is mounted");
+    program.ancestors().nth(2).expect("cargo puts it into `examples`").to_owned()
+}
+
+/// The commit of the checkout, for reports.
+pub(crate) fn commit() -> String {
+    let mut git = Command::new("git");
+    git.args(["describe", "--always", "--exclude=*", "--dirty= with uncommitted changes"]);
+    match command::output(git.current_dir(command::repository()), Duration::from_secs(60)) {
+        Ok(output) => String::from_utf8_lossy(&output).trim().to_owned(),
+        Err(_) => "unknown (not a git checkout)".to_owned(),
+    }
 }

@@ -1,7 +1,6 @@
-//! The command that runs the tests of `engine/aarch64` under qemu-user, and what it needs.
+//! The command that runs the tests of `engine/kernels` under qemu-user, and what it needs.
 
-use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,14 +10,15 @@ const TARGET: &str = "aarch64-unknown-linux-gnu";
 const LINKER: &str = "aarch64-linux-gnu-gcc";
 const EMULATOR: &str = "qemu-aarch64";
 
-/// `AARCH64_RUSTC` names another compiler, for machines where rustup cannot add the target.
-fn compiler() -> OsString {
-    std::env::var_os("AARCH64_RUSTC").unwrap_or_else(|| "rustc".into())
+/// `install.sh` provides another compiler on machines where rustup may be unable to add the target.
+fn compiler() -> PathBuf {
+    let installed = command::target().join("toolchains/rust-aarch64/bin/rustc");
+    if installed.is_file() { installed } else { "rustc".into() }
 }
 
 pub(super) fn tests() -> Command {
     let mut cargo = command::cargo();
-    cargo.args(["test", "--release", "-p", "basalt-aarch64", "--target", TARGET]);
+    cargo.args(["test", "--release", "-p", "basalt-kernels", "--target", TARGET]);
     // The other compiler may be older, and must not replace what the other steps have built.
     cargo.arg("--ignore-rust-version").arg("--target-dir").arg(command::target().join("aarch64"));
     cargo.args(["--", "codec::", "checksum::", "md5::"]);

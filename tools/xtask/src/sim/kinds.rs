@@ -13,7 +13,7 @@ const fn store(name: &'static str, weight: u32, test: &'static str) -> Kind {
 }
 
 const fn sites(name: &'static str, weight: u32, test: &'static str) -> Kind {
-    Kind { name, weight, program: ("basalt-services", "http"), test }
+    Kind { name, weight, program: ("basalt-http-tests", "services"), test }
 }
 
 const fn drive(name: &'static str, weight: u32, test: &'static str) -> Kind {

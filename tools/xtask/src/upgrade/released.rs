@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::{command, server};
+use crate::command;
+use crate::workspace::Build;
 
 /// The commits of all releases, newest first.
-pub(crate) const RELEASES: [&str; 3] = ["9949999", "b811841", FIRST];
+pub(crate) const RELEASES: [&str; 4] = ["f242bdae", "9949999", "b811841", FIRST];
 /// The release that has drive format 1.
 pub(super) const FIRST: &str = "6e64282";
 const UNOPTIMISED: &str = "#!/bin/sh\nexec \"$@\" -C opt-level=0 -C debug-assertions=off\n";
@@ -35,15 +36,18 @@ pub(crate) fn hindrance(commit: &str) -> Option<String> {
 
 /// Where [`build`] puts the server.
 pub(crate) fn program(commit: &str) -> PathBuf {
-    server::built_program().with_file_name(format!("basalt-{commit}"))
+    Build::Optimised.folder().join(format!("basalt-{commit}"))
 }
 
 pub(super) fn build(commit: &str) -> Result<PathBuf> {
     if let Some(hindrance) = hindrance(commit) {
         anyhow::bail!(hindrance);
     }
+    let program = program(commit);
+    if program.is_file() {
+        return Ok(program);
+    }
     println!("building the server of commit {commit}");
-    let program = std::path::absolute(program(commit))?;
     let target = program.ancestors().nth(2).context("the target folder")?;
     let sources = target.join("released").join(commit);
     fs::create_dir_all(&sources).with_context(|| format!("creating {}", sources.display()))?;
