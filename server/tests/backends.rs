@@ -28,6 +28,19 @@ fn body(seed: u8) -> Vec<u8> {
     (0..3 << 20).map(|index: u32| (index % 251) as u8 ^ seed).collect()
 }
 
+/// Pinned pages count against the locked memory that a user without privileges needs for rings.
+#[test]
+fn an_idle_server_pins_no_memory() {
+    let mut cluster = new_cluster(1);
+    cluster.start(&["d{1...4}"]);
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", cluster.server(0).pid())).unwrap();
+    assert_eq!(
+        status.lines().find_map(|line| line.strip_prefix("VmPin:")).map(str::trim),
+        Some("0 kB")
+    );
+}
+
 #[test]
 fn a_server_that_is_denied_io_uring_says_so_once_and_serves() {
     without_io_uring(Denial::PermissionError, || {

@@ -12,9 +12,11 @@
 //! - Only its reactor delivers wake-ups from other threads, so tasks get wakers of our own.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::io;
+use std::collections::{BTreeSet, VecDeque};
+use std::os::fd::RawFd;
+use std::sync::Mutex;
 use std::time::Duration;
+use std::{fs, io};
 
 use async_task::Runnable;
 use futures_util::FutureExt;
@@ -44,11 +46,11 @@ impl Executor {
         if backend == Backend::Epoll {
             return Ok(Self::RunQueue);
         }
-        let executor = LocalExecutorBuilder::new(Placement::Unbound)
+        let builder = LocalExecutorBuilder::new(Placement::Unbound)
             .io_memory(IO_MEMORY_BYTES)
             .ring_depth(UNUSED_RING_ENTRIES)
-            .preempt_timer(preempt_timer)
-            .make()?;
+            .preempt_timer(preempt_timer);
+        let executor = without_registered_buffers(|| builder.make())?;
         Ok(Self::Glommio(Box::new(executor)))
     }
 
@@ -66,6 +68,38 @@ impl Executor {
         std::iter::from_fn(dequeue).for_each(drop);
         main.now_or_never().expect("the task has finished")
     }
+}
+
+/// Unregisters the buffers of the rings that `make` creates.
+///
+/// glommio registers its I/O memory with each of its three rings. If that memory lies in a huge page,
+/// the kernel counts the whole page each time: 6 of the usual 8 MiB of locked memory, which later
+/// rings then lack. glommio neither offers a setting nor reveals its rings.
+fn without_registered_buffers<T>(make: impl FnOnce() -> T) -> T {
+    const IORING_UNREGISTER_BUFFERS: libc::c_long = 1;
+    // glommio can panic if another core unregisters its buffers while it is still starting.
+    static STARTING: Mutex<()> = Mutex::new(());
+    let _guard = STARTING.lock();
+    // An older ring may belong to a hung drive, and block the call.
+    let older = open_rings();
+    let made = make();
+    for &ring in open_rings().difference(&older) {
+        // SAFETY: the call takes no memory, and no operation uses registered buffers. It fails
+        // without effect on a descriptor that has none.
+        unsafe {
+            libc::syscall(libc::SYS_io_uring_register, ring, IORING_UNREGISTER_BUFFERS, 0usize, 0)
+        };
+    }
+    made
+}
+
+fn open_rings() -> BTreeSet<RawFd> {
+    let is_ring = |entry: &fs::DirEntry| {
+        fs::read_link(entry.path())
+            .is_ok_and(|target| target.as_os_str() == "anon_inode:[io_uring]")
+    };
+    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    entries.filter(is_ring).filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 /// Starts a task on the calling core, and polls it once. Its waker must not leave the core.

@@ -113,8 +113,6 @@ fn rust_tests(is_full: bool) -> Result<Vec<Step>> {
     let (profile, fastest) = if is_full { ("full", Optimised) } else { ("short", Development) };
     let tests = |name: &str, queue, build, filter: &str| -> Result<Step> {
         let mut nextest = nextest::run(name, build, profile, filter)?;
-        // The rings of all servers of one user share a limit of locked memory, which is often 8 MiB.
-        nextest.args((queue == Load).then_some("--test-threads=2"));
         nextest.env("BASALT_TEST_SERVER", fastest.server());
         match is_full {
             true => nextest.env_remove("BASALT_SHORT").env_remove("BASALT_MODEL_ONLY"),
