@@ -182,7 +182,7 @@ impl SystemValues {
 }
 
 fn value_key(name: &str) -> Key {
-    assert!(!name.as_bytes().starts_with(NAME_PREFIX), "the registers of buckets are no values");
+    assert!(!name.as_bytes().starts_with(NAME_PREFIX), "{name} is the key of a bucket");
     let key = Key::new(Keyspace::System, Incarnation::default(), name.as_bytes());
     assert!(!belongs_to_set(&key), "{name} is not a cluster record");
     key
