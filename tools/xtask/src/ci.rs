@@ -31,7 +31,7 @@ const SKIPPED: &str = "SKIPPED: ";
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Run everything, with the optimised server: all tests, seeds and clients, chaos, upgrades and packages
+    /// Use the optimised server, and add the slow tests, all seeds, more clients, chaos, upgrades and packages
     #[arg(long)]
     full: bool,
     /// Leave out the steps that passed in the last run, if that failed or was interrupted

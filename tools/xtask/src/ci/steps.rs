@@ -96,11 +96,14 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         Step::new("build", Compile, build_tests(Development)),
         Step::new("fmt", Background, Development.cargo("fmt --all --check")),
         Step::new("lint", Background, task(Build::current(), "lint")),
+        Step::new(
+            "clippy",
+            Background,
+            Development.cargo("clippy --workspace --all-targets -- -D warnings"),
+        ),
     ];
     steps.extend(rust_tests(is_full)?);
     steps.extend(if is_full { full_tasks() } else { short_tasks() });
-    let clippy = Development.cargo("clippy --workspace --all-targets -- -D warnings");
-    steps.push(Step::new("clippy", Background, clippy));
     for needed in steps.iter().flat_map(|step| &step.needs) {
         assert!(steps.iter().any(|step| step.name == *needed), "there is no step {needed}");
     }
