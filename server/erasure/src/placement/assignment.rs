@@ -87,6 +87,7 @@ impl Assignment {
     }
 
     /// Where the keys of a partition are read and written.
+    #[inline]
     pub fn set(&self, partition: Partition) -> SetIndex {
         self.move_of(partition).map_or_else(|| self.owner(partition), |one| one.to)
     }

@@ -48,6 +48,7 @@ impl Registers {
     }
 
     /// The cached state of the bucket, unless it has expired. Renews it in the background.
+    #[inline]
     pub fn leased_bucket(&self, name: &str) -> Option<CachedBucket> {
         let (_, bucket) = self.use_lease(&self.state.bucket_lookups.of(name), name)?;
         Some(CachedBucket::of(&bucket))

@@ -60,6 +60,7 @@ impl AssignmentCache {
     }
 
     /// The assignment that was last read.
+    #[inline]
     pub fn known(&self) -> Rc<Assignment> {
         self.assignment.borrow().clone()
     }
