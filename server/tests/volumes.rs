@@ -297,10 +297,18 @@ fn a_volume_of_root_under_another_user() {
         server_program!()
     );
     let Some(_mounts) = Mounts::new(&cluster, &commands) else { return };
-    let mut command = Command::new(cluster.path("basalt"));
-    command.args(["server", "--address", &cluster.addresses[0].to_string(), "data"]);
-    command.env_clear().envs(&cluster.environment).current_dir(cluster.path(""));
-    command.uid(USER).gid(USER).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let server_on = |drive| {
+        let mut command = Command::new(cluster.path("basalt"));
+        command.args(["server", "--address", &cluster.addresses[0].to_string(), drive]);
+        command.env_clear().envs(&cluster.environment).current_dir(cluster.path(""));
+        command.uid(USER).gid(USER).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    };
+    std::fs::create_dir(cluster.path("unmounted")).unwrap();
+    let error = text(&server_on("unmounted").output().unwrap().stderr);
+    assert!(error.contains("mount the drive") && !error.contains("chown"), "{error}");
+
+    let mut command = server_on("data");
     let error = text(&command.output().unwrap().stderr);
     assert!(error.contains(&format!("chown -R {USER}:{USER}")), "{error}");
 

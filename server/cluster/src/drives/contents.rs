@@ -210,7 +210,13 @@ fn is_reserved(name: &str) -> bool {
 pub(super) fn permission_remedy(path: &Path) -> String {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     let shown = quoted(&path.to_string_lossy());
+    let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
     match fs::metadata(path) {
+        // Missing write access is what keeps data off the file system below a mount point.
+        Ok(found) if found.uid() != user && is_empty && !mounts::is_mounted(path) => format!(
+            "mount the drive: {shown} is empty, and nothing is mounted there. If it is not a mount \
+             point, make user {user} its owner"
+        ),
         Ok(found) if found.uid() == user && found.mode() & 0o700 != 0o700 => {
             format!("give its owner access: chmod -R u+rwX {shown}")
         }
