@@ -10,6 +10,7 @@ use basalt_config::topology::capacity;
 use basalt_http::console_endpoint::ConsoleEndpoint;
 
 use crate::config::ServerConfig;
+use crate::config::node_loss::NodeLoss;
 use crate::credentials::{Credentials, Origin};
 use crate::version;
 
@@ -90,8 +91,9 @@ fn storage(out: &mut String, config: &ServerConfig) {
             false => writeln!(out, "Nodes:      {nodes}; this is {this}"),
         };
     }
+    let node_losses = NodeLoss::by_pool(&config.topology, &config.adjustable.parity);
     let mut first_set = 0;
-    for (pool, number) in config.topology.pools.iter().zip(1..) {
+    for ((pool, node_loss), number) in config.topology.pools.iter().zip(node_losses).zip(1..) {
         let sets = pool.sets().len();
         let parity = config.adjustable.parity[first_set];
         first_set += sets;
@@ -117,6 +119,9 @@ fn storage(out: &mut String, config: &ServerConfig) {
             "Parity:     STANDARD EC:{}, REDUCED_REDUNDANCY EC:{}",
             parity.standard, parity.reduced_redundancy
         );
+        if let Some(loss) = node_loss {
+            let _ = writeln!(out, "Node loss:  {}", loss.effect());
+        }
     }
     let capacity = config.capacity();
     let percent = (capacity.usable_bytes * 100).checked_div(capacity.raw_bytes).unwrap_or(0);

@@ -7,6 +7,7 @@ mod bitnami;
 mod certificates;
 mod file;
 mod launch;
+pub(crate) mod node_loss;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -10,25 +10,29 @@ use std::path::{Path, PathBuf};
 use basalt_cluster::drives::{self, DriveRequirements, State, Volume};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
+use basalt_config::topology::storage_class::StorageClasses;
 use basalt_config::topology::{self, Topology};
 use basalt_machine::doctor::{self, DriveFacts, Finding, Severity, count};
 use basalt_machine::{Limits, Mount, SystemFiles};
 
 use crate::cli::{Doctor, GlobalFlags, Server};
 use crate::config::Launch;
+use crate::config::node_loss::NodeLoss;
 use crate::{io_backend, machine};
 
 /// For drive URLs without a port. No host is contacted.
 const DEFAULT_PORT: u16 = 9000;
 
 pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
-    let paths = drive_paths(&arguments.drives, arguments.config.as_deref(), environment)?;
+    let topology = topology(&arguments.drives, arguments.config.as_deref(), environment)?;
+    let paths = drive_paths(topology.as_ref());
     let (files, machine) = (SystemFiles::of_this_machine(), machine::read());
     let drives: Vec<_> = paths.iter().map(|path| examine(&files, path, paths.len() == 1)).collect();
     let findings = [
         doctor::check_cpus(&machine),
         doctor::check_network(&machine),
         doctor::check_drives(&machine, &drives),
+        topology.map_or(Ok(Vec::new()), |topology| check_node_loss(&topology, environment))?,
         vec![io_backend::finding(io_backend::select(environment)?)],
         doctor::check_limits(&Limits::read(&files)),
     ]
@@ -50,28 +54,53 @@ pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandE
 }
 
 /// The drives on the command line, or else those that the server would take from `config` or the
-/// environment. A URL stands for its path.
-pub(crate) fn drive_paths(
+/// environment.
+pub(crate) fn topology(
     arguments: &[String],
     config: Option<&str>,
     environment: &Environment,
-) -> Result<Vec<PathBuf>, CommandError> {
+) -> Result<Option<Topology>, CommandError> {
     let directory = std::env::current_dir().unwrap_or_default();
     let topology = if arguments.is_empty() {
         let server = Server { config: config.map(str::to_owned), ..Server::default() };
         let global = GlobalFlags::default();
         let launch = Launch::decide(&server, &global, environment, &directory, &mut Vec::new())?;
         if launch.drive_words().is_empty() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         launch.topology(environment, &directory, DEFAULT_PORT)?
     } else {
         let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
         Topology::parse(arguments, set_drives, &directory, DEFAULT_PORT)?
     };
+    Ok(Some(topology))
+}
+
+/// A URL stands for its path.
+pub(crate) fn drive_paths(topology: Option<&Topology>) -> Vec<PathBuf> {
     let mut seen = BTreeSet::new();
-    let paths = topology.drives().map(|drive| &drive.path);
-    Ok(paths.filter(|path| seen.insert(*path)).cloned().collect())
+    let paths = topology.into_iter().flat_map(Topology::drives).map(|drive| &drive.path);
+    paths.filter(|path| seen.insert(*path)).cloned().collect()
+}
+
+fn check_node_loss(
+    topology: &Topology,
+    environment: &Environment,
+) -> Result<Vec<Finding>, CommandError> {
+    let classes = StorageClasses::parse(
+        environment.get("STORAGE_CLASS_STANDARD"),
+        environment.get("STORAGE_CLASS_RRS"),
+    )?;
+    let parity: Result<Vec<_>, _> = topology.sets().map(|set| classes.on_set(set.len())).collect();
+    let pools = NodeLoss::by_pool(topology, &parity?).into_iter().zip(1..);
+    let findings = pools.filter_map(|(loss, number)| {
+        let (loss, pool) = (loss?, format!("pool {number}"));
+        Some(match loss.remedy() {
+            Some(remedy) => Finding::new(Severity::Warning, pool, loss.effect()).advice(remedy),
+            None => Finding::new(Severity::Ok, pool, loss.effect()),
+        })
+    });
+    Ok(findings.collect())
 }
 
 fn examine(files: &SystemFiles, path: &Path, is_single: bool) -> DriveFacts {

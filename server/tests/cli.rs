@@ -73,6 +73,22 @@ fn the_doctor_examines_drives_and_changes_nothing() {
 }
 
 #[test]
+fn the_doctor_says_what_the_loss_of_a_node_would_mean() {
+    let cluster = Cluster::new(server_program!(), 1);
+    for (nodes, parity, effect) in [
+        (4, "EC:4", "STANDARD objects survive the loss of a node"),
+        (4, "EC:3", "objects are unreadable while one node is offline"),
+        (2, "EC:4", "writes fail while one node is offline"),
+    ] {
+        let drives =
+            format!("http://127.0.0.{{1...{nodes}}}{}", cluster.path("d{1...4}").display());
+        let output = cluster.run(&["doctor", &drives], &[("MINIO_STORAGE_CLASS_STANDARD", parity)]);
+        let report = text(&output.stdout);
+        assert!(report.contains(&format!("pool 1: {effect}")), "{report}");
+    }
+}
+
+#[test]
 fn a_wrong_command_line_ends_with_two() {
     let cluster = Cluster::new(server_program!(), 1);
     for (arguments, expected) in [

@@ -106,7 +106,8 @@ fn offline(
     environment: &Environment,
     output: Output,
 ) -> Result<(), CommandError> {
-    let paths = crate::doctor::drive_paths(drives, None, environment)?;
+    let paths =
+        crate::doctor::drive_paths(crate::doctor::topology(drives, None, environment)?.as_ref());
     if !paths.iter().any(|path| path.is_dir()) {
         let (cause, remedy) =
             ("no existing directory is named", "name the drives as for the server");
