@@ -55,6 +55,8 @@ pub struct TestMailbox {
     pub requests: Rc<RefCell<BTreeMap<SetIndex, usize>>>,
     /// A fixed delay of every request.
     pub latency: Rc<Cell<Duration>>,
+    /// A set whose requests take a second longer.
+    pub slow_set: Rc<Cell<Option<SetIndex>>>,
     /// When each round of requests began. Requests that are sent less than `latency` later belong to it.
     pub rounds: Rc<RefCell<Vec<Moment>>>,
     /// The entries of all pages that drives have returned.
@@ -89,6 +91,7 @@ impl Mailbox for TestMailbox {
         if latency > Duration::ZERO && self.rounds.borrow().last().is_none_or(has_ended) {
             self.rounds.borrow_mut().push(now);
         }
+        let latency = latency + Duration::from_secs((self.slow_set.get() == Some(set)).into());
         for (index, request) in requests {
             let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
             if matches!(&request, Request::List(list) if list.prefix.name() != RESTRICTIONS.as_bytes())
@@ -264,6 +267,7 @@ impl TestStore {
             pages: Rc::default(),
             requests: Rc::default(),
             latency: Rc::default(),
+            slow_set: Rc::default(),
             rounds: Rc::default(),
             listed: Rc::default(),
         };

@@ -51,6 +51,27 @@ fn values() -> [(String, Bytes); 4] {
 }
 
 #[test]
+fn readers_do_not_rewrite_a_record_while_sets_take_turns_at_being_slow() {
+    run(&TestStore::with_sets(1, 3).upgraded(), async |store, other| {
+        take_offline(&store, &[2]);
+        set(&store, "word/a", Some("value".into())).await.unwrap();
+        take_offline(&store, &[]);
+        let highest_ballot = async || {
+            let (records, members) = (store.values().records(), store.sets().record_members());
+            let copies = records.read_all(&key("word/a"), members).await.replies;
+            states(records.sets(), members, &copies).highest_promise()
+        };
+        let written = highest_ballot().await;
+        for slow in (0..3).cycle().take(9) {
+            store.test_mailbox().slow_set.set(Some(SetIndex(slow)));
+            assert_eq!(other.values().get("word/a").await, Ok(Some("value".into())));
+        }
+        store.test_mailbox().slow_set.set(None);
+        assert_eq!(highest_ballot().await, written);
+    });
+}
+
+#[test]
 fn records_of_the_first_set_are_migrated_and_survive_any_one_set() {
     for sets in 2..=5 {
         let test = TestStore::with_sets(1, sets);

@@ -15,6 +15,8 @@ use crate::sets::query::HEDGE_DELAY_MAX;
 
 /// How long a writer waits for the remaining sets. A set that it leaves out needs repair.
 const WRITE_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a reader waits for them before it rewrites a record.
+const REWRITE_PATIENCE: Duration = Duration::from_secs(2);
 /// The wait for sets that seem to be unavailable is the usual wait divided by this.
 const SUSPECT_DIVISOR: u32 = 25;
 
@@ -24,12 +26,18 @@ pub(super) struct Targets {
     /// How many are queried at first. The number doubles while the replies are late or too few.
     first: usize,
     patience: Duration,
+    /// Whether sets with slow drives are awaited for as long as others.
+    awaits_suspects: bool,
 }
 
 impl Targets {
     pub(super) fn all(sets: impl Iterator<Item = SetIndex>) -> Self {
         let sets: Vec<_> = sets.collect();
-        Self { first: sets.len(), sets, patience: WRITE_PATIENCE }
+        Self { first: sets.len(), sets, patience: WRITE_PATIENCE, awaits_suspects: false }
+    }
+
+    pub(super) fn awaiting_slow_sets(self) -> Self {
+        Self { patience: REWRITE_PATIENCE, awaits_suspects: true, ..self }
     }
 }
 
@@ -76,13 +84,13 @@ impl ClusterRecords {
             sets.sort_by_cached_key(|set| self.is_suspect(*set));
         }
 
-        Targets { sets, first, patience: HEDGE_DELAY_MAX }
+        Targets { sets, first, patience: HEDGE_DELAY_MAX, awaits_suspects: false }
     }
 
     /// Returns when all queried sets have replied, or soon after the replies suffice.
     pub(super) async fn gather<'a, T>(
         &self,
-        Targets { sets, first, patience }: Targets,
+        Targets { sets, first, patience, awaits_suspects }: Targets,
         query: &dyn Fn(SetIndex) -> LocalBoxFuture<'a, Result<T>>,
         suffice: &dyn Fn(&[T]) -> bool,
     ) -> Gathered<T> {
@@ -97,7 +105,8 @@ impl ClusterRecords {
             }
             let has_enough = suffice(&gathered.replies);
             let next = if has_enough || queried < sets.len() {
-                let are_suspect = awaited.iter().all(|set| self.is_suspect(*set));
+                let are_suspect =
+                    !awaits_suspects && awaited.iter().all(|set| self.is_suspect(*set));
                 let wait = if are_suspect { patience / SUSPECT_DIVISOR } else { patience };
                 self.runtime().timeout(wait, in_flight.next()).await.flatten()
             } else {

@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::ClusterRecords;
 use super::copy::{SetCopy, states};
+use super::gather::Gathered;
 
 use crate::error::{Error, Result};
 
@@ -102,12 +103,21 @@ impl ClusterRecords {
                     failure.is_none()
                         && self.is_write_quorum(members, copies.iter().map(|copy| copy.set))
                 };
-                let suffice = |copies: &[SetCopy]| {
+                let prove_value = |copies: &[SetCopy]| {
                     states(self.sets(), members, copies).current().is_some()
                         && consistency.allows(members, copies.len())
-                        || can_complete(copies)
                 };
-                let gathered = self.gather(targets, &query, &suffice).await;
+                let suffice = |copies: &[SetCopy]| prove_value(copies) || can_complete(copies);
+                let has_heard_all = |it: &Gathered<SetCopy>| {
+                    it.replies.len() + it.errors.len() >= self.sets().member_sets(members).count()
+                };
+                let mut gathered = self.gather(targets, &query, &suffice).await;
+                // A ballot that leaves out a slow set gives the next reader a reason for another, and
+                // their load keeps sets slow. So first wait for the copies that may make it needless.
+                if !prove_value(&gathered.replies) && !has_heard_all(&gathered) {
+                    let targets = self.all_members(members).awaiting_slow_sets();
+                    gathered = self.gather(targets, &query, &suffice).await;
+                }
                 let copies = &gathered.replies;
                 if !self.is_valid(members, copies).await? {
                     continue;
@@ -127,8 +137,7 @@ impl ClusterRecords {
                     Some(copy) => self.is_copied_once(copy.set, members).await?,
                     None => false,
                 };
-                let has_heard_all = copies.len() + gathered.errors.len()
-                    >= self.sets().member_sets(members).count();
+                let has_heard_all = has_heard_all(&gathered);
                 match (consistency, states.acknowledged(is_copied_once)) {
                     (Consistency::Acknowledged, Some(state)) => {
                         let record = String::from_utf8_lossy(key.name());
