@@ -38,6 +38,7 @@ struct Shared {
     /// The start of the hash of the whole command line.
     fingerprint: u64,
     all: Mutex<Vec<Arc<View>>>,
+    guesses: Mutex<Vec<Arc<View>>>,
     set_count: AtomicU16,
 }
 
@@ -53,6 +54,21 @@ impl Views {
         if !all.iter().any(|known| **known == view) {
             all.push(Arc::new(view));
         }
+    }
+
+    /// Sets the views without a pool whose removal this node may have missed. It serves nothing under
+    /// them, and only dials peers that already serve, whose drives then tell it of the removal.
+    pub fn set_guesses(&self, views: impl Iterator<Item = View>) {
+        *self.0.guesses.lock().expect("no core panicked here") = views.map(Arc::new).collect();
+    }
+
+    pub(crate) fn guesses(&self) -> Vec<Arc<View>> {
+        let guesses = self.0.guesses.lock().expect("no core panicked here");
+        let known = self.0.all.lock().expect("no core panicked here");
+        let is_new = |guess: &View| {
+            known.iter().all(|view| view.topology != guess.topology || self.check(view).is_err())
+        };
+        guesses.iter().filter(|guess| self.check(guess).is_ok() && is_new(guess)).cloned().collect()
     }
 
     /// Withdraws the views that were made for fewer sets. Their connections end at the next

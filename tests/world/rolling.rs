@@ -64,6 +64,12 @@ pub fn run_idle(seed: u64) -> Ran {
     run_operator(seed, &[], Operator::idle_script)
 }
 
+/// Runs one seed in which a node is down from before the end of a decommission until all others have
+/// dropped the pool.
+pub fn run_with_absent_node(seed: u64) -> Ran {
+    run_operator(seed, &[], Operator::absent_node_script)
+}
+
 fn run_operator(seed: u64, faults: &[Fault], script: impl AsyncFnOnce(Operator) + 'static) -> Ran {
     let mut prng = Prng::new(seed ^ 0x7011_0000);
     let mut options = Options::draw_cluster(&mut prng);
@@ -110,7 +116,8 @@ impl Operator {
         self.end(load, &self.grown.clone()).await;
         self.check_refusal(&founded).await;
 
-        let shrunk = self.decommission(&founded).await;
+        let shrunk = self.start_decommission(&founded).await;
+        self.await_decommission().await;
         let load = self.start_load();
         for node in self.stop_dropped_nodes(&shrunk).await {
             self.restart_in_turn(node, &shrunk).await;
@@ -127,11 +134,8 @@ impl Operator {
 
     /// The last node that lists the removed pool gets its first request after all others have dropped it.
     async fn idle_script(mut self) {
-        let founded = self.start_first_pool().await;
-        self.add_pool(&founded).await;
-        self.await_serving(&self.grown, REST_MAX).await;
-        self.await_rebalancing().await;
-        let shrunk = self.decommission(&founded).await;
+        let shrunk = self.grow_and_start_decommission().await;
+        self.await_decommission().await;
 
         let mut staying = self.stop_dropped_nodes(&shrunk).await;
         let last = staying.pop().expect("a pool stays");
@@ -139,11 +143,38 @@ impl Operator {
             self.restart_in_turn(node, &shrunk).await;
         }
         self.await_serving(&shrunk, START_MAX).await;
-        let node = self.shared.nodes.borrow()[last].clone().expect("it serves");
+        self.create_bucket_through(last).await;
+    }
+
+    async fn absent_node_script(mut self) {
+        let shrunk = self.grow_and_start_decommission().await;
+        let stays = |node: &usize| shrunk.positions_of(*node).next().is_some();
+        let absent = self.shuffled((0..shrunk.nodes()).filter(stays).collect())[0];
+        processes::kill(&self.grown, &self.shared, absent, false);
+        self.await_decommission().await;
+        for node in self.stop_dropped_nodes(&shrunk).await.into_iter().filter(|it| *it != absent) {
+            self.restart(node, &shrunk);
+        }
+        self.world.sleep(FAULTS_END).await;
+        self.restart(absent, &self.grown);
+        self.await_serving(&shrunk, FAULTS_END).await;
+        self.create_bucket_through(absent).await;
+    }
+
+    async fn grow_and_start_decommission(&mut self) -> Machine {
+        let founded = self.start_first_pool().await;
+        self.add_pool(&founded).await;
+        self.await_serving(&self.grown, REST_MAX).await;
+        self.await_rebalancing().await;
+        self.start_decommission(&founded).await
+    }
+
+    async fn create_bucket_through(&self, number: usize) {
+        let node = self.shared.nodes.borrow()[number].clone().expect("it serves");
         let store = node.stores[0].clone();
         let create = async move { store.buckets().create(BUCKET).await.map(drop) };
         let created = run_on(&self.world, &node.cores[0], create).await;
-        assert_eq!(created, Some(Ok(())), "CreateBucket on node {last}");
+        assert_eq!(created, Some(Ok(())), "CreateBucket on node {number}");
     }
 
     async fn start_first_pool(&self) -> Machine {
@@ -195,8 +226,13 @@ impl Operator {
         self.await_serving(&self.grown, REST_MAX).await;
     }
 
-    /// Decommissions either pool, and returns the configuration without it.
-    async fn decommission(&mut self, founded: &Machine) -> Machine {
+    async fn await_decommission(&self) {
+        let is_complete = |it: &Assignment| it.has_decommissions() && it.decommission().is_none();
+        self.await_assignment("the decommission", is_complete).await;
+    }
+
+    /// Chooses either pool, and returns the configuration without it.
+    async fn start_decommission(&mut self, founded: &Machine) -> Machine {
         let (first, all) = (founded.places.len() as u16, self.grown.places.len() as u16);
         let pool = if self.prng.below(3) == 0 { first..all } else { 0..first };
         let number = self.options.workload.clients;
@@ -206,8 +242,6 @@ impl Operator {
             store.rebalancer().start_decommission(start..end).await
         };
         decommission::command(&mut operator, Duration::ZERO, false, command).await;
-        let is_complete = |it: &Assignment| it.has_decommissions() && it.decommission().is_none();
-        self.await_assignment("the decommission", is_complete).await;
         let mut places = Vec::clone(&self.grown.places);
         pool.for_each(|set| places[usize::from(set)].clear());
         Machine { places: Rc::new(places), ..self.grown.clone() }

@@ -100,12 +100,14 @@ pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views
     let machine = process.machine.clone();
     let nodes: Vec<_> =
         machine.listed().map(|set| machine.wires.fleet.spread.of_set(set)).collect();
+    let first_added = machine.places.len() - machine.growth.sets;
+    let founded = machine.listed().filter(|set| usize::from(set.0) < first_added).count();
     Rounds {
         runtime: process.group.clone().into(),
         calls: Box::new(SimCalls { machine, here, process: process.clone(), peers }),
         views,
         this: NodeIndex(here as u16),
-        pool_sets: vec![nodes.len()],
+        pool_sets: [founded, nodes.len() - founded].into_iter().filter(|sets| *sets > 0).collect(),
         nodes,
         answer_timeout: ANSWER_MAX,
     }

@@ -50,13 +50,17 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
             Err(error) if error.may_fit_a_view() => error,
             outcome => return outcome,
         };
-        for view in self.shared.identity.views.valid() {
+        let views = &self.shared.identity.views;
+        let guesses = views.guesses().into_iter().map(|view| (view, true));
+        for (view, is_guess) in views.valid().into_iter().map(|view| (view, false)).chain(guesses) {
             let Some((identity, to)) = self.shared.identity.under(&view).zip(view.number_of(node))
             else {
                 continue;
             };
             match self.attempt(node, (&identity, to), channel).await {
                 Err(error) if error.may_fit_a_view() => {}
+                // The peer may have left out a pool that is still in use.
+                Ok(made) if is_guess && made.agreed.is_starting => {}
                 outcome => return outcome.map(|made| Connection { view: Some(view), ..made }),
             }
         }

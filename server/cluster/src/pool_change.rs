@@ -91,6 +91,7 @@ impl PoolChange {
     ) {
         let (mut planner, mut logged) = (Planner::default(), None::<(String, Moment)>);
         let mut offered = self.start.set_count();
+        rounds.guess_removals(offered.formed);
         loop {
             rounds.runtime.sleep(ROUND_INTERVAL).await;
             if self.may_have_missed_removal(&rounds, &store)
@@ -101,6 +102,7 @@ impl PoolChange {
             let known = SetCount { removed: store.sets().removed(), ..self.set_count() };
             if std::mem::replace(&mut offered, known) != known {
                 rounds.offer_views(self.start.paths.shorter_lines(known));
+                rounds.guess_removals(known.formed);
             }
             if self.state() == PoolState::Pending {
                 match self.round(&rounds, &store, &mut planner).await {
@@ -126,8 +128,7 @@ impl PoolChange {
     }
 
     /// Whether a node with drives in use is disconnected. It may have been stopped or restarted because a pool
-    /// was removed, which a core otherwise learns only if it happens to read a cluster record. Once most peers
-    /// have the shorter command line, this node has no quorum to learn it from.
+    /// was removed, which a core otherwise learns only if it happens to read a cluster record.
     fn may_have_missed_removal(&self, rounds: &Rounds, store: &Store) -> bool {
         if !store.sets().may_rebalance() || self.state() == PoolState::Pending {
             return false;

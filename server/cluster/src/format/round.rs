@@ -58,6 +58,7 @@ impl Rounds {
         let served = self.served_positions().await;
         let reports = self.reports(&found, served.clone());
         self.offer_views(reports.shorter_lines());
+        self.guess_removals(reported_sets(&found, |_| true).formed);
         // This node reports none of its drives while it runs a command of the coordinator.
         let mut paths = found.iter().flatten().zip(self.nodes.iter().flatten());
         if paths.any(|path| path == (&LocationContents::Unreached, &self.this)) {
@@ -91,6 +92,20 @@ impl Rounds {
 
     pub(crate) fn offer_views(&self, lines: Vec<ShorterLine>) {
         lines.into_iter().for_each(|line| self.views.add(self.calls.view(line)));
+    }
+
+    /// Lets this node dial peers that have dropped any one pool. It knows of `set_count` formed sets.
+    pub(crate) fn guess_removals(&self, set_count: u16) {
+        if set_count == 0 || self.pool_sets.len() < 2 {
+            return;
+        }
+        let pools = self.pool_sets.iter().enumerate();
+        let pool_of_set = pools.flat_map(|(pool, sets)| std::iter::repeat_n(pool, *sets));
+        self.views.set_guesses((0..self.pool_sets.len()).map(|dropped| {
+            let sets = (0..).map(SetIndex).zip(pool_of_set.clone());
+            let sets = sets.filter_map(|(set, pool)| (pool != dropped).then_some(set)).collect();
+            self.calls.view(ShorterLine { sets, set_count })
+        }));
     }
 
     pub(crate) fn reports<'a>(
