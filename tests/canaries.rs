@@ -19,6 +19,7 @@ use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
 use basalt_store::watermark::Watermark;
+use basalt_world::contract::node_faults;
 use basalt_world::degraded::{self, Scenario};
 use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::nemesis::Fault;
@@ -252,16 +253,42 @@ fn recovery_without_shards_in_hand() {
     });
 }
 
+/// These drives stage no shards, but the writer counts them.
+struct UnstoredShards(&'static [u8]);
+
+impl Tamper for UnstoredShards {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match request {
+            Request::StageSmall { payload, .. } | Request::StageWhole { payload, .. }
+                if self.0.contains(&drive.0) =>
+            {
+                Request::Discard { payload }
+            }
+            other => other,
+        }
+    }
+    fn reply(&self, _: &SimHost, _: DriveIndex, reply: Reply) -> Reply {
+        match reply {
+            Reply::Accepted { .. } => Reply::Accepted { has_shards: true },
+            other => other,
+        }
+    }
+}
+
 #[test]
 fn an_acknowledgement_without_the_payload_rule() {
-    let claims = lying_replies(|_, _, _, reply| match reply {
-        Reply::Accepted { .. } => Reply::Accepted { has_shards: true },
-        other => other,
-    });
-    find("an acknowledgement without the payload rule", claims, Quorums::of, |options| {
+    let no_spare_shard = || Some(Rc::new(UnstoredShards(&[0, 1])) as _);
+    find("an acknowledgement without the payload rule", no_spare_shard, Quorums::of, |options| {
         races_with_crashes(options);
         options.workload.bytes_max = 70_000;
     });
+}
+
+/// With 12+4, the other 14 shards survive the loss of two drives, but not of a node.
+#[test]
+fn an_acknowledgement_that_counts_drives_instead_of_nodes() {
+    let mistaken = |seed| node_faults::run_with(seed, Some(Rc::new(UnstoredShards(&[14, 15]))));
+    find_failure("drives counted instead of nodes", SCENARIO_SEEDS, mistaken, node_faults::run);
 }
 
 #[test]

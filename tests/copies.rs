@@ -12,6 +12,7 @@ use basalt_net::exchange::{Exchange, Step};
 use basalt_net::lookup::FoundHead;
 use basalt_net::proposer::{Proposal, ProposalContext, ProposalError, Value};
 use basalt_net::quorum::Quorums;
+use basalt_net::redundancy::FailureDomains;
 use basalt_net::update::{Outcome, Update, WriteIntent};
 use bytes::Bytes;
 
@@ -20,6 +21,7 @@ fn ground(drives: usize) -> ProposalContext {
     ProposalContext {
         set: SetIndex(0),
         quorums,
+        nodes: FailureDomains::one_node(drives),
         voting: DriveSet::all(drives),
         epoch,
         generation: 1,
@@ -307,9 +309,19 @@ fn first_step_after_version_1(drives: usize, version: u128) -> Step<Outcome> {
 fn an_update_stores_its_copies_first_unless_every_quorum_has_two() {
     for drives in 3..=6 {
         assert_eq!(sent_to(first_step_after_version_1(drives, 1), is_copy), [0, 1]);
-        assert_eq!(sent_to(first_step_after_version_1(drives, 2), is_accept).len(), drives);
     }
     assert_eq!(sent_to(first_step_after_version_1(2, 1), is_accept), [0, 1]);
+}
+
+/// Otherwise an interrupted overwrite could look chosen, although none of its copies has arrived.
+#[test]
+fn an_overwrite_stores_its_copies_first_unless_every_drive_must_accept_it() {
+    for drives in 2..=4 {
+        assert_eq!(sent_to(first_step_after_version_1(drives, 2), is_accept).len(), drives);
+    }
+    for drives in 5..=16 {
+        assert_eq!(sent_to(first_step_after_version_1(drives, 2), is_copy), [0, 1]);
+    }
 }
 
 #[test]

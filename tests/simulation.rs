@@ -13,6 +13,7 @@ use basalt_cluster::workers::eviction::Limits;
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores, scaled};
 use basalt_net::quorum::Quorums;
+use basalt_world::contract::{contention, lost_drives, node_faults};
 use basalt_world::degraded::{self, Scenario};
 use basalt_world::nemesis::Fault;
 use basalt_world::pools::{self, Left};
@@ -28,6 +29,7 @@ use basalt_world::{
 const SEEDS: u64 = 700;
 const CLUSTERS: u64 = 350;
 const BESIEGED: u64 = 150;
+const CONTRACT: u64 = 45;
 const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
 const ROLLING: u64 = 20;
@@ -119,6 +121,21 @@ fn besieged(seed: u64) -> Ran {
 #[test]
 fn a_besieged_cluster_holds_the_invariants() {
     hold("a_besieged_cluster_holds_the_invariants", BESIEGED, besieged);
+}
+
+#[test]
+fn no_client_notices_the_failure_of_another_node() {
+    hold("no_client_notices_the_failure_of_another_node", CONTRACT, node_faults::run);
+}
+
+#[test]
+fn no_writer_of_a_contended_key_fails() {
+    hold("no_writer_of_a_contended_key_fails", CONTRACT, contention::run);
+}
+
+#[test]
+fn no_acknowledged_object_needs_its_parity_drives() {
+    hold("no_acknowledged_object_needs_its_parity_drives", CONTRACT, lost_drives::run);
 }
 
 #[test]
@@ -290,6 +307,11 @@ fn pools_change_by_rolling_restarts_under_faults() {
 #[test]
 fn an_idle_node_accepts_peers_that_drop_a_pool() {
     hold("an_idle_node_accepts_peers_that_drop_a_pool", ROLLING, world::rolling::run_idle);
+}
+
+#[test]
+fn a_node_that_missed_a_decommission_serves() {
+    hold("a_node_that_missed_a_decommission_serves", ROLLING, world::rolling::run_with_absent_node);
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn run(state: State) -> Latencies {
     let simulation = Simulation::new(7);
     let world = simulation.group();
     let shared = Shared::new(Workload::none(), NODES);
-    let spread = Spread { nodes: NODES, drives: DRIVES, split: None };
+    let spread = Spread::round_robin(NODES, DRIVES);
     let wires = Rc::new(Wires {
         fleet: Fleet::new(world.clone(), spread),
         drives: vec![DRIVES],
@@ -126,6 +126,7 @@ fn run(state: State) -> Latencies {
         Rc::new(Place::new(name, position as u64, length, latency.clone()))
     };
     let machine = Machine {
+        admitted_bytes_max: node::ADMITTED_BYTES_MAX,
         minio: None,
         places: Rc::new(vec![(0..DRIVES).map(place).collect()]),
         cores: 1,

@@ -335,6 +335,11 @@ impl KeyState {
         })
     }
 
+    /// Whether a proposer has needed a classic ballot in `slot`.
+    pub(crate) fn was_contended(&self, slot: Slot) -> bool {
+        self.slots.iter().any(|state| state.slot == slot && !state.promised.is_fast())
+    }
+
     /// Length of what [`Self::encode`] appends.
     #[inline]
     pub fn encoded_bytes(&self) -> usize {

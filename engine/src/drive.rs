@@ -46,6 +46,7 @@ mod staging;
 mod superblock_writer;
 mod survey;
 mod truncation;
+mod turns;
 mod verify;
 
 use std::cell::RefCell;
@@ -121,6 +122,7 @@ pub struct Drive<R: Runtime, S: Storage> {
     jobs: [Rc<Job<R>>; 6],
     scrubber: Scrubber,
     truncation: TruncationCheck,
+    turns: turns::Turns,
 }
 
 /// The drive's in-memory state.

@@ -305,6 +305,16 @@ pub enum Request {
     RecordSetCount {
         formed: u16,
     },
+    /// Queues a writer of a contended key under a random `ticket`. The reply is [`Reply::Done`] once
+    /// it has the turn, or [`Reply::Queued`].
+    TakeTurn {
+        key: Key,
+        ticket: u64,
+    },
+    EndTurn {
+        key: Key,
+        ticket: u64,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -432,6 +442,8 @@ pub enum Reply {
     Changes(Changes),
     /// See [`Request::DigestWithShard`].
     NotCached,
+    /// Another writer still has the turn. The sender keeps its place if it asks again.
+    Queued,
     ReadCopy(ReadCopyState),
     Failed(Error),
 }

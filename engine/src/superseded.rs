@@ -11,19 +11,23 @@ use crate::record::Record;
 use crate::request::Refusal;
 use crate::units::{Key, Slot};
 
-/// Records that are remembered.
+/// Records that are remembered in each history.
 pub const REMEMBERED_MAX: usize = 256;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Superseded(VecDeque<(Key, Slot, Record)>);
+pub struct Superseded {
+    /// Losers of these slots may be backing off, so changes of other keys must not evict them.
+    contended: VecDeque<(Key, Slot, Record)>,
+    others: VecDeque<(Key, Slot, Record)>,
+}
 
-/// What a drive knew to be decided before a change of the key.
-pub type DecidedRecords = SmallVec<[(Slot, Record); 2]>;
+/// What a drive knew to be decided before a change of the key, and whether it was contended.
+pub type DecidedRecords = SmallVec<[(Slot, Record, bool); 2]>;
 
 pub fn before(state: &KeyState) -> DecidedRecords {
     let mut decided = DecidedRecords::new();
     for (slot, _, record) in state.held().filter(|(_, certified, _)| *certified) {
-        decided.push((slot, record.clone()));
+        decided.push((slot, record.clone(), state.was_contended(slot)));
     }
     decided
 }
@@ -31,9 +35,9 @@ pub fn before(state: &KeyState) -> DecidedRecords {
 impl Superseded {
     /// Remembers the records that went with a change.
     pub fn note(&mut self, key: &Key, before: DecidedRecords, now: Option<&KeyState>) {
-        for (slot, record) in before {
+        for (slot, record, was_contended) in before {
             if now.is_none_or(|now| now.held().all(|(held, ..)| held != slot)) {
-                self.remember(key.clone(), slot, record);
+                self.remember(key.clone(), slot, record, was_contended);
             }
         }
     }
@@ -51,19 +55,21 @@ impl Superseded {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.contended.is_empty() && self.others.is_empty()
     }
 
-    fn remember(&mut self, key: Key, slot: Slot, record: Record) {
-        if self.0.len() == REMEMBERED_MAX {
-            self.0.pop_front();
+    fn remember(&mut self, key: Key, slot: Slot, record: Record, was_contended: bool) {
+        let history = if was_contended { &mut self.contended } else { &mut self.others };
+        if history.len() == REMEMBERED_MAX {
+            history.pop_front();
         }
-        self.0.push_back((key, slot, record));
+        history.push_back((key, slot, record));
     }
 
     /// What was decided in `slot` of `key`.
     fn find(&self, key: &Key, slot: Slot) -> Option<&Record> {
-        let found = self.0.iter().rev().find(|(known, at, _)| *at == slot && known == key);
+        let mut all = self.others.iter().chain(&self.contended).rev();
+        let found = all.find(|(known, at, _)| *at == slot && known == key);
         found.map(|(_, _, record)| record)
     }
 }
@@ -100,12 +106,14 @@ mod tests {
         let key = |name: &str| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes());
         let slot = |sequence: usize| Slot { generation: 1, sequence: sequence as u32 };
         let mut superseded = Superseded::default();
+        superseded.remember(key("hot"), slot(1), record(1), true);
         for sequence in 0..=REMEMBERED_MAX {
-            superseded.remember(key("a"), slot(sequence), record(sequence as u128));
+            superseded.remember(key("a"), slot(sequence), record(sequence as u128), false);
         }
-        assert_eq!(superseded.0.len(), REMEMBERED_MAX);
+        assert_eq!(superseded.others.len(), REMEMBERED_MAX);
         assert_eq!(superseded.find(&key("a"), slot(0)), None);
         assert_eq!(superseded.find(&key("a"), slot(7)), Some(&record(7)));
         assert_eq!(superseded.find(&key("b"), slot(7)), None);
+        assert_eq!(superseded.find(&key("hot"), slot(1)), Some(&record(1)));
     }
 }

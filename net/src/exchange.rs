@@ -8,6 +8,7 @@ use std::hash::Hasher;
 
 use basalt_engine::record::Record;
 use basalt_engine::request::{Reply, Request};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::DriveIndex;
 
 /// What the driver of a machine does next.
@@ -32,6 +33,9 @@ pub enum Step<T> {
     /// Like `Wait`, but with a short deadline, because the machine already knows enough to
     /// continue.
     Linger,
+    /// Like `Wait`, until these drives count as hung. The machine can continue without them, but
+    /// with less redundancy.
+    WaitUnlessHung(DriveSet),
     Done(T),
 }
 
@@ -66,6 +70,7 @@ impl<T> Step<T> {
             Self::Pause => Step::Pause,
             Self::Wait => Step::Wait,
             Self::Linger => Step::Linger,
+            Self::WaitUnlessHung(drives) => Step::WaitUnlessHung(drives),
             Self::Done(outcome) => done(outcome),
         }
     }

@@ -10,6 +10,9 @@
 //! back-off doubles. Ordinary requests thus detect recovery, and a drive that stays bad costs
 //! little.
 //!
+//! A write waits for every shard, so it must not be the request that tests a slow or hung drive.
+//! Such a drive stays backed off until it has promptly stored a record, which all drives receive.
+//!
 //! Correctness does not depend on this module: a backed-off drive is used when the others do not
 //! suffice.
 
@@ -30,6 +33,12 @@ const SLOW_FACTOR: f32 = 4.0;
 const SLOW_MIN: Duration = Duration::from_millis(1);
 /// How long a slow drive is queried last.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
+/// A backed-off drive that takes this long for a write gets no shards, although that costs space.
+const SLOW_WRITE: Duration = Duration::from_millis(200);
+/// How long a drive counts as slow or hung without new evidence. Its node fences a hung one sooner.
+const EVIDENCE_LASTS: Duration = Duration::from_secs(60);
+/// How long a drive counts as full after it has refused data.
+const FULL_LASTS: Duration = Duration::from_secs(5);
 /// The number of replies after which the usual latency is recomputed.
 const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
@@ -77,10 +86,27 @@ impl LatencyClass {
     }
 }
 
+/// Why drives are backed off.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct DriveStates {
+    /// Their last request has failed.
+    pub failed: DriveSet,
+    /// They take several times the usual latency.
+    pub lagging: DriveSet,
+    /// They would delay a write noticeably. This includes the hung drives.
+    pub slow: DriveSet,
+    /// A request has timed out, and they have written nothing since.
+    pub hung: DriveSet,
+    /// They have just refused data for lack of space. That alone causes no back-off.
+    pub full: DriveSet,
+}
+
 /// The latency and back-off state of the drives of one erasure set.
 #[derive(Clone, Debug)]
 pub struct SetLatency {
     drives: Vec<DriveLatency>,
+    /// As last observed. [`Self::states`] omits what has expired.
+    states: DriveStates,
     /// The number of drives in a majority.
     majority: usize,
     usual: [P95; LatencyClass::COUNT],
@@ -96,6 +122,8 @@ pub struct SetLatency {
 struct DriveLatency {
     takes: [P95; LatencyClass::COUNT],
     backoff_until: Moment,
+    slow_until: Moment,
+    full_until: Moment,
     /// The length of its last back-off.
     rest: Duration,
 }
@@ -105,6 +133,7 @@ impl SetLatency {
         let drives = vec![DriveLatency::default(); quorums.drives];
         Self {
             drives,
+            states: DriveStates::default(),
             majority: quorums.drives / 2 + 1,
             usual: Default::default(),
             queueing_delay: Duration::ZERO,
@@ -120,6 +149,7 @@ impl SetLatency {
     /// Records a reply's latency, and backs the drive off if it is slow.
     pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
         self.estimate_mut(drive, work).add(took);
+        self.states.failed.remove(drive);
         self.answers += 1;
         if self.answers >= LOOK_AFTER {
             self.look();
@@ -128,6 +158,49 @@ impl SetLatency {
         if !work.is_read() && took >= SLOW_MIN && P95::of(took) > usual.times(SLOW_FACTOR) {
             self.judge(drive, work, now);
         }
+    }
+
+    /// Records, after [`Self::answered`], that the drive has made something durable.
+    pub fn wrote(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
+        if !(self.states.lagging | self.states.slow).contains(drive) {
+            return;
+        }
+        self.states.hung.remove(drive);
+        let is_unusual = self.usual(work).is_none_or(|usual| took > usual.mul_f32(SLOW_FACTOR));
+        if took >= SLOW_WRITE && is_unusual {
+            self.slow(DriveSet::one(drive), now);
+        } else if self.drives[usize::from(drive.0)].backoff_until <= now {
+            self.states.lagging.remove(drive);
+            self.states.slow.remove(drive);
+        }
+    }
+
+    pub fn slow(&mut self, drives: DriveSet, now: Moment) {
+        self.states.slow |= drives;
+        for drive in drives.iter() {
+            let drive = &mut self.drives[usize::from(drive.0)];
+            drive.rest_from(now);
+            drive.slow_until = now.plus(EVIDENCE_LASTS);
+        }
+    }
+
+    pub fn hung(&mut self, drives: DriveSet, now: Moment) {
+        self.states.hung |= drives;
+        self.states.failed -= drives;
+        self.slow(drives, now);
+    }
+
+    pub fn full(&mut self, drive: DriveIndex, now: Moment) {
+        self.states.full.insert(drive);
+        self.drives[usize::from(drive.0)].full_until = now.plus(FULL_LASTS);
+    }
+
+    pub fn states(&self, now: Moment) -> DriveStates {
+        let is_recent = |drive: &DriveIndex| now < self.drives[usize::from(drive.0)].slow_until;
+        let slow = self.states.slow.iter().filter(is_recent).collect();
+        let is_full = |drive: &DriveIndex| now < self.drives[usize::from(drive.0)].full_until;
+        let full = self.states.full.iter().filter(is_full).collect();
+        DriveStates { slow, full, hung: self.states.hung & slow, ..self.states }
     }
 
     /// Records that these drives did not reply in the time waited. Backed-off drives were not
@@ -146,16 +219,20 @@ impl SetLatency {
     /// Records a failure, and backs the drive off.
     pub fn failed(&mut self, drive: DriveIndex, now: Moment) {
         self.drives[usize::from(drive.0)].rest_from(now);
+        let DriveStates { failed, lagging, slow, hung, .. } = &mut self.states;
+        failed.insert(drive);
+        [lagging, slow, hung].into_iter().for_each(|drives| drives.remove(drive));
     }
 
     /// The drives that are backed off.
     pub fn backed_off(&self, now: Moment) -> DriveSet {
-        if self.drives.iter().all(|drive| drive.backoff_until <= now) {
+        if self.states.slow.is_empty() && self.drives.iter().all(|drive| drive.backoff_until <= now)
+        {
             return DriveSet::EMPTY;
         }
         let rests = |(_, pace): &(DriveIndex, &DriveLatency)| now < pace.backoff_until;
         let paces = (0..).map(DriveIndex).zip(&self.drives);
-        paces.filter(rests).map(|(drive, _)| drive).collect()
+        paces.filter(rests).map(|(drive, _)| drive).collect::<DriveSet>() | self.states(now).slow
     }
 
     /// The 95th percentile latency that a majority of the drives meets, once known.
@@ -171,15 +248,16 @@ impl SetLatency {
     }
 
     /// Backs the drive off if its latency estimate is far above the usual one.
-    fn judge(&mut self, drive: DriveIndex, work: LatencyClass, now: Moment) {
+    fn judge(&mut self, index: DriveIndex, work: LatencyClass, now: Moment) {
         // Recompute the usual latency first: all drives may have become slow at once.
         self.look();
         let Some(usual) = self.usual(work) else { return };
-        let drive = &mut self.drives[usize::from(drive.0)];
+        let drive = &mut self.drives[usize::from(index.0)];
         let limit = P95::of(usual.mul_f32(SLOW_FACTOR).max(SLOW_MIN));
         if drive.takes[work as usize] > limit && drive.rest_from(now) {
             // Reset the estimate to the limit, so that a few replies after the back-off decide.
             drive.takes[work as usize] = limit;
+            self.states.lagging.insert(index);
             self.is_changed[work as usize] = true;
         }
     }
@@ -242,6 +320,19 @@ mod tests {
         for drive in 0..pace.drives.len() as u8 {
             pace.answered(DriveIndex(drive), LatencyClass::Step, took, now);
         }
+    }
+
+    #[test]
+    fn a_hung_drive_stays_slow_until_it_writes_promptly() {
+        let mut pace = pace(4);
+        pace.hung(only(1), at(0));
+        all(&mut pace, MILLI, at(20));
+        assert_eq!(pace.states(at(20)).hung, only(1), "it may have replied from memory");
+        pace.wrote(DriveIndex(1), LatencyClass::Step, 300 * MILLI, at(21));
+        let states = pace.states(at(21));
+        assert_eq!((states.hung, states.slow), (DriveSet::EMPTY, only(1)));
+        pace.wrote(DriveIndex(1), LatencyClass::Step, MILLI, at(40));
+        assert_eq!(pace.backed_off(at(40)), DriveSet::EMPTY);
     }
 
     fn only(drive: u8) -> DriveSet {

@@ -1,7 +1,7 @@
 //! Communication between cores and nodes: message hand-off, quorum fan-out, and the proposer and
 //! reader of the slot protocol.
 //!
-//! Reading order: [`quorum`] has the arithmetic; [`reader`] determines a key's head from the
+//! Reading order: [`quorum`] and [`redundancy`] have the arithmetic; [`reader`] determines a key's head from the
 //! drives' digests; [`proposer`] decides one slot; [`lookup`] (one read) and [`update`] (one write)
 //! build on both; [`loss`] decides whether a payload is permanently lost. All are pure state
 //! machines ([`exchange`]) that the model checker also explores. [`mailbox`] is a core's interface
@@ -31,6 +31,7 @@ pub mod queueing_delay;
 pub mod quorum;
 pub mod reachability;
 pub mod reader;
+pub mod redundancy;
 pub mod service;
 pub mod update;
 pub mod view;

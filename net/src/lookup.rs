@@ -356,6 +356,7 @@ mod tests {
         ProposalContext {
             set: SetIndex(0),
             quorums,
+            nodes: crate::redundancy::FailureDomains::one_node(4),
             voting: DriveSet::all(4),
             epoch: EPOCH,
             generation: 1,

@@ -30,7 +30,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::backoff::Backoff;
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::record::SMALL_SHARD_BYTES_MAX;
+use basalt_engine::record::{COPY_BYTES_MAX, SMALL_SHARD_BYTES_MAX};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
@@ -648,12 +648,15 @@ impl QueuedBatch {
 
 /// Whether the request or its reply is large enough to belong on the payload channel.
 fn carries_payload(request: &Request) -> bool {
+    // The copy of a small object is a step of its commit, and would also fit into an `Accept`.
+    if let Request::StageSmall { shard, .. } = request {
+        return shard.bytes.len() as u64 > COPY_BYTES_MAX;
+    }
     matches!(
         request,
         Request::StageWrite { .. }
             | Request::StageLast { .. }
             | Request::StageWhole { .. }
-            | Request::StageSmall { .. }
             | Request::ReadRun { .. }
             | Request::ReadSmall { .. }
             | Request::DigestWithShard { .. }

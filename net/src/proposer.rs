@@ -11,8 +11,8 @@
 //!   is known to be permanently lost ([`Proposal::despite_loss`]);
 //! - no quorum decides a co-staged record without a copy: if the drives that get no copy could form
 //!   a quorum, the copies are made durable before the record is proposed;
-//! - no quorum replaces the copies of an existing version with fewer than a write needs to be
-//!   acknowledged, except in system keys ([`Proposal::after`]);
+//! - an interrupted write does not hide existing data behind a record with missing copies, except
+//!   in system keys ([`copies`]);
 //! - nothing is proposed at a classic ballot unless W drives have promised, because a record that
 //!   cannot win would only remain as an abandoned proposal;
 //! - a classic ballot belongs to one proposal ([`ProposalContext::proposer`]), and a ballot stays
@@ -24,6 +24,7 @@
 //! Assertions check the proposal's own steps against the quorums of its context, never a reply.
 
 mod answers;
+mod copies;
 mod evaluation;
 
 use std::hash::{Hash, Hasher};
@@ -31,11 +32,13 @@ use std::hash::{Hash, Hasher};
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request, SetMap, SmallShard};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Ballot, DriveIndex, Epoch, Key, Keyspace, OperationId, SetIndex, Slot};
+use basalt_engine::units::{Ballot, DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
 
 use crate::exchange::{self, Exchange, Parts};
-use crate::quorum::{self, Quorums};
+use crate::quorum::Quorums;
+use crate::redundancy::{Durability, FailureDomains};
 use answers::{Answer, Answers, HeldRecord};
+use copies::Replaces;
 
 /// The number of classic rounds after which a proposal stops. The caller may resume it.
 pub const ROUNDS_MAX: u32 = 16;
@@ -45,6 +48,7 @@ pub const ROUNDS_MAX: u32 = 16;
 pub struct ProposalContext {
     pub set: SetIndex,
     pub quorums: Quorums,
+    pub nodes: FailureDomains,
     /// The drives that vote.
     pub voting: DriveSet,
     pub epoch: Epoch,
@@ -69,6 +73,8 @@ pub enum ProposalError {
     Passed(Slot, Record),
     /// The quorum was missed by this number of drives, and none has accepted the record.
     Short(usize),
+    /// Other proposers have outbid all of its ballots.
+    Outbid,
     /// A drive may have accepted the record, so it may still be decided.
     Unknown,
     /// No record can have been chosen in this slot, and the proposal has none of its own.
@@ -89,7 +95,7 @@ pub enum ProposalError {
 }
 
 /// `Ok` if the slot is decided and, for the proposal's own record, enough shards are durable
-/// ([`quorum::payload_rule`]).
+/// ([`crate::redundancy`]).
 pub type Outcome = Result<(), ProposalError>;
 type Step = exchange::Step<Outcome>;
 
@@ -110,8 +116,9 @@ pub struct Proposal {
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
-    /// Whether `own` is a new record of the version that it follows, such as a metadata update.
-    keeps_version: bool,
+    replaces: Replaces,
+    /// The drives that stored their copy of `own` before it was proposed.
+    staged: DriveSet,
     /// A bridge (a tombstone that closes the key's log), set if a generation change has closed the
     /// slot to new records. It is proposed in place of `own`, unless the promises show that an
     /// earlier record may have been chosen.
@@ -144,14 +151,17 @@ impl Exchange for Proposal {
     type Outcome = Outcome;
 
     fn start(&mut self) -> Step {
-        if self.phase == Phase::Fast { self.propose_own(self.all(), true) } else { self.retry() }
+        if self.phase == Phase::Fast { self.propose_own(self.all()) } else { self.retry() }
     }
 
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step {
         match self.take(drive, reply) {
             // A drive with another map may still have its shard, so the error is returned even for
             // a decided slot, and the caller asks that drive again.
-            Err(ended) if !self.decided || (self.proposes_own() && !self.payload_rule(false)) => {
+            Err(ended)
+                if !self.decided
+                    || self.durability(self.shard_reports()) < Durability::Complete =>
+            {
                 Step::Done(Err(ended))
             }
             _ => self.judge(false),
@@ -175,8 +185,9 @@ impl Exchange for Proposal {
     fn retry(&mut self) -> Step {
         self.accepted_once = self.may_be_accepted();
         if self.rounds == ROUNDS_MAX {
-            return self.give_up(self.context.quorums.accept);
+            return Step::Done(Err(ProposalError::Outbid));
         }
+        self.staged = self.staged_copies();
         self.rounds += 1;
         assert!(self.round_met >= self.ballot.round, "a proposal never repeats a ballot");
         self.ballot = Ballot { round: self.round_met + 1, proposer: self.context.proposer };
@@ -191,7 +202,8 @@ impl Exchange for Proposal {
 
 impl Parts for ProposalContext {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { set, quorums, voting, epoch, generation, proposer } = self;
+        // The model has one node, or one for each drive, so `nodes` tells no drives apart.
+        let Self { set, quorums, nodes: _, voting, epoch, generation, proposer } = self;
         match drive {
             Some(drive) => voting.contains(drive).hash(into),
             None => (set, quorums, epoch, generation, proposer).hash(into),
@@ -204,16 +216,16 @@ impl Parts for Proposal {
         #[rustfmt::skip]
         let Self {
             context, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
-            answers, accepted_once, passed, decided, then, lost, bridge, keeps_version,
+            answers, accepted_once, passed, decided, then, lost, bridge, replaces, staged,
         } = self;
         context.hash_part(drive, into);
         match drive {
             Some(drive) => {
-                let to = [asked, then].map(|drives| drives.contains(drive));
+                let to = [asked, then, staged].map(|drives| drives.contains(drive));
                 (to, answers.part(drive)).hash(into);
             }
             None => {
-                (key, slot, base, own, keeps_version, bridge, value, phase, ballot).hash(into);
+                (key, slot, base, own, replaces, bridge, value, phase, ballot).hash(into);
                 (fresh, round_met, rounds, accepted_once, passed, decided, lost).hash(into);
             }
         }
@@ -240,7 +252,8 @@ impl Proposal {
             phase: if fast && own.is_some() { Phase::Fast } else { Phase::Prepare },
             value: own.clone(),
             own,
-            keeps_version: false,
+            replaces: Replaces::Nothing,
+            staged: DriveSet::EMPTY,
             ballot: Ballot::FAST,
             then: DriveSet::EMPTY,
             lost: None,
@@ -254,17 +267,6 @@ impl Proposal {
             passed: None,
             decided: false,
         }
-    }
-
-    /// Declares the record of the preceding slot. If `own` describes the same version, its copies
-    /// hold acknowledged data, which must survive the loss of a drive even if this write fails.
-    #[must_use]
-    pub(crate) fn after(self, head: Option<&Record>) -> Self {
-        // A cluster record is rewritten only if it has replicas on other sets. That must also work
-        // on full drives, which accept system records but stage nothing.
-        let pair = head.zip(self.own.as_ref()).filter(|_| self.key.space() != Keyspace::System);
-        let keeps_version = pair.is_some_and(|(head, own)| head.version() == own.record.version());
-        Self { keeps_version, ..self }
     }
 
     /// Declares that the payload of `operation` was lost with drives that are no longer in the map.
@@ -391,77 +393,9 @@ impl Proposal {
         (self.asked & promised) | self.open()
     }
 
-    /// Proposes `own` to the drives `to`. If a quorum can have too few drives that get a copy, the
-    /// copies are stored first. Otherwise the record could be decided and supersede its predecessor
-    /// while its payload is not safe. `last` means that no more promises will arrive.
-    fn propose_own(&mut self, to: DriveSet, last: bool) -> Step {
-        let own = self.own.clone().expect("the caller has something to propose");
-        self.value = Some(own.clone());
-        let needed = match self.phase {
-            Phase::Fast => self.context.quorums.fast,
-            _ => self.context.quorums.accept,
-        };
-        let layout = own.record.payloads().next().filter(Layout::is_co_staged);
-        let (Some(layout), Some(copy)) = (layout, own.copy) else {
-            return self.propose_to(to);
-        };
-        let named = to & layout.drives();
-        let every_quorum_has_copies = if self.keeps_version {
-            // Another proposer may finish this proposal, with any W drives.
-            let copies =
-                quorum::shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards);
-            (self.all() - layout.drives()).len() + copies <= self.context.quorums.accept
-        } else {
-            (to - named).len() < needed
-        };
-        if every_quorum_has_copies {
-            return self.propose_to(to);
-        }
-        // At a classic ballot, stage only on drives that promised: any other drive may drop the
-        // copy when it accepts another record.
-        let at = match self.phase {
-            Phase::Fast => named,
-            _ => named & self.promised(),
-        };
-        let suffice = |drives| quorum::copy_rule(&own.record, self.context.set, drives, true);
-        if !suffice(at) {
-            // An outbid proposal waits only briefly: its next ballot may not need the late drives.
-            let is_outbid = self.answers.any(Answer::Outbid);
-            return match () {
-                () if !last && !is_outbid && suffice(named) => Step::Wait,
-                () if !last => Step::Linger,
-                () if is_outbid => Step::Pause,
-                () => self.give_up(needed),
-            };
-        }
-        self.then = to;
-        self.phase = Phase::Stage;
-        let (payload, key) = (layout.payload, self.key.clone());
-        let operation = own.record.operation();
-        self.send(at, |_| Request::StageSmall {
-            payload,
-            key: key.clone(),
-            operation,
-            shard: copy.clone(),
-        })
-    }
-
     fn propose_to(&mut self, to: DriveSet) -> Step {
         self.phase = if self.ballot.is_fast() { Phase::Fast } else { Phase::Accept };
         self.send_accepts(to)
-    }
-
-    fn judge_staged(&mut self, last: bool) -> Step {
-        assert!(self.proposes_own(), "a proposal stages only its own record");
-        let record = &self.own.as_ref().expect("its copies were staged").record;
-        let durable = self.answers.of(Answer::Staged);
-        match () {
-            () if quorum::copy_rule(record, self.context.set, durable, last) => {
-                self.propose_to(self.then)
-            }
-            () if last => self.give_up(self.context.quorums.accept),
-            () => Step::Wait,
-        }
     }
 
     fn take(&mut self, drive: DriveIndex, reply: Reply) -> Result<(), ProposalError> {

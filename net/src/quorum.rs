@@ -1,9 +1,9 @@
-//! The arithmetic of the slot protocol: quorums for records, the possibly-chosen test, and how many
-//! shards an acknowledgement needs. Symbols and proofs: docs/internals/protocol.md.
+//! The arithmetic of the slot protocol: quorums for records, and the possibly-chosen test.
+//! Symbols and proofs: docs/internals/protocol.md.
 
-use basalt_engine::record::{Layout, Record};
+use basalt_engine::record::Record;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Ballot, DriveIndex, SET_DRIVES_MAX, SetIndex};
+use basalt_engine::units::{Ballot, DriveIndex, SET_DRIVES_MAX};
 
 /// How many drives of a set each step needs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -45,58 +45,6 @@ impl Quorums {
         assert!(2 * fast + recovery > 2 * drives);
         Self { drives, read, accept, fast, chosen: accept, chosen_fast: fast }
     }
-}
-
-/// Whether `holders`, the drives of `set` with durable shards, have enough of every payload of the
-/// record. If no more replies will arrive (`last`), the degraded minimum suffices. A payload on
-/// another set is skipped, because it was durable there before a record here could list it.
-pub fn payload_rule(record: &Record, set: SetIndex, holders: DriveSet, last: bool) -> bool {
-    !record.needs_payload() || record.payloads().all(|one| has_enough(&one, set, holders, last))
-}
-
-/// The [`payload_rule`] for the copies that are sent with the record, which are of its first
-/// payload. Any further payloads are durable already, and may be on other drives.
-pub(crate) fn copy_rule(record: &Record, set: SetIndex, holders: DriveSet, last: bool) -> bool {
-    !record.needs_payload() || has_enough(&record.payload(0), set, holders, last)
-}
-
-fn has_enough(layout: &Layout, set: SetIndex, holders: DriveSet, last: bool) -> bool {
-    let durable = (layout.drives() & holders).len();
-    let (data, parity) = (layout.data_shards, layout.parity_shards);
-    layout.set != set.0
-        || durable >= shards_to_acknowledge(data, parity)
-        || (last && durable >= shards_to_acknowledge_degraded(data, parity))
-}
-
-/// How many shards an acknowledged write must be able to lose.
-pub fn spare_shards(parity: u8) -> usize {
-    match parity {
-        0 => 0,
-        1 | 2 => 1,
-        _ => 2,
-    }
-}
-
-/// The number of durable shards that an acknowledgement needs.
-pub fn shards_to_acknowledge(data: u8, parity: u8) -> usize {
-    usize::from(data) + spare_shards(parity)
-}
-
-/// The number of durable shards that suffices if the other drives are late or have failed.
-pub fn shards_to_acknowledge_degraded(data: u8, parity: u8) -> usize {
-    usize::from(data) + usize::from(parity.min(1))
-}
-
-/// The number of data shards for a payload that is written while `live` of `drives` drives are
-/// online; `None` below W drives.
-pub fn data_shards(drives: u8, parity: u8, live: usize) -> Option<u8> {
-    let quorums = Quorums::of(usize::from(drives));
-    let usual = usize::from(drives - parity);
-    let data = usual.min(live.saturating_sub(spare_shards(parity)));
-    if live < quorums.accept || data == 0 {
-        return None;
-    }
-    u8::try_from(data).ok()
 }
 
 /// Which drives hold which record in one slot, and whether a record is decided or possibly chosen.
@@ -271,18 +219,5 @@ mod tests {
         assert_eq!(candidate(4, &[1, 2]), None);
         assert_eq!(candidate(8, &[1, 1, 2, 2]), None);
         assert_eq!(candidate(8, &[1, 1, 1, 2]), Some((1, true)));
-    }
-
-    #[test]
-    fn data_shards_shrink_with_the_live_drives_down_to_w() {
-        assert_eq!(data_shards(4, 2, 4), Some(2));
-        assert_eq!(data_shards(4, 2, 3), Some(2));
-        assert_eq!(data_shards(4, 2, 2), None);
-        assert_eq!(data_shards(16, 4, 16), Some(12));
-        assert_eq!(data_shards(16, 4, 13), Some(11));
-        assert_eq!(data_shards(16, 4, 9), Some(7));
-        assert_eq!(data_shards(16, 4, 8), None);
-        assert_eq!(data_shards(8, 4, 5), Some(3));
-        assert_eq!(data_shards(1, 0, 1), Some(1));
     }
 }

@@ -124,6 +124,19 @@ impl QuorumRead {
         self.holders(slot).possibly_chosen()
     }
 
+    /// The head if every possibly chosen record counted as decided. It is no older than any
+    /// acknowledged write, but may never be decided. `None` unless the verdict is undecided, and
+    /// also if either of two records may have been chosen.
+    pub fn tentative_head(&self) -> Option<Head> {
+        let Verdict::Undecided { slot, .. } = self.verdict() else { return None };
+        let later = |slot: &Slot| self.first_pending(Some(*slot)).map(|(slot, _)| slot);
+        let slot = std::iter::successors(Some(slot), later).last()?;
+        let holders = self.holders(slot);
+        let only_candidate = || Some(holders.possibly_chosen().filter(|it| it.is_only)?.record);
+        let record = holders.decided().or_else(only_candidate)?;
+        Some((slot, record.clone()))
+    }
+
     /// The generation under which the drives answered, and at least 1.
     pub fn generation(&self) -> u32 {
         self.digests.values().map(|digest| digest.generation).max().unwrap_or(0).max(1)

@@ -22,11 +22,12 @@ use basalt_engine::units::{DriveIndex, Key, OperationId, Slot};
 use crate::exchange::{self, Exchange, Parts};
 use crate::lookup::FoundHead;
 use crate::proposer::{Proposal, ProposalContext, ProposalError, Value, copy_for};
-use crate::quorum::payload_rule;
 use crate::reader::Head;
+use crate::redundancy::ShardReports;
 
-/// The most slots that one write tries before it fails as busy.
-pub const SLOTS_MAX: u32 = 64;
+/// The most slots that a machine tries. A loser learns only the winner of its own slot, so the
+/// caller reaches the head sooner by reading the key again.
+pub const SLOTS_MAX: u32 = 2;
 
 /// A write's decision for a given head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,10 +96,13 @@ enum Stage {
 
 /// The stage after this record was decided by another proposer, or in a race with one: its shards
 /// are made durable and counted before the write succeeds.
-#[derive(Clone)]
+#[derive(Clone, Copy, Default)]
 struct Confirming {
     slot: Slot,
+    /// See [`Proposal::staged_copies`].
+    staged: DriveSet,
     holders: DriveSet,
+    lacking: DriveSet,
     answered: DriveSet,
 }
 
@@ -116,9 +120,9 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
                 let step = proposal.start();
                 self.on_proposal_step(step)
             }
-            Stage::Confirming(Confirming { slot, .. }) => {
-                let slot = *slot;
-                self.confirm(slot, DriveSet::EMPTY)
+            Stage::Confirming(Confirming { slot, staged, .. }) => {
+                let (slot, staged) = (*slot, *staged);
+                self.confirm(Confirming { slot, staged, ..Confirming::default() })
             }
         }
     }
@@ -133,6 +137,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Exchange for Update<J> {
                 confirming.answered.insert(drive);
                 match reply {
                     Reply::Accepted { has_shards: true } => confirming.holders.insert(drive),
+                    Reply::Accepted { has_shards: false } => confirming.lacking.insert(drive),
                     Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => {
                         return Step::Done(Outcome::Ended(ProposalError::OtherMap(map)));
                     }
@@ -182,10 +187,14 @@ impl<J> Parts for Update<J> {
         match stage {
             Stage::Idle => {}
             Stage::Proposing(proposal) => proposal.hash_part(drive, into),
-            Stage::Confirming(Confirming { slot, holders, answered }) => match drive {
-                Some(drive) => [holders, answered].map(|drives| drives.contains(drive)).hash(into),
-                None => slot.hash(into),
-            },
+            Stage::Confirming(Confirming { slot, staged, holders, lacking, answered }) => {
+                match drive {
+                    Some(drive) => [staged, holders, lacking, answered]
+                        .map(|drives| drives.contains(drive))
+                        .hash(into),
+                    None => slot.hash(into),
+                }
+            }
         }
         if drive.is_none() {
             (key, own, head, generation, fast, slots_tried, slots_max, is_bridging).hash(into);
@@ -223,6 +232,11 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     /// Prepares to restart in the same slot under the current map, after an outcome with
     /// [`Self::may_be_accepted`].
     pub fn resume(&mut self, context: ProposalContext) {
+        if let (Stage::Proposing(proposal), Some(_)) = (&self.stage, self.short_of_shards()) {
+            // Drives may forget the winner of the slot, so the decision is not asked for again.
+            let (slot, staged) = (proposal.slot(), proposal.staged_copies());
+            self.stage = Stage::Confirming(Confirming { slot, staged, ..Confirming::default() });
+        }
         if let Stage::Proposing(proposal) = &mut self.stage {
             let slot = proposal.slot();
             let next = generation::next(&self.key, self.head.as_ref(), context.generation);
@@ -247,8 +261,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         let (head, base) = (found.head.as_ref().map(named), self.head.as_ref().map(named));
         let is_decided = self.short_of_shards().is_some();
         if head == Some((slot, self.own.record.operation())) {
-            let (holders, answered) = (DriveSet::EMPTY, DriveSet::EMPTY);
-            self.stage = Stage::Confirming(Confirming { slot, holders, answered });
+            self.stage = Stage::Confirming(Confirming { slot, ..Confirming::default() });
             self.generation = found.generation;
             return RereadOutcome::GoesOn;
         }
@@ -338,6 +351,11 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         (self.certificate()?.operation == record.operation()).then_some(record)
     }
 
+    /// Whether copies of the record's first payload are sent with it.
+    pub fn has_copy(&self) -> bool {
+        self.own.copy.is_some()
+    }
+
     fn all(&self) -> DriveSet {
         DriveSet::all(self.context.quorums.drives)
     }
@@ -409,16 +427,17 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             if record.operation() == self.own.record.operation() {
                 // Acceptances count only if their ballot decided the record. Others may be replaced.
                 let holders = self.certificate().map_or(DriveSet::EMPTY, |_| self.complete_on());
-                return self.confirm(slot, holders);
+                let staged = self.proposal().staged_copies();
+                return self.confirm(Confirming { slot, staged, holders, ..Confirming::default() });
             }
             self.head = Some((slot, record));
             self.try_next()
         })
     }
 
-    fn confirm(&mut self, slot: Slot, holders: DriveSet) -> Step {
-        self.stage = Stage::Confirming(Confirming { slot, holders, answered: DriveSet::EMPTY });
-        let record = &self.own.record;
+    fn confirm(&mut self, confirming: Confirming) -> Step {
+        self.stage = Stage::Confirming(confirming);
+        let (slot, record) = (confirming.slot, &self.own.record);
         if !record.needs_payload() {
             return Step::Done(Outcome::Written(slot));
         }
@@ -431,14 +450,17 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     }
 
     fn judge_confirmed(&self, last: bool) -> Step {
-        let Stage::Confirming(Confirming { slot, holders, answered }) = self.stage else {
+        let Stage::Confirming(Confirming { slot, staged, holders, lacking, answered }) = self.stage
+        else {
             unreachable!("called while confirming");
         };
-        let last = last || answered == self.all();
-        match payload_rule(&self.own.record, self.context.set, holders, last) {
-            true => Step::Done(Outcome::Written(slot)),
-            false if last => Step::Done(Outcome::Ended(ProposalError::Unknown)),
-            false => Step::Wait,
-        }
+        let pending = if last { DriveSet::EMPTY } else { self.all() - answered - holders };
+        let staged_copies = self.has_copy().then_some(staged);
+        let reports = ShardReports { holders, lacking, pending, staged_copies };
+        let durability = reports.judge(&self.own.record, self.context.set, &self.context.nodes);
+        let step = durability.step(reports.awaited(&self.own.record));
+        step.or_else(|done| {
+            Step::Done(done.map_or_else(Outcome::Ended, |()| Outcome::Written(slot)))
+        })
     }
 }

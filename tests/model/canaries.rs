@@ -84,6 +84,16 @@ pub(crate) fn all() -> Vec<Canary> {
             Mistakes { uncertified_ignored: true, ..none },
         ),
         canary(
+            "a read without a write quorum that skips an interrupted write",
+            setups::writer_and_reader(3, 2),
+            Mistakes { interrupted_write_skipped: true, ..none },
+        ),
+        canary(
+            "a decided write that is acknowledged without its copies",
+            setups::losses(3, 2, 2),
+            Mistakes { copies_uncounted: true, ..none },
+        ),
+        canary(
             "a corrupt record answered as absent",
             setups::damage(3, 2),
             Mistakes { damage_is_absence: true, ..none },

@@ -12,6 +12,7 @@ use basalt_net::lookup::{FoundHead, Lookup};
 use basalt_net::proposer::{ProposalContext, ProposalError, Value, copy_for};
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
+use basalt_net::redundancy::FailureDomains;
 use basalt_net::update::{Outcome, Update};
 
 use super::client::{Came, Client, Floor, Input, Replacing, Stage};
@@ -34,6 +35,7 @@ impl Interner<'_> {
         ProposalContext {
             set: SetIndex(0),
             quorums: self.rules.quorums,
+            nodes: FailureDomains::one_node(self.rules.drives),
             voting: self.rules.voting(&map),
             epoch: client.epoch,
             generation: 1,
@@ -287,7 +289,12 @@ impl Steps<'_> {
             Err(ProposalError::PayloadOutOfReach) if kept.client.replacing != Replacing::No => {
                 return self.survey(world, at, from, trace);
             }
-            Err(ended) => return self.take_newer_map(world, at, from, ended, trace),
+            Err(ended) => {
+                if matches!(ended, ProposalError::Short(_) | ProposalError::PayloadOutOfReach) {
+                    self.judge_tentative_head(&mut world, lookup, kept.client.floor);
+                }
+                return self.take_newer_map(world, at, from, ended, trace);
+            }
         };
         if let Some(mut requests) = lookup.abandonment() {
             // They are all the same.
@@ -317,6 +324,21 @@ impl Steps<'_> {
         let Some((slot, record)) = head else { return };
         if world.decided.in_slot(*slot) != Some(operation(record)) {
             world.violated(|| format!("I1: {slot:?} is read as decided for {record:?}"));
+        }
+    }
+
+    /// Checks that a plain read which cannot decide a slot shows the last record that was decided
+    /// before it began, or one of a later slot.
+    fn judge_tentative_head(&self, world: &mut World, lookup: &Lookup, floor: Floor) {
+        let Some((mut slot, record)) = lookup.reading().tentative_head() else { return };
+        let Floor::At(Some(floor)) = floor else { return };
+        if self.interner.rules.mistakes.interrupted_write_skipped {
+            slot.sequence -= 1;
+        }
+        if slot < floor {
+            world.violated(|| format!("I12: showed {slot:?}, {floor:?} was decided before"));
+        } else if slot == floor {
+            self.judge_head(world, Some(&(slot, record)));
         }
     }
 
@@ -383,6 +405,11 @@ impl Steps<'_> {
                 self.spread(world, at, from, trace);
             }
             Outcome::Ended(ended) => {
+                if self.interner.rules.mistakes.copies_uncounted
+                    && world.decided.all().any(|(_, decided)| decided == operation)
+                {
+                    world.acknowledge(self.interner, operation);
+                }
                 let retries = self.interner.rules.mistakes.retry_without_outcome;
                 if retries && kept.client.begun < MACHINES_MAX {
                     return self.look(world, at, from, trace);

@@ -272,7 +272,9 @@ impl<'a> Interner<'a> {
             requests.into_iter().map(number).collect::<Vec<_>>()
         };
         let what = match step {
-            Step::Wait | Step::Linger => return Self::resting(self.client(client)),
+            Step::Wait | Step::WaitUnlessHung(_) | Step::Linger => {
+                return Self::resting(self.client(client));
+            }
             Step::SendMore(requests) => What::SendMore(numbered(requests)),
             Step::Send(requests) | Step::SendSome(requests) => {
                 let is_prepare = |request: &Request| matches!(request, Request::Prepare { .. });

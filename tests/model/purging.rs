@@ -26,6 +26,7 @@ use basalt_net::mailbox::Replies;
 use basalt_net::proposer::{Proposal, ProposalContext, ProposalError, Value};
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
+use basalt_net::redundancy::FailureDomains;
 use basalt_net::update::{Outcome, Update, WriteIntent};
 use futures_util::future::{join_all, select};
 
@@ -150,6 +151,7 @@ impl World {
         ProposalContext {
             set: SetIndex(0),
             quorums: self.quorums,
+            nodes: FailureDomains::one_node(self.quorums.drives),
             voting: DriveSet::all(self.quorums.drives),
             epoch: Epoch(generation.into()),
             generation: self.shown(generation),
@@ -282,7 +284,7 @@ impl World {
                     continue;
                 }
                 Step::CheckPayload(_) => unreachable!("there is none"),
-                Step::Wait | Step::Linger => {}
+                Step::Wait | Step::WaitUnlessHung(_) | Step::Linger => {}
             }
             step = match replies.next().await {
                 Some((drive, reply)) => machine.on_reply(drive, reply),

@@ -74,6 +74,8 @@ pub(crate) struct Mistakes {
     pub(crate) promises_are_not_flushed: bool,
     pub(crate) compare_skipped: bool,
     pub(crate) silence_is_loss: bool,
+    pub(crate) interrupted_write_skipped: bool,
+    pub(crate) copies_uncounted: bool,
 }
 
 impl Rules {

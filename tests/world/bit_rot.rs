@@ -49,7 +49,7 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
     let simulation = Simulation::new(seed);
     let root = simulation.group();
     let shared = Shared::new(options.workload.clone(), options.nodes);
-    let spread = Spread { nodes: options.nodes, drives: options.drives, split: None };
+    let spread = Spread::round_robin(options.nodes, options.drives);
     let wires = Rc::new(Wires {
         fleet: Fleet::new(root.clone(), spread),
         drives: vec![options.drives],

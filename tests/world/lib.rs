@@ -12,10 +12,11 @@
 //! periodically.
 //!
 //! [`bit_rot`] checks that corruption is found without client reads. [`degraded`] has the scenarios
-//! that are checked under load.
+//! that are checked under load, and [`contract`] those in which no request may fail.
 
 pub mod bit_rot;
 pub mod clients;
+pub mod contract;
 mod convergence;
 pub mod decommission;
 pub mod degraded;
@@ -238,7 +239,7 @@ fn wires(
     tamper: Option<Rc<dyn Tamper>>,
 ) -> Rc<Wires> {
     let Options { nodes, drives, split, .. } = *options;
-    let fleet = Fleet::new(world.clone(), Spread { nodes, drives, split });
+    let fleet = Fleet::new(world.clone(), Spread { split, ..Spread::round_robin(nodes, drives) });
     fleet.network.streams.weather.replace(Weather {
         slow_ppm: options.wire.slow_ppm,
         slow: options.wire.slow.clone(),
@@ -290,6 +291,7 @@ fn machine(
             && !has_several_pools
             && !options.workload.is_compressible
             && prng.clone().coin(),
+        admitted_bytes_max: node::ADMITTED_BYTES_MAX,
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,

@@ -50,6 +50,8 @@ pub struct Machine {
     pub cores: usize,
     pub parity: u8,
     pub sizes: Sizes,
+    /// The payload bytes that a store buffers at once.
+    pub admitted_bytes_max: u64,
     pub wires: Rc<Wires>,
     /// How far the wall clocks of each node's cores are off when it starts.
     pub skews: Rc<Vec<WallSkew>>,
@@ -232,7 +234,7 @@ impl Node {
             parity: vec![parity; plan.maps.len()],
             part_bytes_min: 1,
             lost_after: machine.lost_after,
-            admitted_bytes_max: ADMITTED_BYTES_MAX,
+            admitted_bytes_max: machine.admitted_bytes_max,
         };
         let mut first_peers = None;
         let reach = process.reach.clone();
@@ -457,9 +459,9 @@ fn host(
     )
 }
 
-/// The limit on payload bytes that a store buffers at once. It is barely enough for one large
+/// The usual limit on payload bytes that a store buffers at once. It is barely enough for one large
 /// transfer, so that clients have to wait for each other.
-const ADMITTED_BYTES_MAX: u64 = 1 << 20;
+pub const ADMITTED_BYTES_MAX: u64 = 1 << 20;
 
 /// The longest shard that is read speculatively. Some small shards are longer, so both cases occur.
 const GUESSED_SHARD_BYTES: u32 = 48 << 10;

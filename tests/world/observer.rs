@@ -1,8 +1,8 @@
 //! Observes drive replies and passes them to [`super::invariants`]. Also checks the payload rule
-//! (I7): when a write succeeds, drives have reported enough shards of each payload as durable, and
-//! those reports were true when sent.
+//! (I7): when a write succeeds, drives have reported enough shards of each payload as durable to lose
+//! any drive or node, and those reports were true when sent.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -10,10 +10,10 @@ use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId, SetIndex, VersionId};
-use basalt_net::quorum::shards_to_acknowledge_degraded;
 
 use super::invariants::{InvariantChecker, Speaker};
 use super::mailbox::SimHost;
+use super::processes::Spread;
 
 #[derive(Default)]
 pub struct Observer {
@@ -23,6 +23,7 @@ pub struct Observer {
     /// For each payload, the drives that truthfully reported their shard as durable, and those
     /// whose report reached the requester.
     holders: RefCell<BTreeMap<PayloadId, Holders>>,
+    pub(crate) spread: Cell<Option<Spread>>,
     judge: RefCell<InvariantChecker>,
     /// The number of rebuild jobs that produced a shard, by node and core.
     pub decodes: RefCell<BTreeMap<(usize, usize), usize>>,
@@ -32,6 +33,8 @@ pub struct Observer {
 struct Holders {
     true_of: DriveSet,
     confirmed: DriveSet,
+    /// Those that confirmed their shard again after staging.
+    recounted: DriveSet,
 }
 
 /// A drive, and the payloads whose shards a request asks it to confirm.
@@ -49,6 +52,9 @@ impl Asked {
                 of_drive(record, set, drive).map(|layout| layout.payload).collect()
             }
             Request::Holds { payloads } | Request::Keep { payloads } => payloads.clone(),
+            Request::StageSmall { payload, .. }
+            | Request::StageWhole { payload, .. }
+            | Request::StageSeal { payload } => vec![*payload],
             _ => return None,
         };
         Some(Self(drive, payloads))
@@ -57,7 +63,7 @@ impl Asked {
     /// The payloads whose shards the drive says that it holds.
     fn said<'a>(&'a self, reply: &'a Reply) -> impl Iterator<Item = PayloadId> + 'a {
         self.1.iter().enumerate().filter_map(move |(at, payload)| match reply {
-            Reply::Accepted { has_shards: true } => Some(*payload),
+            Reply::Accepted { has_shards: true } | Reply::Done => Some(*payload),
             Reply::Holds(holds) => holds.get(at).is_some_and(|holds| *holds).then_some(*payload),
             _ => None,
         })
@@ -84,7 +90,14 @@ impl Observer {
             Request::InstallMap { map } => speaker.zip(Some(map.generation)),
             _ => None,
         };
+        let discards = match request {
+            Request::Discard { payload } => Some(payload),
+            _ => None,
+        };
         let reply = host.clone().handle(request).await;
+        if let (Some(payload), Reply::Done) = (discards, &reply) {
+            self.holders.borrow_mut().entry(payload).or_default().confirmed.remove(position);
+        }
         if let (Some((speaker, generation)), Reply::Done) = (installs, &reply) {
             self.judge.borrow_mut().installed(speaker.drive, generation);
         }
@@ -157,20 +170,16 @@ impl Observer {
         for payload in asked.said(reply) {
             let mut holders = self.holders.borrow_mut();
             let holders = holders.entry(payload).or_default();
-            holders.confirmed |= holders.true_of & DriveSet::one(asked.0);
+            let drive = holders.true_of & DriveSet::one(asked.0);
+            holders.confirmed |= drive;
+            if !matches!(reply, Reply::Done) {
+                holders.recounted |= drive;
+            }
         }
     }
 
-    /// Checks a successful CompleteMultipartUpload of `version`. Its shards are not counted if an
-    /// earlier attempt decided it and it was overwritten since.
-    pub fn completed(&self, version: VersionId) {
-        self.judge.borrow_mut().acknowledged(version);
-        if !self.judge.borrow().is_overwritten(version) {
-            self.acknowledged(version);
-        }
-    }
-
-    /// Checks that an acknowledged `version` is decided and has enough durable shards.
+    /// Checks that an acknowledged `version` is decided and, unless it has been overwritten, has
+    /// enough durable shards.
     pub fn acknowledged(&self, version: VersionId) {
         self.judge.borrow_mut().acknowledged(version);
         let versions = self.versions.borrow();
@@ -178,16 +187,28 @@ impl Observer {
         let lacks = |record: &Record| record.payloads().find(|layout| !self.is_durable(layout));
         let lacking: Option<Vec<Layout>> = records.values().map(lacks).collect();
         assert!(
-            lacking.is_none(),
+            lacking.is_none() || self.judge.borrow().is_overwritten(version),
             "I7: version {version} is acknowledged with too few durable shards of {lacking:?}"
         );
     }
 
-    /// Whether the requester received enough reports of durable shards to acknowledge the write.
+    /// Whether the shards that were reported as durable outlast the loss of any drive, and of any
+    /// node if the parity covers the drives of each.
     fn is_durable(&self, layout: &Layout) -> bool {
         let holders = self.holders.borrow().get(&layout.payload).copied().unwrap_or_default();
-        let needed = shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards);
-        holders.confirmed.len() >= needed
+        // Staged shards may be swept before the record is proposed.
+        if !layout.is_co_staged() && holders.recounted.len() < layout.data_shards.into() {
+            return false;
+        }
+        let (holders, spread) = (holders.confirmed, self.spread.get().expect("a node has started"));
+        let (data, parity) = (usize::from(layout.data_shards), usize::from(layout.parity_shards));
+        let mut nodes = (0..spread.nodes).map(|node| -> DriveSet {
+            let is_on_node = |drive: &DriveIndex| spread.node(SetIndex(layout.set), *drive) == node;
+            DriveSet::all(spread.drives).iter().filter(is_on_node).collect()
+        });
+        let is_covered = nodes.clone().all(|drives| drives.len() <= parity);
+        holders.len() >= data + parity.min(1)
+            && (!is_covered || nodes.all(|lost| (holders - lost).len() >= data))
     }
 }
 

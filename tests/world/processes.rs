@@ -31,16 +31,26 @@ pub struct Spread {
     pub drives: usize,
     /// The first set and the first node of a pool that has nodes of its own.
     pub split: Option<(SetIndex, usize)>,
+    /// Whether a node has consecutive positions of each set instead.
+    pub is_node_by_node: bool,
 }
 
 impl Spread {
+    pub fn round_robin(nodes: usize, drives: usize) -> Self {
+        Self { nodes, drives, split: None, is_node_by_node: false }
+    }
+
     pub fn node(self, set: SetIndex, position: DriveIndex) -> usize {
         let nodes = match self.split {
             None => 0..self.nodes,
             Some((first_set, first_node)) if set < first_set => 0..first_node,
             Some((_, first_node)) => first_node..self.nodes,
         };
-        nodes.start + (usize::from(set.0) * self.drives + usize::from(position.0)) % nodes.len()
+        let offset = match self.is_node_by_node {
+            true => usize::from(position.0) * nodes.len() / self.drives,
+            false => usize::from(position.0),
+        };
+        nodes.start + (usize::from(set.0) * self.drives + offset) % nodes.len()
     }
 
     /// The nodes of a set, by position.
@@ -130,6 +140,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
     let before = fleet.processes[node].replace(Some(process.clone()));
     assert!(before.is_none(), "node {node} runs already");
     fleet.network.begins(node);
+    shared.observer.spread.set(Some(fleet.spread));
     let (machine, shared, world) = (machine.clone(), shared.clone(), world.clone());
     process.group.clone().spawn(async move {
         match Node::start(&machine, node, process).await {

@@ -46,6 +46,11 @@ pub struct Setting {
     pub sets: usize,
     pub drives: usize,
     pub parity: u8,
+    /// See [`Spread::is_node_by_node`].
+    pub is_node_by_node: bool,
+    pub admitted_bytes_max: u64,
+    /// See [`Machine::mends`].
+    pub mends: bool,
     /// The capacity of a drive, in segments.
     pub segments: u64,
     pub latency: Latency,
@@ -68,6 +73,9 @@ impl Default for Setting {
             sets: 1,
             drives: 4,
             parity: 2,
+            is_node_by_node: false,
+            admitted_bytes_max: node::ADMITTED_BYTES_MAX,
+            mends: true,
             segments: 100,
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
@@ -95,11 +103,14 @@ pub fn tell<T: 'static>(
 ) -> T {
     let simulation = Simulation::new(seed);
     let world = simulation.group();
-    let Setting { nodes, drives, parity, growth, .. } = setting;
+    let Setting { nodes, drives, parity, growth, is_node_by_node, .. } = setting;
     let shared = Shared::new(Workload::none(), nodes);
     let sets = setting.sets + growth.sets;
     let wires = Rc::new(Wires {
-        fleet: Fleet::new(world.clone(), Spread { nodes, drives, split: None }),
+        fleet: Fleet::new(
+            world.clone(),
+            Spread { is_node_by_node, ..Spread::round_robin(nodes, drives) },
+        ),
         drives: vec![drives; sets],
         wire: Rc::new(RefCell::new(Wire::sound())),
         tamper: setting.tamper.clone(),
@@ -125,7 +136,8 @@ pub fn tell<T: 'static>(
         frames: setting.frames,
         has_older_node: false,
         minio: None,
-        mends: true,
+        admitted_bytes_max: setting.admitted_bytes_max,
+        mends: setting.mends,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         first_level: setting.first_level,
         purge_pause: setting.purge_pause,

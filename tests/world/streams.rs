@@ -7,7 +7,7 @@
 //! does not reply.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -15,6 +15,7 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_net::link::Stream;
 use bytes::{Buf, Bytes, BytesMut};
@@ -47,6 +48,8 @@ pub struct Weather {
 #[derive(Default)]
 pub struct Streams {
     pub weather: RefCell<Weather>,
+    /// By node: the bytes per second of each of its connections, in each direction.
+    bandwidths: RefCell<BTreeMap<usize, u64>>,
     open: RefCell<Vec<Weak<Connection>>>,
     /// The numbers of connections made, of connections broken, and of bits flipped.
     pub made: Cell<u64>,
@@ -71,6 +74,8 @@ struct End {
     arrived: RefCell<VecDeque<Bytes>>,
     /// The bytes in `flying` and `arrived` together.
     unread_bytes: Cell<usize>,
+    /// When a link of limited bandwidth will have carried the data in `flying`.
+    busy_until: Cell<Moment>,
     state: Cell<State>,
     reader: AtomicWaker,
     /// Wakes the other end when it waits for buffer space.
@@ -130,6 +135,10 @@ pub async fn connect(
 }
 
 impl Streams {
+    pub fn limit_bandwidth(&self, node: usize, bytes_per_second: u64) {
+        self.bandwidths.borrow_mut().insert(node, bytes_per_second);
+    }
+
     /// Breaks the connections that one node has made to another.
     pub fn cut(&self, pair: (usize, usize)) {
         for connection in self.open() {
@@ -162,11 +171,31 @@ impl Connection {
         &self.network.world
     }
 
+    fn bandwidth(&self) -> Option<u64> {
+        let bandwidths = self.network.streams.bandwidths.borrow();
+        self.ends.iter().filter_map(|end| bandwidths.get(&end.node)).min().copied()
+    }
+
+    /// The time until the link has carried `bytes` more to end `to`.
+    fn occupy(&self, to: usize, bytes: usize) -> Duration {
+        let Some(bandwidth) = self.bandwidth() else { return Duration::ZERO };
+        let (busy_until, now) = (&self.ends[to].busy_until, self.world().now());
+        let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / bandwidth);
+        busy_until.set(busy_until.get().max(now).plus(takes));
+        busy_until.get().since(now)
+    }
+
+    /// As with TCP, the data in transit on a slow link is what it carries in a fraction of a second.
+    fn window_bytes(&self) -> usize {
+        self.bandwidth().map_or(BUFFER_BYTES, |bandwidth| BUFFER_BYTES.min(bandwidth as usize / 10))
+    }
+
     /// Sends a piece to end `to`. Each piece schedules an event that delivers the oldest one, which
     /// preserves the order.
     fn send(self: &Rc<Self>, to: usize, piece: Option<Bytes>) {
+        let transfer = self.occupy(to, piece.as_ref().map_or(0, Bytes::len));
         self.ends[to].flying.borrow_mut().push_back(piece);
-        let delay = {
+        let delay = transfer + {
             let weather = self.network.streams.weather.borrow();
             match self.world().chance(weather.slow_ppm) {
                 true => self.world().delay(weather.slow.clone()),
@@ -261,6 +290,7 @@ impl SimStream {
             flying: RefCell::default(),
             arrived: RefCell::default(),
             unread_bytes: Cell::new(0),
+            busy_until: Cell::default(),
             state: Cell::new(State::Open),
             reader: AtomicWaker::new(),
             writer: AtomicWaker::new(),
@@ -343,7 +373,7 @@ impl Stream for SimStream {
             if end.state.get() == State::Reset {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
-            match BUFFER_BYTES - other.unread_bytes.get() {
+            match self.connection.window_bytes().saturating_sub(other.unread_bytes.get()) {
                 0 => Poll::Pending,
                 room => Poll::Ready(Ok(self.write_now(slices, room))),
             }

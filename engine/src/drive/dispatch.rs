@@ -81,6 +81,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.read_copier.offer(self, &key, copy, replaces);
                 Ok(Reply::Done)
             }
+            Request::TakeTurn { key, ticket } => {
+                Ok(self.turns.take(&self.runtime, key, ticket).await)
+            }
+            Request::EndTurn { key, ticket } => {
+                self.turns.end(&key, ticket);
+                Ok(Reply::Done)
+            }
             Request::Prepare { epoch, key, slot, ballot, base } => {
                 self.prepare(epoch, key, slot, ballot, base).await
             }

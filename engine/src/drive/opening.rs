@@ -197,6 +197,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             space: Space::new(growth, discards),
             compactor: Compactor::new(compactions),
             merger: Merger::new(merges),
+            turns: Default::default(),
             checkpointer: Checkpointer::new(checkpoints),
             read_copier: ReadCopier::new(read_copies),
             jobs,

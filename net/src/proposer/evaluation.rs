@@ -6,14 +6,15 @@ use basalt_engine::subset::DriveSet;
 
 use super::{Answer, Phase, Proposal, ProposalError, Step, Value};
 use crate::exchange::Exchange;
-use crate::quorum::{self, Candidate, Holders};
+use crate::quorum::{Candidate, Holders};
+use crate::redundancy::{Durability, ShardReports};
 
 impl Proposal {
     pub(super) fn judge(&mut self, last: bool) -> Step {
         let last = last || self.open().is_empty();
         match self.phase {
             Phase::Prepare => self.judge_promises(last),
-            Phase::Stage => self.judge_staged(last),
+            Phase::Stage => self.judge_staged(),
             Phase::Fast => self.judge_accepts(self.context.quorums.fast, self.context.voting, last),
             Phase::Accept => self.judge_accepts(self.context.quorums.accept, self.all(), last),
         }
@@ -24,7 +25,7 @@ impl Proposal {
         let count = (accepted & counting).len();
         self.decided |= count >= needed;
         if self.decided {
-            return self.judge_decided(last);
+            return self.judge_decided();
         }
         if self.passed.is_some() {
             return self.judge_passed(last);
@@ -54,23 +55,18 @@ impl Proposal {
 
     /// Counts the shards of a decided record. A drive that another proposer reached first does not
     /// report its shard, so the caller may have to recount, as if that proposer had decided the slot.
-    fn judge_decided(&self, last: bool) -> Step {
-        if !self.proposes_own() || self.payload_rule(false) {
+    fn judge_decided(&self) -> Step {
+        let reports = self.shard_reports();
+        let durability = self.durability(reports);
+        if durability == Durability::Complete {
             return Step::Done(Ok(()));
         }
-        let possible_holders =
-            self.complete_on() | self.answers.of(Answer::Outbid) | self.answers.of(Answer::Passed);
-        let may_recount =
-            quorum::payload_rule(self.record(), self.context.set, possible_holders, false);
-        match (may_recount, last) {
-            (true, false) => Step::Linger,
-            (true, true) => {
-                Step::Done(Err(ProposalError::Passed(self.slot, self.record().clone())))
-            }
-            (false, false) => Step::Wait,
-            (false, true) if self.payload_rule(true) => Step::Done(Ok(())),
-            (false, true) => Step::Done(Err(ProposalError::Unknown)),
+        let (awaited, open) = (reports.awaited(self.record()), self.open());
+        if durability < Durability::Sufficient && !awaited.is_subset(open) {
+            let recount = ProposalError::Passed(self.slot, self.record().clone());
+            return if open.is_empty() { Step::Done(Err(recount)) } else { Step::Linger };
         }
+        durability.step(awaited & open)
     }
 
     pub(super) fn judge_promises(&mut self, last: bool) -> Step {
@@ -106,7 +102,7 @@ impl Proposal {
                     self.value = Some(Value { record, copy: None });
                     return self.propose();
                 }
-                self.propose_own(self.promised_or_open(), last)
+                self.propose_own(self.promised_or_open())
             }
         }
     }
@@ -167,7 +163,7 @@ impl Proposal {
                 // bytes for this operation id.
                 return Step::Done(Err(ProposalError::Unknown));
             }
-            return self.propose_own(self.promised_or_open(), last);
+            return self.propose_own(self.promised_or_open());
         }
         let record = value.record.clone();
         let co_staged = record.payloads().any(|layout| layout.is_co_staged());
@@ -200,10 +196,24 @@ impl Proposal {
         }))
     }
 
-    pub(super) fn payload_rule(&self, last: bool) -> bool {
-        let holders = self.complete_on();
-        let value = self.value.as_ref().expect("what was decided was proposed");
-        quorum::payload_rule(&value.record, self.context.set, holders, last)
+    pub(super) fn shard_reports(&self) -> ShardReports {
+        let has_copy = self.own.as_ref().is_some_and(|own| own.copy.is_some());
+        ShardReports {
+            holders: self.complete_on(),
+            lacking: self.answers.of(Answer::AcceptedWithoutShards),
+            pending: self.open()
+                | self.answers.of(Answer::Outbid)
+                | self.answers.of(Answer::Passed),
+            staged_copies: has_copy.then_some(self.staged),
+        }
+    }
+
+    /// Only the writer of a record counts its shards.
+    pub(super) fn durability(&self, reports: ShardReports) -> Durability {
+        match self.proposes_own() {
+            true => reports.judge(self.record(), self.context.set, &self.context.nodes),
+            false => Durability::Complete,
+        }
     }
 
     pub(super) fn promised(&self) -> DriveSet {
@@ -218,5 +228,22 @@ impl Proposal {
     /// The drives that were asked and have not answered.
     pub(super) fn open(&self) -> DriveSet {
         self.asked - self.answers.answered()
+    }
+}
+
+impl Durability {
+    /// The next step of a writer that has no reply from the `awaited` drives yet.
+    pub(crate) fn step(self, awaited: DriveSet) -> Step {
+        match (self, awaited.is_empty()) {
+            (Self::Complete, _) | (Self::Sufficient | Self::AwaitsCopies, true) => {
+                Step::Done(Ok(()))
+            }
+            (Self::Insufficient | Self::ShardsMissing, true) => {
+                Step::Done(Err(ProposalError::Unknown))
+            }
+            (Self::Sufficient | Self::ShardsMissing, false) => Step::Linger,
+            (Self::AwaitsCopies, false) => Step::WaitUnlessHung(awaited),
+            (Self::Insufficient, false) => Step::Wait,
+        }
     }
 }

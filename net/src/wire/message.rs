@@ -36,8 +36,8 @@ use basalt_engine::request::{Reply, Request};
 /// policies. Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
 /// Since 11, nodes recognise erasure sets that were declared lost, and drives stage a shard in one
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
-/// compressed.
-pub const VERSION: u8 = 12;
+/// compressed. Since 13, drives queue the writers of contended keys.
+pub const VERSION: u8 = 13;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
@@ -62,6 +62,8 @@ pub const VERSION_ANY_BUCKET: u8 = 11;
 pub const VERSION_POOL_CHANGES: u8 = 11;
 /// From this version on, a shard may end before the length with which it was opened.
 pub const VERSION_STAGE_LAST: u8 = 12;
+/// From this version on, drives queue the writers of contended keys.
+pub const VERSION_TURNS: u8 = 13;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

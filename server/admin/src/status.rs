@@ -205,7 +205,7 @@ impl ClusterStatus {
             }
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::Workers => {
-                let all = self.metrics.workers().await.ok_or(basalt_store::Error::Busy)?;
+                let all = self.metrics.workers().await.ok_or(basalt_store::Error::Overloaded)?;
                 Ok(workers::message(places, &all).to_string())
             }
             StatusQuery::Activity => {

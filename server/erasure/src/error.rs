@@ -131,6 +131,11 @@ pub enum Error {
     #[error(
         "the node has too much work in flight, or its memory for object data is in use; try again"
     )]
+    Overloaded,
+    /// Other writes took the slot or outbid the ballots, or the set's map kept changing.
+    #[error(
+        "other changes of the same key or erasure set kept interrupting the request; try again"
+    )]
     Busy,
     /// The key's partition went to another set meanwhile; nothing was done.
     #[error("the key is moving to another set; try again")]

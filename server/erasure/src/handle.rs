@@ -19,6 +19,17 @@ pub enum KeyScope {
     Records,
 }
 
+/// What a handle does about an interrupted write that it cannot decide.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadMode {
+    /// The request fails.
+    Decided,
+    /// The request is repeated as [`Self::Tentative`]. For a GET, HEAD or LIST without conditions.
+    Plain,
+    /// The write is shown, and the handle cannot write objects.
+    Tentative,
+}
+
 /// One layer's state on this core, with the context of the request or job that uses it.
 ///
 /// `S` holds the layer's own state and the lower layers that it uses, so it bounds what the layer's
@@ -29,6 +40,7 @@ pub struct Handle<S> {
     encryption: Option<Rc<RequestedEncryption>>,
     is_anonymous: bool,
     is_verifying: bool,
+    read_mode: ReadMode,
     preview: Option<Rc<Preview>>,
 }
 
@@ -51,6 +63,7 @@ impl<S> Handle<S> {
             encryption: None,
             is_anonymous: false,
             is_verifying: false,
+            read_mode: ReadMode::Decided,
             preview: None,
         }
     }
@@ -63,6 +76,7 @@ impl<S> Handle<S> {
             encryption: self.encryption.clone(),
             is_anonymous: self.is_anonymous,
             is_verifying: self.is_verifying,
+            read_mode: self.read_mode,
             preview: self.preview.clone(),
         }
     }
@@ -106,6 +120,15 @@ impl<S> Handle<S> {
     #[must_use]
     pub fn with_preview(&self, preview: &Rc<Preview>) -> Self {
         Self { preview: Some(Rc::clone(preview)), ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn with_read_mode(&self, read_mode: ReadMode) -> Self {
+        Self { read_mode, ..self.clone() }
+    }
+
+    pub(crate) fn read_mode(&self) -> ReadMode {
+        self.read_mode
     }
 
     pub fn preview(&self) -> Option<&Preview> {

@@ -47,6 +47,8 @@ pub mod records;
 pub mod routing;
 pub mod skipped;
 pub mod slot;
+mod tentative;
+pub mod turns;
 pub(crate) mod version_cache;
 pub mod write;
 
@@ -79,6 +81,7 @@ pub struct RegisterState {
     version_cache: VersionCache,
     part_groups: RefCell<PartGroupsToCheck>,
     skip_warnings: SkipWarnings,
+    contended_keys: RefCell<turns::ContendedKeys>,
 }
 
 impl RegisterState {
@@ -100,6 +103,7 @@ impl RegisterState {
             version_cache: VersionCache::default(),
             part_groups: RefCell::default(),
             skip_warnings: SkipWarnings::default(),
+            contended_keys: RefCell::default(),
         })
     }
 }

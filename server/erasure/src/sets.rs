@@ -16,6 +16,7 @@ use basalt_net::cross_set::Members;
 pub use basalt_net::layout::ClassParity;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
+use basalt_net::redundancy::FailureDomains;
 
 use crate::api::StorageClass;
 use crate::format::epoch::first_term;
@@ -33,7 +34,7 @@ mod incarnations;
 pub mod maps;
 mod pending_replication;
 pub mod query;
-mod reachability;
+pub mod reachability;
 pub mod removed;
 pub(crate) mod uncommitted;
 pub mod upgrade;
@@ -78,6 +79,7 @@ struct SetsState {
     recorded_count: Cell<u16>,
     parity: RefCell<Vec<ClassParity>>,
     quorums: Vec<Quorums>,
+    failure_domains: Vec<Cell<Option<FailureDomains>>>,
     maps: RefCell<Vec<SetMap>>,
     maps_learned: Cell<u64>,
     map_learned_at: Vec<Cell<u64>>,
@@ -122,6 +124,7 @@ impl ErasureSets {
             parity: RefCell::new(removed::by_set(&deployment.parity, &is_listed)),
             quorums,
             maps: RefCell::new(deployment.maps.iter().map(removed::or_placeholder).collect()),
+            failure_domains: vec![Cell::new(None); sets],
             maps_learned: Cell::new(0),
             map_learned_at: vec![Cell::new(0); sets],
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
@@ -235,6 +238,20 @@ impl ErasureSets {
 
     pub fn quorums(&self, set: SetIndex) -> Quorums {
         self.state.quorums[usize::from(set.0)]
+    }
+
+    /// The nodes of the set's drives, as of the last [`Self::refresh_failure_domains`].
+    pub fn failure_domains(&self, set: SetIndex) -> FailureDomains {
+        let known = self.state.failure_domains[usize::from(set.0)].get();
+        known.unwrap_or_else(|| self.refresh_failure_domains(set))
+    }
+
+    /// Runs before each new layout, because a drive may have been moved to another node.
+    pub(crate) fn refresh_failure_domains(&self, set: SetIndex) -> FailureDomains {
+        let drives = DriveSet::all(self.mailbox().drive_count(set)).iter();
+        let nodes = FailureDomains::of(drives.map(|drive| self.mailbox().remote_node(set, drive)));
+        self.state.failure_domains[usize::from(set.0)].set(Some(nodes));
+        nodes
     }
 
     pub fn set_candidate(&self, set: SetIndex, drive: DriveIndex, waits: bool) {

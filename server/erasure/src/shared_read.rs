@@ -54,7 +54,9 @@ impl<T: Clone + 'static> SharedRead<T> {
         read: impl FnOnce() -> Read<T>,
     ) -> Result<T> {
         let next = self.next.borrow().clone();
-        next.unwrap_or_else(|| self.schedule(runtime, read())).await.unwrap_or(Err(Error::Busy))
+        next.unwrap_or_else(|| self.schedule(runtime, read()))
+            .await
+            .unwrap_or(Err(Error::Overloaded))
     }
 
     fn schedule(self: &Rc<Self>, runtime: &RuntimeHandle, read: Read<T>) -> Pending<T> {

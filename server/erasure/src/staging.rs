@@ -8,7 +8,7 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::OperationId;
-use basalt_net::quorum;
+use basalt_net::latency::DriveStates;
 
 use crate::api::StorageClass;
 use crate::compression::{CompressionCounts, Policy};
@@ -134,17 +134,33 @@ impl Stager {
         class: StorageClass,
         answered: DriveSet,
     ) -> Result<LayoutParams> {
-        let set = place.set;
+        let (parity, states) =
+            (self.sets().parity(place.set, class), self.sets().drive_states(place.set));
+        // Otherwise the payload would be coded twice. With more full drives, the set counts as full.
+        let without_full = DriveStates { failed: states.failed | states.full, ..states };
+        if (1..parity.into()).contains(&states.full.len())
+            && let Ok(params) =
+                self.layout_params_for(place, parity, answered - states.full, &without_full)
+        {
+            return Ok(params);
+        }
+        self.layout_params_for(place, parity, answered, &states)
+    }
+
+    fn layout_params_for(
+        &self,
+        KeyLocation { set, first_drive }: KeyLocation,
+        parity: u8,
+        answered: DriveSet,
+        states: &DriveStates,
+    ) -> Result<LayoutParams> {
         let drives = u8::try_from(self.sets().drive_count(set)).expect("at most sixteen");
-        let parity = self.sets().parity(set, class);
-        let down = DriveSet::all(usize::from(drives)) - answered;
-        let live = usize::from(drives) - down.len();
-        let data = quorum::data_shards(drives, parity, live).ok_or_else(|| {
-            let needed = self.sets().quorums(set).accept;
-            let short_by = u32::try_from(needed.saturating_sub(live).max(1)).expect("small");
-            Error::Unavailable { set, action: "write new objects", short_by }
+        let nodes = self.sets().refresh_failure_domains(set);
+        let width = nodes.width(parity, answered, states).ok_or_else(|| {
+            let short_by = self.sets().quorums(set).accept.saturating_sub(answered.len()).max(1);
+            Error::Unavailable { set, action: "write new objects", short_by: short_by as u32 }
         })?;
-        Ok(LayoutParams { set, drives, parity, data, first_drive: place.first_drive.0, down })
+        Ok(LayoutParams { set, drives, parity, width, first_drive: first_drive.0, nodes })
     }
 
     /// The layout of the payload of `operation`, given which drives just answered; `None` for an

@@ -322,7 +322,7 @@ impl From<basalt_store::Error> for S3Error {
                 ),
             ),
             E::Body(source) => source.clone().into(),
-            E::Busy | E::BucketClosing | E::Moved => with_text(Code::SlowDown),
+            E::Overloaded | E::Busy | E::BucketClosing | E::Moved => with_text(Code::SlowDown),
         }
     }
 }
@@ -509,6 +509,7 @@ mod tests {
             (E::unknown(set), 503, "ServiceUnavailable"),
             (E::Unreadable { set, short_by: 1 }, 503, "ServiceUnavailable"),
             (E::Lost { set, version: VersionId(1) }, 503, "ServiceUnavailable"),
+            (E::Overloaded, 503, "SlowDown"),
             (E::Busy, 503, "SlowDown"),
             (E::Moved, 503, "SlowDown"),
             (E::BucketClosing, 503, "SlowDown"),

@@ -409,7 +409,7 @@ impl Buckets {
         let in_use = self.registers().current_sets().await?;
         let (sets, close) = (self.sets(), Request::CloseBucket { incarnation });
         let closings = in_use.map(|set| sets.on_quorum(set, sets.all_drives(set), &close));
-        // After a failure the caller reopens the bucket, so no closing may still be in flight.
+        // After a failure the caller reopens the bucket, so only a hung drive may still be closing it.
         join_all(closings).await.into_iter().try_for_each(|closed| closed.map(drop))
     }
 

@@ -4,7 +4,8 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use crate::encryption::RequestedEncryption;
-use crate::handle::{Handle, KeyScope};
+use crate::error::Error;
+use crate::handle::{Handle, KeyScope, ReadMode};
 use crate::preview::Preview;
 
 /// A [`Handle`] to which this crate can add methods. Those below are documented there.
@@ -65,6 +66,17 @@ impl<S> Layer<S> {
     #[must_use]
     pub fn for_verification(self) -> Self {
         Self(self.0.for_verification())
+    }
+
+    /// A handle with [`ReadMode::Plain`].
+    #[must_use]
+    pub fn for_plain_read(&self) -> Self {
+        Self(self.0.with_read_mode(ReadMode::Plain))
+    }
+
+    /// Fails with `error` unless the read can be repeated.
+    pub(crate) fn tentative_after(&self, error: Error) -> Result<Self, Error> {
+        self.0.tentative_after(&error).map(Self).ok_or(error)
     }
 
     #[must_use]

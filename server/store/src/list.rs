@@ -53,9 +53,13 @@ impl Lister {
     pub fn list(&self, list: List) -> LocalBoxFuture<'_, Result<Listing>> {
         Box::pin(async move {
             let bucket = self.registers().read_bucket(&list.bucket).await?.incarnation;
-            match self.minio().backs(&list.bucket, bucket) {
-                true => self.list_with_minio(bucket, list).await,
-                false => self.list_in(bucket, list).await,
+            let page = match self.minio().backs(&list.bucket, bucket) {
+                true => self.list_with_minio(bucket, list.clone()).await,
+                false => self.list_in(bucket, list.clone()).await,
+            };
+            match page {
+                Err(error) => self.tentative_after(error)?.list(list).await,
+                page => page,
             }
         })
     }

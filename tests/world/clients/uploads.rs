@@ -97,7 +97,7 @@ impl Client {
                     let uploads = store.uploads();
                     let written =
                         uploads.complete(bucket, &name, &id, &parts, condition, &claims).await;
-                    written.inspect(|written| observer.completed(written.version))
+                    written.inspect(|written| observer.acknowledged(written.version))
                 })
                 .await;
             let began = *began.get_or_insert(start);

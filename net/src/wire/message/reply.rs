@@ -82,6 +82,8 @@ pub(super) enum Reply {
         position: u64,
         ranges: Option<Vec<Bytes>>,
     },
+    // Since version 13.
+    Queued,
 }
 
 #[derive(Archive, Serialize)]
@@ -188,6 +190,7 @@ impl Reply {
             }
             From::Done => Self::Done,
             From::NotCached => Self::NotCached,
+            From::Queued => Self::Queued,
             From::ReadCopy(ReadCopyState::Absent) => Self::ReadCopyAbsent,
             From::ReadCopy(ReadCopyState::Wanted) => Self::ReadCopyWanted,
             From::ReadCopy(ReadCopyState::Present) => Self::ReadCopyPresent,
@@ -257,6 +260,7 @@ impl ArchivedReply {
             }
             Self::Done => To::Done,
             Self::NotCached => To::NotCached,
+            Self::Queued => To::Queued,
             Self::ReadCopyAbsent => To::ReadCopy(ReadCopyState::Absent),
             Self::ReadCopyWanted => To::ReadCopy(ReadCopyState::Wanted),
             Self::ReadCopyPresent => To::ReadCopy(ReadCopyState::Present),

@@ -15,7 +15,7 @@ use super::parts::{
 };
 use super::{
     VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES,
-    VERSION_STAGE_LAST, VERSION_STAGE_WHOLE,
+    VERSION_STAGE_LAST, VERSION_STAGE_WHOLE, VERSION_TURNS,
 };
 use crate::wire::Malformed;
 
@@ -212,6 +212,15 @@ pub(super) enum Request {
         /// The number of blocks in the frame's payload.
         blocks: u32,
     },
+    // Since version 13.
+    TakeTurn {
+        key: Bytes,
+        ticket: u64,
+    },
+    EndTurn {
+        key: Bytes,
+        ticket: u64,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -266,6 +275,12 @@ impl Request {
             From::Changes { .. } if version < VERSION_CHANGES => {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
             }
+            // The writer then asks another drive.
+            From::TakeTurn { .. } | From::EndTurn { .. } if version < VERSION_TURNS => {
+                Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
+            From::TakeTurn { key, ticket } => Self::TakeTurn { key: pack_key(&key), ticket },
+            From::EndTurn { key, ticket } => Self::EndTurn { key: pack_key(&key), ticket },
             From::Changes { since, limit } => {
                 Self::Changes { since: since.map(|cursor| (cursor.log, cursor.position)), limit }
             }
@@ -496,6 +511,12 @@ impl ArchivedRequest {
                 run: run.to_native(),
                 buffer: take_run(payload)?,
             },
+            Self::TakeTurn { key: of, ticket } => {
+                To::TakeTurn { key: key(of)?, ticket: ticket.to_native() }
+            }
+            Self::EndTurn { key: of, ticket } => {
+                To::EndTurn { key: key(of)?, ticket: ticket.to_native() }
+            }
             Self::StageLast { payload: id, run, .. } => To::StageLast {
                 payload: PayloadId(id.to_native()),
                 run: run.to_native(),

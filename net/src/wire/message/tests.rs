@@ -131,6 +131,8 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
         Request::Changes { since: Some(CURSOR), limit: 12 },
         Request::RecordSetCount { formed: 3 },
+        Request::TakeTurn { key: key("a"), ticket: 13 },
+        Request::EndTurn { key: key("a"), ticket: 13 },
     ]
 }
 
@@ -223,6 +225,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Usage { buckets: vec![(Incarnation(7), usage)], more: true },
         Reply::Closed(vec![Incarnation(7)]),
         Reply::NotCached,
+        Reply::Queued,
         Reply::ReadCopy(ReadCopyState::Absent),
         Reply::ReadCopy(ReadCopyState::Wanted),
         Reply::ReadCopy(ReadCopyState::Present),

@@ -110,7 +110,7 @@ impl Admission {
             return Ok(permit);
         }
         let turn = self.admit_at_last(bytes);
-        clock.timeout(WAIT_MAX, turn).await.ok_or(Error::Busy)
+        clock.timeout(WAIT_MAX, turn).await.ok_or(Error::Overloaded)
     }
 
     /// As [`Self::admit`], however long it takes: for what has begun and would have to be broken off.
@@ -288,7 +288,7 @@ mod tests {
         let room = Admission::new(10);
         let (held, waiting, runtime) = (room.try_admit(10), room.clone(), clock.clone());
         simulation.block_on(&clock, async move {
-            assert_eq!(waiting.admit(1, &runtime).await.err(), Some(Error::Busy));
+            assert_eq!(waiting.admit(1, &runtime).await.err(), Some(Error::Overloaded));
         });
         drop(held);
         assert!(room.try_admit(10).is_some());

@@ -15,6 +15,7 @@ use futures_util::future::LocalBoxFuture;
 use super::PayloadIo;
 use super::rebuild::rebuild_shards;
 use crate::error::Error;
+use crate::sets::reachability::{Probe, Redundancy, by_set};
 
 /// How many keys of a set a batch job processes concurrently.
 pub const IN_FLIGHT: usize = 8;
@@ -143,16 +144,52 @@ impl PayloadIo {
         missing
     }
 
-    /// Rebuilds the shards of a decided record that online drives lack, for a writer that cannot
-    /// acknowledge it: a drive that fell behind during staging replaces one that has failed since.
-    /// The writer then counts the shards again.
-    pub(crate) async fn rebuild_missing_shards(&self, set: SetIndex, key: &Key, record: &Record) {
+    /// Counts the shards of some of a record's payloads for its writer. If they are unprotected, it
+    /// first rebuilds what online drives lack: a drive that has returned replaces one that has failed.
+    pub fn protect<'a>(
+        &'a self,
+        key: &'a Key,
+        record: &'a Record,
+        payloads: &'a [Layout],
+        probe: Probe,
+    ) -> LocalBoxFuture<'a, Redundancy> {
+        Box::pin(async move {
+            let mut lowest = Redundancy::Protected;
+            for (set, layouts) in by_set(payloads.iter().cloned()) {
+                let count =
+                    || self.sets().count_shards(set, &layouts, probe, Redundancy::Protected);
+                let (mut found, lacking) = count().await;
+                if found < Redundancy::CompleteOnline && !lacking.is_empty() {
+                    self.rebuild_for_writer(set, (key, record), layouts.clone(), lacking).await;
+                    found = count().await.0;
+                }
+                lowest = lowest.min(found);
+            }
+            lowest
+        })
+    }
+
+    /// Whether a decided record may be acknowledged, after [`Self::protect`]. A staged payload met
+    /// the payload rule before, so drives that have failed since count against it. Copies that were
+    /// sent with the record (`has_copy`) have yet to meet it.
+    pub async fn may_acknowledge(&self, key: &Key, record: &Record, has_copy: bool) -> bool {
+        let payloads = Vec::from_iter(record.payloads().filter(|_| record.needs_payload()));
+        let (copies, staged) = payloads.split_at(usize::from(has_copy).min(payloads.len()));
+        self.protect(key, record, copies, Probe::Holds).await == Redundancy::Protected
+            && self.protect(key, record, staged, Probe::Holds).await >= Redundancy::Readable
+    }
+
+    async fn rebuild_for_writer(
+        &self,
+        set: SetIndex,
+        (key, record): (&Key, &Record),
+        payloads: Vec<Layout>,
+        drives: DriveSet,
+    ) {
         let this = self.for_records();
-        let (key, record) = (key.clone(), record.clone());
+        let (key, record, drives) = (key.clone(), record.clone(), drives.iter().collect());
         let (rebuilding, rebuilt) = oneshot::channel::<()>();
         self.runtime().spawn(async move {
-            let drives = this.sets().digests(set, &key).await.into_keys().collect();
-            let payloads: Vec<Layout> = record.payloads().collect();
             // A late write or a heal of the same shard may make an attempt fail.
             for _ in 0..MAKING_UP_ATTEMPTS {
                 let completed = this.complete_shards(set, &key, &record, &payloads, &drives).await;

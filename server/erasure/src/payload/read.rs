@@ -171,6 +171,11 @@ impl PayloadReader {
         Self { resumed_bytes: self.resumed_bytes, ..reader }
     }
 
+    /// Makes the reader ask `drives` last.
+    pub(crate) fn avoid(&mut self, drives: DriveSet) {
+        self.avoid |= self.layout.shards_on(drives);
+    }
+
     pub(super) fn has_requested_all(&self) -> bool {
         self.ahead.start == self.ahead.end
     }

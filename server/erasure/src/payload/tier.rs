@@ -66,7 +66,7 @@ impl PayloadIo {
             };
             drop(sender.send(result));
         });
-        Box::pin(async { receiver.await.unwrap_or(Err(Error::Busy)) })
+        Box::pin(async { receiver.await.unwrap_or(Err(Error::Overloaded)) })
     }
 
     pub async fn request_tier(&self, tier: &str, trip: TierRequest) -> Result<Bytes> {

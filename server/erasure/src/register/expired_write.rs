@@ -2,7 +2,7 @@
 //! deleted and purged since, so the write must not rely on its first read. It determines its
 //! outcome from a new read and from late replies to its proposals.
 
-use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::request::{Refusal, Reply, Request, SetMap};
 use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex};
 use basalt_net::exchange::{Exchange, Step};
 use basalt_net::reader::Head;
@@ -23,12 +23,14 @@ pub(super) struct PossibleAccepts {
     present: Option<usize>,
     /// Requests whose replies were not awaited, each with its index in `unrefused`.
     late: Vec<(usize, DriveQuery)>,
+    /// Whether a drive has refused a request because of another proposer.
+    pub(super) has_raced: bool,
 }
 
 impl PossibleAccepts {
     pub(super) fn new(operation: OperationId, epoch: Epoch, generation: u32) -> Self {
         let (began, late) = ((epoch, generation), Vec::new());
-        Self { operation, began, unrefused: [0; 2], present: None, late }
+        Self { operation, began, unrefused: [0; 2], present: None, late, has_raced: false }
     }
 
     /// Keeps the unanswered requests of an attempt that has ended, so that late refusals are
@@ -76,6 +78,10 @@ impl<E: Exchange> Exchange for CountedMachine<'_, E> {
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step<E::Outcome> {
         if let (Some(kind), Reply::Refused { .. }) = (self.1.present, &reply) {
             self.1.unrefused[kind] -= 1;
+        }
+        if let Reply::Refused { refusal, .. } = &reply {
+            self.1.has_raced |=
+                matches!(refusal, Refusal::Promised(_) | Refusal::Taken | Refusal::Passed(..));
         }
         self.1.note(self.0.on_reply(drive, reply))
     }

@@ -303,7 +303,7 @@ impl Registers {
         let patience = self.runtime().now().plus(STEP_DEADLINE);
         let (mut given_map, mut sent_epoch) = (DriveSet::EMPTY, None);
         for _ in 0..MAPS_MAX {
-            let context = self.proposal_context(set, key).await?;
+            let context = self.lookup_context(set, key).await?;
             let epoch = Some(context.epoch);
             if std::mem::replace(&mut sent_epoch, epoch) != epoch {
                 given_map = DriveSet::EMPTY;
@@ -341,6 +341,9 @@ impl Registers {
                     return Ok(KeyRead { copy, epoch, at, ..KeyRead::of_found(found) });
                 }
                 Err(ended) => {
+                    if let Some(read) = self.read_interrupted(set, &lookup, &ended) {
+                        return read;
+                    }
                     let (key, answered) = (lookup.key(), lookup.reading().answered());
                     tracing::debug!(
                         set = set.0,
@@ -358,6 +361,7 @@ impl Registers {
 
     /// Reads the head and its slot for background work, deciding any pending proposal.
     pub async fn decide_head(&self, set: SetIndex, key: &Key) -> Result<Option<(Slot, Record)>> {
+        self.require_decided_reads(set, key)?;
         let lookup = |context| Lookup::of_all(context, key.clone());
         Ok(self.look_up((set, key), Waiter::Upkeep, lookup, |_, _| ()).await?.found.head)
     }

@@ -126,7 +126,7 @@ impl Registers {
         read: KeyRead,
     ) -> LocalBoxFuture<'a, Result<KeyRead>> {
         Box::pin(async move {
-            if !source.is_open {
+            if !source.is_open || self.is_tentative(key) {
                 // The new set accepts no writes yet. Writers wait until it does, so this caller
                 // only reads.
                 return self.look_elsewhere(source, key, read, false).await;
@@ -270,6 +270,7 @@ impl Registers {
         head: &Head,
         absent: &KeyRead,
     ) -> Result<()> {
+        self.require_decided_reads(home, key)?;
         self.sets()
             .copy_record(
                 home,

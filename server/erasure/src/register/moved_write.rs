@@ -30,6 +30,7 @@ impl Registers {
         set: SetIndex,
         key: &'a Key,
         (slot, own): (Slot, &'a Record),
+        has_copy: bool,
     ) -> LocalBoxFuture<'a, Result<MovedWrite>> {
         Box::pin(async move {
             let KeyScope::Request { partition, .. } = self.scope() else {
@@ -95,13 +96,8 @@ impl Registers {
             if last.1.operation() != own.operation() {
                 return Ok(MovedWrite::NotWritten);
             }
-            let is_durable =
-                async || !own.needs_payload() || self.sets().may_be_acknowledged(own, &[]).await;
-            if !is_durable().await {
-                self.payload_io().rebuild_missing_shards(set, key, own).await;
-                if !is_durable().await {
-                    return Err(Error::Unreadable { set, short_by: 1 });
-                }
+            if !self.payload_io().may_acknowledge(key, own, has_copy).await {
+                return Err(Error::Unreadable { set, short_by: 1 });
             }
             Ok(MovedWrite::Written)
         })

@@ -360,6 +360,7 @@ impl Registers {
     ) -> Result<()> {
         let is_one = record.kind().is_version() || record.kind() == Kind::Tombstone;
         assert!(is_one, "{:?} in {slot:?} of {key:?} is no version to be archived", record.kind());
+        self.require_decided_reads(set, key)?;
         // The payload does not move: the version key references the same shards and copies.
         let archive = VersionSelector::of(slot, record).archive(key, slot.generation);
         let head = (archive_slot(slot), record.clone());

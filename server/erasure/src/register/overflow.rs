@@ -18,6 +18,7 @@ use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::epoch::first_term;
 use crate::format::overflow::{self, Overflow};
+use crate::sets::reachability::{Probe, Redundancy};
 use crate::sets::uncommitted::UncommittedPayloads;
 
 impl Registers {
@@ -60,13 +61,24 @@ impl Registers {
     pub(super) async fn claim(
         &self,
         set: SetIndex,
+        (key, record): (&Key, &Record),
         uncommitted: &mut UncommittedPayloads,
         epoch: Epoch,
     ) -> Result<()> {
         if let Some((other, key)) = uncommitted.overflow_to_check(epoch) {
             self.require_open_overflow(*other, key).await?;
         }
-        self.sets().claim(set, uncommitted, epoch).await
+        let layouts = uncommitted.to_confirm(epoch);
+        if layouts.is_empty() {
+            return Ok(());
+        }
+        let found = self.payload_io().protect(key, record, layouts, Probe::Keep).await;
+        if found < Redundancy::CompleteOnline {
+            let action = "keep the uploaded data until it is committed (upload it again)";
+            return Err(Error::Unavailable { set, action, short_by: 1 });
+        }
+        uncommitted.note_confirmed(epoch);
+        Ok(())
     }
 
     /// Fails with [`Error::Moved`] unless the overflow record is open, so that the caller stages

@@ -204,6 +204,12 @@ impl Registers {
     /// The context for one protocol step on a key. Fails if the request's partition has left the
     /// set.
     pub async fn proposal_context(&self, set: SetIndex, key: &Key) -> Result<ProposalContext> {
+        self.require_decided_reads(set, key)?;
+        self.lookup_context(set, key).await
+    }
+
+    /// As [`Self::proposal_context`], for a lookup, which relies on no earlier read.
+    pub(super) async fn lookup_context(&self, set: SetIndex, key: &Key) -> Result<ProposalContext> {
         match self.scope() {
             KeyScope::System => {
                 let is_systems = key.space() == Keyspace::System;
@@ -221,6 +227,7 @@ impl Registers {
         Ok(ProposalContext {
             set,
             quorums: self.sets().quorums(set),
+            nodes: self.sets().failure_domains(set),
             voting,
             epoch: self.sets().epoch(set),
             generation: self.sets().generation(set).max(1),

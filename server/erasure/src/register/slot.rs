@@ -55,6 +55,7 @@ impl Registers {
                 }
                 Ok(false)
             }
+            Err(ProposalError::Outbid) => Err(Error::Busy),
             Err(ended) => self
                 .sets()
                 .take_newer_map(set, ended, "decide a pending version")

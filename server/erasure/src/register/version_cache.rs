@@ -167,7 +167,7 @@ impl Registers {
     ) -> Result<SharedIndex> {
         let (below, generation, now) =
             (archived_below(head), head.0.generation, self.runtime().now());
-        let index = match below.sequence <= FEW {
+        let index = match below.sequence <= FEW || self.is_tentative(key) {
             true => Archived::empty(generation, now),
             false => self.state.version_cache.of_key(key, generation, now),
         };
@@ -204,7 +204,7 @@ impl Registers {
             }
             index.complete_below = index.complete_below.max(below);
         }
-        if below.sequence > FEW {
+        if below.sequence > FEW && !self.is_tentative(key) {
             self.state.version_cache.make_room(key, &self.state.payload_io.shared_memory.borrow());
         }
         Ok(index)

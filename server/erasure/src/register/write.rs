@@ -9,7 +9,7 @@ use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
 use basalt_net::lookup::FoundHead;
 use basalt_net::proposer::{ProposalError, Value};
@@ -23,16 +23,15 @@ use super::expired_write::{CountedMachine, PossibleAccepts};
 use super::head::{KeyRead, certificate_of, live};
 use super::moved_write::MovedWrite;
 use super::noncurrent::keeps_versions;
+use super::turns::Turn;
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
 use crate::format::overflow;
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
 use crate::sets::uncommitted::UncommittedPayloads;
+use crate::version::VersionSelector;
 
-/// How many times a versioned write may lose its slot to another writer. Each loss costs more than
-/// a read of the winner, because the record is rebuilt.
-const RACES_MAX: u32 = 64;
 /// A write rereads its key after this long, since the generation may have changed unnoticed. It is
 /// well below the shortest interval between two generation changes. Safety does not depend on it.
 const READ_LASTS: Duration = Duration::from_secs(2);
@@ -56,8 +55,6 @@ pub struct Write {
     versioning: Option<Versioning>,
     /// Payloads that only this record refers to, without listing them.
     refers_to: Vec<Layout>,
-    /// Payloads that an earlier operation made durable. They only need to be readable.
-    reused: Vec<Layout>,
     /// Whether the payload is on another set than the key, where an overflow record keeps it alive.
     overflows: bool,
 }
@@ -84,7 +81,6 @@ impl Write {
             ends_forwarding: false,
             versioning: None,
             refers_to: Vec::new(),
-            reused: Vec::new(),
             overflows: false,
         }
     }
@@ -98,11 +94,6 @@ impl Write {
     /// staged like listed ones.
     pub fn referring_to(self, payloads: Vec<Layout>) -> Self {
         Self { refers_to: payloads, ..self }
-    }
-
-    /// Declares payloads of the record that an earlier operation already made durable.
-    pub fn reusing(self, payloads: Vec<Layout>) -> Self {
-        Self { reused: payloads, ..self }
     }
 
     /// A record that other writers may propose too. It is valid only in the slot after `before`; if
@@ -126,8 +117,7 @@ impl Write {
         copy: Option<SmallShard>,
     ) -> Self {
         let condition = Condition::Record(former.operation());
-        let reused = former.payloads().collect();
-        Self { restates: true, reused, ..Self::staged(key, record, condition, before, copy) }
+        Self { restates: true, ..Self::staged(key, record, condition, before, copy) }
     }
 
     /// A forwarding record that ends the key's log after `before`, and keeps that record's
@@ -138,7 +128,7 @@ impl Write {
 
     /// A record that repeats the one in `before`, only to take the next slot.
     pub(crate) fn repeated(key: Key, record: Record, before: &KeyRead) -> Self {
-        Self { reused: record.payloads().collect(), ..Self::seal(key, record, before) }
+        Self::seal(key, record, before)
     }
 
     /// Deletes a forwarding record whose payloads are no longer needed.
@@ -239,7 +229,12 @@ impl Registers {
         let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
         let slot = before.next_slot(&key);
         let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
-        if before.is_elsewhere || is_old {
+        let mut turn = self.turn(set, &key);
+        // A write that depends on one record is retried by its caller, which may have the turn.
+        let is_bound = next_slot_only || matches!(condition, Condition::Record(_));
+        if !is_bound && self.is_contended(&key) {
+            before = Box::pin(turn.wait(before.slot())).await?;
+        } else if before.is_elsewhere || is_old {
             before = self.read_key(set, &key).await?;
             if next_slot_only && before.next_slot(&key) != slot {
                 return Err(Error::Busy);
@@ -250,16 +245,14 @@ impl Registers {
             && keeps_versions(versioning, before.found.head.as_ref())
         {
             let found = before.found;
-            return self
-                .write_version(set, &key, own, condition, found, versioning, uncommitted)
-                .await;
+            return self.write_version(turn, own, condition, found, versioning, uncommitted).await;
         }
         let (may_meet_versions, ends_forwarding) =
             (write.versioning.is_some(), write.ends_forwarding);
 
         let mut found = before.found;
-        let mut has_waited = false;
-        for _ in 0..MAPS_MAX {
+        let (mut maps, mut has_waited) = (0, false);
+        while maps < MAPS_MAX {
             let wanted = condition.clone();
             let wish = move |head: Option<&Head>| match live(head) {
                 _ if is_forwarded(head) && !ends_forwarding => WriteIntent::Refuse,
@@ -272,15 +265,15 @@ impl Registers {
             };
             let context = self.proposal_context(set, &key).await?;
             self.confirm_bucket(set, &key, &own.record).await?;
-            self.claim(set, &mut uncommitted, context.epoch).await?;
+            self.claim(set, (&key, &own.record), &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
             if next_slot_only {
                 update = update.in_next_slot_only();
             }
-            let (outcome, asked) =
-                self.run_write(set, &key, &mut update, &mut uncommitted, &write.reused).await?;
+            let (outcome, asked) = self.run_write(set, &key, &mut update, &mut uncommitted).await?;
             match outcome {
                 Outcome::Written(slot) => {
+                    drop(turn);
                     self.spread_certificate(set, key, own.record.clone(), update, asked);
                     return Ok(Some((slot, own.record)));
                 }
@@ -296,22 +289,18 @@ impl Registers {
                         let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                         let versioning = Versioning::Unset;
                         return self
-                            .write_version(
-                                set,
-                                &key,
-                                own,
-                                condition,
-                                found,
-                                versioning,
-                                uncommitted,
-                            )
+                            .write_version(turn, own, condition, found, versioning, uncommitted)
                             .await;
                     }
                     return condition.check(live(head.as_ref())).map(|()| None);
                 }
                 Outcome::Nothing => return Ok(None),
-                Outcome::Busy => return Err(Error::Busy),
+                Outcome::Busy if next_slot_only => return Err(Error::Busy),
+                Outcome::Busy => {
+                    found = Box::pin(turn.wait(KeyRead::of_found(found).slot())).await?.found;
+                }
                 Outcome::Ended(ended) => {
+                    maps += 1;
                     self.recover_from(set, &key, ended, &mut has_waited).await?;
                     let read = self.read_key(set, &key).await?;
                     if next_slot_only && read.next_slot(&key) != slot {
@@ -326,11 +315,9 @@ impl Registers {
 
     /// Writes a new version after `found` in a versioned key. The record is rebuilt for each slot,
     /// because its lineage depends on the head that it follows.
-    #[expect(clippy::too_many_arguments, reason = "what is left of a write")]
     async fn write_version(
         &self,
-        set: SetIndex,
-        key: &Key,
+        mut turn: Turn<'_>,
         own: Value,
         condition: Condition,
         found: FoundHead,
@@ -340,10 +327,10 @@ impl Registers {
         // The bucket keeps versions even if those that were seen have since been deleted.
         let versioning =
             if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
-        let Value { record, copy } = own;
+        let (Value { record, copy }, set, key) = (own, turn.set, turn.key);
         let mut read = KeyRead::of_found(found);
-        let (mut races, mut maps, mut has_waited) = (0, 0, false);
-        while races < RACES_MAX && maps < MAPS_MAX {
+        let (mut maps, mut has_waited) = (0, false);
+        while maps < MAPS_MAX {
             // The generation may have changed while the body arrived.
             if read.found.generation < self.sets().generation(set) {
                 read = self.read_key(set, key).await?;
@@ -371,10 +358,9 @@ impl Registers {
             };
             let (context, found) = (self.proposal_context(set, key).await?, read.found.clone());
             self.confirm_bucket(set, key, &own.record).await?;
-            self.claim(set, &mut uncommitted, context.epoch).await?;
+            self.claim(set, (key, &own.record), &mut uncommitted, context.epoch).await?;
             let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
-            let (outcome, asked) =
-                self.run_write(set, key, &mut update, &mut uncommitted, &[]).await?;
+            let (outcome, asked) = self.run_write(set, key, &mut update, &mut uncommitted).await?;
             match outcome {
                 Outcome::Written(slot) => {
                     self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
@@ -383,16 +369,13 @@ impl Registers {
                     }
                     return Ok(Some((slot, own.record)));
                 }
-                Outcome::Refused(head) => {
+                Outcome::Refused(_) | Outcome::Busy => {
                     if let Some(certificate) = update.certificate() {
                         self.sets().certify_in_background(set, key.clone(), certificate);
                     }
-                    // After a lost race more contention is likely, so skip the fast path.
-                    let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
-                    read = KeyRead::of_found(found);
-                    races += 1;
+                    read = Box::pin(turn.wait(read.slot())).await?;
                 }
-                Outcome::Nothing | Outcome::Busy => return Err(Error::Busy),
+                Outcome::Nothing => unreachable!("a version is written or refused"),
                 Outcome::Ended(ended) => {
                     self.recover_from(set, key, ended, &mut has_waited).await?;
                     read = self.read_key(set, key).await?;
@@ -412,7 +395,6 @@ impl Registers {
         key: &Key,
         update: &mut Update<J>,
         uncommitted: &mut UncommittedPayloads,
-        reused: &[Layout],
     ) -> Result<(Outcome, DriveQuery)>
     where
         J: Fn(Option<&Head>) -> WriteIntent,
@@ -427,16 +409,22 @@ impl Registers {
         );
         for _ in 0..MAPS_MAX {
             let epoch = self.sets().epoch(set);
-            match self.sets().run(set, waiter, &mut CountedMachine(update, &mut exposure)).await {
+            let ran =
+                self.sets().run(set, waiter, &mut CountedMachine(update, &mut exposure)).await;
+            if exposure.has_raced {
+                self.note_contention(key);
+            }
+            match ran {
                 (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
                     exposure.keep(asked);
                     if update.met_full() {
                         return Err(Error::Unknown { set, is_full: true });
                     }
                     if ended == ProposalError::Unknown
-                        && let Some(record) = update.short_of_shards()
-                        && record.payloads().any(|layout| reused.contains(&layout))
-                        && Box::pin(self.rebuild_to_acknowledge(set, key, record, reused)).await
+                        && update.short_of_shards().is_some()
+                        && self
+                            .may_acknowledge(set, key, update.proposed(), update.has_copy())
+                            .await
                     {
                         let written = Outcome::Written(update.proposed().0);
                         return Ok((written, self.sets().ask(set, Vec::new())));
@@ -459,12 +447,9 @@ impl Registers {
                                 .map_err(unknown)?;
                         }
                     }
-                    if let Some(record) = update.short_of_shards() {
-                        Box::pin(self.payload_io().rebuild_missing_shards(set, key, record)).await;
-                    }
                     let mut context = match self.proposal_context(set, key).await {
                         Err(Error::Moved) => match self
-                            .resolve_moved_write(set, key, update.proposed())
+                            .resolve_moved_write(set, key, update.proposed(), update.has_copy())
                             .await
                             .map_err(unknown)?
                         {
@@ -498,7 +483,9 @@ impl Registers {
                         context = self.proposal_context(set, key).await.map_err(unknown)?;
                     }
                     self.confirm_bucket(set, key, update.proposed().1).await.map_err(unknown)?;
-                    self.claim(set, uncommitted, context.epoch).await.map_err(unknown)?;
+                    self.claim(set, (key, update.proposed().1), uncommitted, context.epoch)
+                        .await
+                        .map_err(unknown)?;
                     update.resume(context);
                     waiter = Waiter::Insistent;
                 }
@@ -508,17 +495,44 @@ impl Registers {
         Err(Error::unknown(set))
     }
 
-    /// Rebuilds the shards of a decided record that online drives lack. Returns whether the record
-    /// may then be acknowledged.
-    pub async fn rebuild_to_acknowledge(
+    /// Whether a record that is decided in `slot` may be acknowledged, although drives have reported
+    /// too few of its shards. They may have freed them, because a later write has replaced it.
+    pub fn may_acknowledge<'a>(
+        &'a self,
+        set: SetIndex,
+        key: &'a Key,
+        (slot, record): (Slot, &'a Record),
+        has_copy: bool,
+    ) -> LocalBoxFuture<'a, bool> {
+        Box::pin(async move {
+            let is_replaced = async || self.is_replaced(set, key, slot, record).await == Ok(true);
+            is_replaced().await
+                || self.payload_io().may_acknowledge(key, record, has_copy).await
+                || is_replaced().await
+        })
+    }
+
+    /// Whether later records have ended the version, or given it other payloads.
+    async fn is_replaced(
         &self,
         set: SetIndex,
         key: &Key,
-        record: &Record,
-        reused: &[Layout],
-    ) -> bool {
-        self.payload_io().rebuild_missing_shards(set, key, record).await;
-        self.sets().may_be_acknowledged(record, reused).await
+        slot: Slot,
+        own: &Record,
+    ) -> Result<bool> {
+        let read = self.read_key(set, key).await?;
+        let Some((_, head)) = read.head().filter(|(at, _)| *at > slot) else { return Ok(false) };
+        let shares_payloads = |other: &Record| other.payloads().eq(own.payloads());
+        // A part's payload outlives its key.
+        if shares_payloads(head) || matches!(head.kind(), Kind::Moved | Kind::Relocated) {
+            return Ok(false);
+        }
+        if key.space() != Keyspace::Objects || !own.kind().is_version() {
+            return Ok(true);
+        }
+        let name = VersionSelector::of(slot, own).name(own);
+        let version = self.version_named(set, key, &read, name, false).await?;
+        Ok(!version.is_some_and(|version| shares_payloads(&version.record)))
     }
 
     pub fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
@@ -560,7 +574,7 @@ impl Registers {
                 let wish = move |head: Option<&Head>| wish(head);
                 let mut update = Update::new(context, key.clone(), own.clone(), &found, wish);
                 let (outcome, asked) = self
-                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing(), &[])
+                    .run_write(set, key, &mut update, &mut UncommittedPayloads::nothing())
                     .await?;
                 match outcome {
                     Outcome::Written(_) => {
@@ -568,7 +582,7 @@ impl Registers {
                         return Ok(());
                     }
                     Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
-                    Outcome::Busy => break,
+                    Outcome::Busy => {}
                     // Retry once: the read below waits for drives that may return shortly.
                     Outcome::Ended(ProposalError::Short(_)) if !has_waited => has_waited = true,
                     Outcome::Ended(ended) => {

@@ -10,10 +10,50 @@ use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex};
 
 use super::ErasureSets;
 use super::maps::MAPS_MAX;
-use super::query::STEP_DEADLINE;
+use super::query::{STEP_DEADLINE, SendFn};
 use crate::error::{Error, Result};
 
+/// A node fences a drive sooner, which fails its requests.
+pub(super) const FENCED_WITHIN: Duration = Duration::from_secs(60);
+
+/// How far the replies so far meet a caller's need.
+pub(super) enum Gathered {
+    TooFew,
+    /// The other drives are awaited unless they are hung.
+    Enough,
+    All,
+}
+
 impl ErasureSets {
+    /// Sends `request` to the `open` drives, and passes each reply to `take`. Returns whether that had enough.
+    pub(super) async fn gather(
+        &self,
+        set: SetIndex,
+        send: SendFn,
+        (mut open, request): (DriveSet, &Request),
+        within: Duration,
+        take: &mut dyn FnMut(DriveIndex, Reply) -> Gathered,
+    ) -> bool {
+        let requests = open.iter().map(|drive| (drive, request.clone())).collect();
+        let (mut replies, clock) = (send(self.mailbox(), set, requests), self.runtime());
+        let (mut deadline, mut has_enough) = (clock.now().plus(within), false);
+        while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+            open.remove(drive);
+            match take(drive, reply) {
+                Gathered::TooFew => {}
+                Gathered::Enough => has_enough = true,
+                Gathered::All => return true,
+            }
+            if has_enough {
+                deadline = deadline.min(clock.now().plus(self.hung_after(set, open)));
+            }
+        }
+        if has_enough && clock.now() >= deadline {
+            self.note_hung(set, open);
+        }
+        has_enough
+    }
+
     /// Sends a request to each of `drives`, and returns the replies that arrive `within` that time.
     pub async fn poll(
         &self,
@@ -63,23 +103,22 @@ impl ErasureSets {
         request: &Request,
     ) -> Result<Vec<DriveIndex>> {
         let (mut done, mut short_by) = (Vec::new(), 0);
+        let votes = |drive: &&DriveIndex| self.knows_map(set) && self.is_voting(set, **drive);
         for send in self.tries() {
-            let others = drives.iter().filter(|drive| !done.contains(*drive));
-            let requests = others.map(|drive| (*drive, request.clone())).collect();
-            let mut replies = send(self.mailbox(), set, requests);
-            while let Some((drive, reply)) = replies.next().await {
+            let others = drives.iter().copied().filter(|drive| !done.contains(drive)).collect();
+            let take = &mut |drive, reply| {
                 // A claim is a question about its status to a node of an earlier release.
-                if matches!(reply, Reply::Done | Reply::Status(_)) {
-                    done.push(drive);
-                }
-            }
+                done.extend(matches!(reply, Reply::Done | Reply::Status(_)).then_some(drive));
+                let has_enough = done.iter().filter(votes).count() >= self.quorums(set).read;
+                if has_enough { Gathered::Enough } else { Gathered::TooFew }
+            };
+            self.gather(set, send, (others, request), FENCED_WITHIN, take).await;
             // These requests carry no epoch, so no reply replaces a placeholder map.
             if !self.knows_map(set) {
                 for drive in &done {
                     self.fetch_map(set, *drive).await;
                 }
             }
-            let votes = |drive: &&DriveIndex| self.knows_map(set) && self.is_voting(set, **drive);
             let voting = done.iter().filter(votes).count();
             short_by = self.quorums(set).read.saturating_sub(voting);
             if short_by == 0 {

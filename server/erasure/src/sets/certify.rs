@@ -7,7 +7,7 @@ use basalt_engine::request::{Certificate, Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
-use basalt_net::quorum::payload_rule;
+use basalt_net::redundancy::has_spare_shard;
 
 use super::ErasureSets;
 use crate::error::{Error, Result};
@@ -42,6 +42,7 @@ impl ErasureSets {
         record: &Record,
         complete: DriveSet,
     ) {
+        let has_spare = |layout: Layout| layout.set != set.0 || has_spare_shard(&layout, complete);
         // No drive was asked for the shards of the parts that a manifest lists: healing counts them.
         if record.form() == PayloadForm::Manifest {
             self.certify(set, key, certificate, false).await;
@@ -60,10 +61,10 @@ impl ErasureSets {
             // A drive that misses the request lists the key for healing.
             self.mailbox()
                 .notify(set, DriveSet::all(self.drive_count(set)).iter().map(request).collect());
-        } else if payload_rule(record, set, complete, true) {
+        } else if !record.needs_payload() || record.payloads().all(has_spare) {
             self.trim(set, key, certificate).await;
         } else {
-            // A reused payload has no spare shard online, so the superseded records stay.
+            // A payload has no spare shard online, so the superseded records stay.
             self.certify(set, key, certificate, false).await;
         }
     }

@@ -7,6 +7,7 @@ use basalt_engine::units::{DriveIndex, Epoch, SET_DRIVES_MAX, SetIndex};
 use basalt_net::proposer::ProposalError;
 
 use super::ErasureSets;
+use super::broadcast::{FENCED_WITHIN, Gathered};
 use super::query::STEP_DEADLINE;
 use crate::error::{Error, Result};
 
@@ -21,8 +22,8 @@ impl ErasureSets {
 
     /// Makes `map` durable on every drive that answers, at least on W of them. Returns which.
     pub async fn install(&self, set: SetIndex, map: &SetMap) -> Result<DriveSet> {
-        let drives = self.mailbox().drive_count(set) as u8;
-        let request = |drive| (drive, Request::InstallMap { map: map.clone() });
+        let drives = DriveSet::all(self.mailbox().drive_count(set));
+        let request = Request::InstallMap { map: map.clone() };
         let (mut done, needed) = (DriveSet::EMPTY, self.quorums(set).accept);
         // Drives ignore an older map but acknowledge it, which callers would take for a fence.
         if map.epoch == PLACEHOLDER {
@@ -30,14 +31,14 @@ impl ErasureSets {
             return Err(Error::Unavailable { set, action: "update its membership", short_by });
         }
         for send in self.tries() {
-            let others = (0..drives).map(DriveIndex).filter(|drive| !done.contains(*drive));
-            let mut replies = send(self.mailbox(), set, others.map(request).collect());
-            while let Some((drive, reply)) = replies.next().await {
+            let others = drives - done;
+            let take = &mut |drive, reply| {
                 if matches!(reply, Reply::Done) {
                     done.insert(drive);
                 }
-            }
-            if done.len() >= needed {
+                if done.len() >= needed { Gathered::Enough } else { Gathered::TooFew }
+            };
+            if self.gather(set, send, (others, &request), FENCED_WITHIN, take).await {
                 self.learn_map(set, map.clone());
                 return Ok(done);
             }
@@ -63,7 +64,7 @@ impl ErasureSets {
         }
     }
 
-    /// Gets over a change of the set's map; any other end is an error.
+    /// Prepares another attempt after a change of the set's map or lost ballots; any other end is an error.
     pub(crate) async fn take_newer_map(
         &self,
         set: SetIndex,
@@ -74,7 +75,7 @@ impl ErasureSets {
             ProposalError::OtherMap(map) => self.learn_map(set, *map),
             ProposalError::NewerMapAt(drive) => self.fetch_map(set, drive).await,
             ProposalError::NewerEpoch => self.install(set, &self.map(set)).await.map(drop)?,
-            ProposalError::OtherGeneration => {}
+            ProposalError::OtherGeneration | ProposalError::Outbid => {}
             ended => return Err(self.error_of(set, ended, action)),
         }
         Ok(())
@@ -98,7 +99,7 @@ impl ErasureSets {
             ProposalError::PayloadOutOfReach => Error::Unreadable { set, short_by: 1 },
             ProposalError::BucketClosing => Error::BucketClosing,
             ProposalError::Full => Error::Full { set },
-            ProposalError::OtherGeneration => Error::Busy,
+            ProposalError::OtherGeneration | ProposalError::Outbid => Error::Busy,
             ProposalError::Unknown
             | ProposalError::Nothing
             | ProposalError::Passed(..)

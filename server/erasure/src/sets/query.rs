@@ -19,7 +19,7 @@ use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::budget::HedgeBudget;
 use basalt_net::exchange::{Exchange, Step};
 use basalt_net::lag::{Lag, LatencyBaseline};
-use basalt_net::latency::{LatencyClass, SetLatency};
+use basalt_net::latency::{DriveStates, LatencyClass, SetLatency};
 use basalt_net::mailbox::{BatchInfo, Mailbox, Replies, ReplyObserver};
 use basalt_net::node::NodeIndex;
 use basalt_net::queueing_delay::QueueingDelay;
@@ -35,9 +35,9 @@ pub const STEP_DEADLINE: Duration = Duration::from_secs(5);
 const LATE_FACTOR: u32 = 2;
 /// Where extra requests have used up their budget, others are asked only after this.
 pub(crate) const LAST_RESORT: Duration = Duration::from_secs(1);
-/// Runs of shards that a drive which rests may have been sent and not written: others would only lie in memory.
-/// It is left out of new payloads then.
-const RUNS_MISSED_MAX: u32 = 32;
+/// A drive counts as hung if it replies this much later than those that suffice without it. A
+/// frozen node is suspected sooner, and its drives then count as offline.
+pub(crate) const HUNG_AFTER: Duration = Duration::from_millis(1_500);
 /// The window of the random back-off grows by at least this with each lost ballot.
 const BACKOFF_STEP: Duration = Duration::from_millis(5);
 /// How often the round trip time is doubled for that window, and the limit of the result.
@@ -71,8 +71,6 @@ pub(crate) struct DriveLatencies {
     paces: RefCell<Vec<SetLatency>>,
     lags: RefCell<Vec<Lag>>,
     budget: RefCell<HedgeBudget>,
-    /// Runs of shards that are being written, by set and drive.
-    writing: RefCell<Vec<[u32; SET_DRIVES_MAX]>>,
 }
 
 impl DriveLatencies {
@@ -82,7 +80,6 @@ impl DriveLatencies {
         quorums: &[Quorums],
     ) -> Rc<Self> {
         let paces = quorums.iter().map(|quorums| SetLatency::new(*quorums)).collect();
-        let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
         let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
         Rc::new(Self {
             clock,
@@ -90,7 +87,6 @@ impl DriveLatencies {
             paces: RefCell::new(paces),
             lags,
             budget: RefCell::default(),
-            writing,
         })
     }
 
@@ -120,16 +116,6 @@ impl DriveLatencies {
         if question.work.is_read() {
             self.lag(question.set).asked(question.open, question.sent);
         }
-        if question.work == LatencyClass::WriteLarge {
-            let writing = &mut self.writing.borrow_mut()[usize::from(question.set.0)];
-            question.open.iter().for_each(|drive| writing[usize::from(drive.0)] += 1);
-        }
-    }
-
-    fn end(&self, question: &BatchInfo, drive: DriveIndex) {
-        if question.work == LatencyClass::WriteLarge {
-            self.writing.borrow_mut()[usize::from(question.set.0)][usize::from(drive.0)] -= 1;
-        }
     }
 }
 
@@ -138,9 +124,15 @@ impl ReplyObserver for DriveLatencies {
         if matches!(reply, Reply::Failed(DriveError::Unavailable { .. })) {
             return self.unanswered(question, drive);
         }
-        self.end(question, drive);
         let BatchInfo { set, work, sent, .. } = *question;
-        self.with(set, |pace, now| pace.answered(drive, work, now.since(sent), now));
+        self.with(set, |pace, now| {
+            pace.answered(drive, work, now.since(sent), now);
+            if matches!(reply, Reply::Done | Reply::Accepted { .. }) {
+                pace.wrote(drive, work, now.since(sent), now);
+            } else if matches!(reply, Reply::Failed(DriveError::Full { .. })) {
+                pace.full(drive, now);
+            }
+        });
         if work.is_read() {
             let (repute, now) = self.repute(set, work);
             self.lag(set).answered(drive, sent, repute, now);
@@ -148,7 +140,6 @@ impl ReplyObserver for DriveLatencies {
     }
 
     fn unanswered(&self, question: &BatchInfo, drive: DriveIndex) {
-        self.end(question, drive);
         if question.work.is_read() {
             self.lag(question.set).failed(drive);
         }
@@ -310,11 +301,24 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, now| pace.backed_off(now))
     }
 
-    /// The drives that are too slow to be given more payload.
-    pub(crate) fn overdue(&self, set: SetIndex) -> DriveSet {
-        let writing = &self.state.latencies.writing.borrow()[usize::from(set.0)];
-        let overdue = |drive: &DriveIndex| writing[usize::from(drive.0)] >= RUNS_MISSED_MAX;
-        self.backed_off(set).iter().filter(overdue).collect()
+    pub(crate) fn drive_states(&self, set: SetIndex) -> DriveStates {
+        self.state.latencies.with(set, |pace, now| pace.states(now))
+    }
+
+    /// How long to wait for `drives` before they count as hung. Only the first request waits long.
+    pub(crate) fn hung_after(&self, set: SetIndex, drives: DriveSet) -> Duration {
+        match drives.is_subset(self.drive_states(set).hung) {
+            true => self.hedge_delay(set, LatencyClass::Step),
+            false => HUNG_AFTER,
+        }
+    }
+
+    pub(crate) fn note_hung(&self, set: SetIndex, drives: DriveSet) {
+        self.state.latencies.with(set, |pace, now| pace.hung(drives, now));
+    }
+
+    pub(crate) fn note_slow(&self, set: SetIndex, drives: DriveSet) {
+        self.state.latencies.with(set, |pace, now| pace.slow(drives, now));
     }
 
     /// Whether so many requests may be sent only because others are late.
@@ -375,12 +379,11 @@ impl ErasureSets {
         let drives = self.quorums(set).drives as u8;
         let classes = [StorageClass::Standard, StorageClass::ReducedRedundancy];
         let parity = classes.map(|class| self.parity(set, class));
-        let preference = |drive: &DriveIndex| {
-            let place = (drive.0 + drives - start.0) % drives;
-            let has_copy = place <= parity[0].min(parity[1]);
-            (!has_copy, has_copy && self.mailbox().remote_node(set, *drive).is_some(), place)
-        };
-        asked.iter().min_by_key(preference).into_iter().collect()
+        let rotation = (0..drives).map(|step| DriveIndex((start.0 + step) % drives));
+        let order = self.failure_domains(set).interleave(rotation);
+        let with_copy = order.iter().take(1 + usize::from(parity[0].min(parity[1])));
+        let local = with_copy.filter(|drive| self.mailbox().remote_node(set, **drive).is_none());
+        local.chain(&order).copied().find(|drive| asked.contains(*drive)).into_iter().collect()
     }
 
     /// Whether a payload can still be completed if one drive, or one other node, takes no shards.
@@ -434,7 +437,7 @@ impl ErasureSets {
                     until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
                 }
                 Step::Linger => {
-                    if let WaitUntil::Answered(limit) = until {
+                    if let WaitUntil::Answered(limit) | WaitUntil::Hung { limit, .. } = until {
                         let patience = match waiter {
                             Waiter::Client => self.hedge_delay(set, LatencyClass::Step),
                             Waiter::Upkeep | Waiter::Insistent => HEDGE_DELAY_MAX,
@@ -445,9 +448,13 @@ impl ErasureSets {
                 }
                 Step::Wait => {
                     // What it could have done without, it needs after all.
-                    if let WaitUntil::Late { limit, .. } = until {
+                    if let WaitUntil::Late { limit, .. } | WaitUntil::Hung { limit, .. } = until {
                         until = WaitUntil::Answered(limit);
                     }
+                }
+                Step::WaitUnlessHung(drives) => {
+                    let at = self.runtime().now().plus(self.hung_after(set, drives));
+                    until = until.unless_hung(drives, at);
                 }
                 Step::CheckPayload(record) => {
                     let within_reach = self.is_within_reach(&record).await;
@@ -499,6 +506,7 @@ impl ErasureSets {
             waiter == Waiter::Client && asked.open.is_subset(self.backed_off(asked.set));
         let deadline = match *until {
             WaitUntil::Answered(limit) => limit,
+            WaitUntil::Hung { at, .. } => at,
             // What has come is taken, and nothing waited for.
             WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_backed_off => {
                 self.runtime().now()
@@ -517,6 +525,12 @@ impl ErasureSets {
                 *until = WaitUntil::OthersAreAsked(late, 0);
                 self.next_answer(asked, late).await
             }
+            WaitUntil::Hung { at, drives, .. }
+                if answer.is_none() && self.runtime().now() >= at =>
+            {
+                self.note_hung(asked.set, drives);
+                None
+            }
             _ => answer,
         }
     }
@@ -532,6 +546,22 @@ enum WaitUntil {
     Late { late: Moment, limit: Moment },
     /// From this moment on others are asked: so many, where they are still to be paid for.
     OthersAreAsked(Moment, usize),
+    /// As `Late`, and `drives` count as hung from `at` on.
+    Hung { drives: DriveSet, at: Moment, limit: Moment },
+}
+
+impl WaitUntil {
+    fn unless_hung(self, drives: DriveSet, at: Moment) -> Self {
+        match self {
+            Self::Hung { at: earlier, limit, .. } => {
+                Self::Hung { drives, at: at.min(earlier), limit }
+            }
+            Self::Answered(limit) | Self::Late { limit, .. } => {
+                Self::Hung { drives, at: at.min(limit), limit }
+            }
+            Self::OthersAreAsked(..) => unreachable!("a write asks all of its drives at once"),
+        }
+    }
 }
 
 /// The kind of caller that waits for an outcome.

@@ -1,33 +1,42 @@
-//! Checks that the shards of payloads are reachable, on any set, and asks drives to keep them.
+//! Counts the shards of payloads, on any set, and asks drives to keep them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
+use basalt_engine::units::{PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::quorum::shards_to_acknowledge_degraded;
+use basalt_net::redundancy::is_readable;
 
 use super::ErasureSets;
-
-/// How long drives may take to say what they hold.
-const DEADLINE: Duration = Duration::from_secs(5);
+use super::broadcast::Gathered;
+use super::query::STEP_DEADLINE;
 
 /// How drives are asked for payloads.
-#[derive(Clone, Copy)]
-struct PayloadProbe {
-    request: fn(Vec<PayloadId>) -> Request,
-    insists_at_once: bool,
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Probe {
+    Holds,
+    /// They also keep the payloads for a while, whatever becomes of their object.
+    Keep,
 }
 
-const HOLDS: PayloadProbe =
-    PayloadProbe { request: |payloads| Request::Holds { payloads }, insists_at_once: false };
-/// Without the answers a read fails, and a drive that hangs would leave no time for a second try.
-const KEEP: PayloadProbe =
-    PayloadProbe { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
+/// The state of a payload's shards on the drives that reply, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Redundancy {
+    Unreadable,
+    Readable,
+    /// No drive that replies lacks its shard.
+    CompleteOnline,
+    /// The payload survives the loss of a drive or a node, as far as its parity allows.
+    Protected,
+}
+
+pub(crate) fn by_set(payloads: impl Iterator<Item = Layout>) -> BTreeMap<SetIndex, Vec<Layout>> {
+    let mut by_set = BTreeMap::<_, Vec<_>>::new();
+    payloads.for_each(|layout| by_set.entry(SetIndex(layout.set)).or_default().push(layout));
+    by_set
+}
 
 impl ErasureSets {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
@@ -37,85 +46,79 @@ impl ErasureSets {
 
     /// As [`Self::is_within_reach`], of these payloads.
     pub async fn are_within_reach(&self, payloads: impl Iterator<Item = Layout>) -> bool {
-        self.has_shards(payloads, HOLDS, shards_to_read).await
+        self.have(by_set(payloads), Probe::Holds, Redundancy::Readable).await
     }
 
-    /// Whether as many shards of each payload are durable as an acknowledgement needs at least.
-    /// The `reused` payloads, which an earlier operation made durable, only need to be readable.
-    pub async fn may_be_acknowledged(&self, record: &Record, reused: &[Layout]) -> bool {
-        let needed = |layout: &Layout| match reused.contains(layout) {
-            true => shards_to_read(layout),
-            false => shards_to_acknowledge(layout),
-        };
-        self.has_shards(record.payloads(), HOLDS, needed).await
-    }
-
-    /// Has drives keep payloads that somebody is about to read, whatever becomes of their object. Whether k shards
-    /// of each are there to be kept.
+    /// Has drives keep payloads that somebody is about to read. Whether k shards of each are there.
     pub(crate) async fn keep(&self, payloads: impl Iterator<Item = Layout>) -> bool {
-        self.has_shards(payloads, KEEP, shards_to_read).await
+        self.have(by_set(payloads), Probe::Keep, Redundancy::Readable).await
     }
 
-    /// As [`Self::keep`]. Whether as many shards are there as an acknowledgement needs at least.
-    pub async fn keep_to_acknowledge(&self, payloads: impl Iterator<Item = Layout>) -> bool {
-        self.has_shards(payloads, KEEP, shards_to_acknowledge).await
+    /// As [`Self::keep`]. Whether the payloads are [`Redundancy::Protected`].
+    pub async fn keep_protected(&self, payloads: impl Iterator<Item = Layout>) -> bool {
+        self.have(by_set(payloads), Probe::Keep, Redundancy::Protected).await
     }
 
-    /// Whether of each payload as many shards are durable as `needed`, wherever it lies.
-    async fn has_shards(
+    async fn have(
         &self,
-        payloads: impl Iterator<Item = Layout>,
-        question: PayloadProbe,
-        needed: impl Fn(&Layout) -> usize,
+        payloads: BTreeMap<SetIndex, Vec<Layout>>,
+        probe: Probe,
+        wanted: Redundancy,
     ) -> bool {
-        let mut by_set: BTreeMap<u16, Vec<Layout>> = BTreeMap::new();
-        for layout in payloads {
-            by_set.entry(layout.set).or_default().push(layout);
-        }
-        for (set, layouts) in by_set {
-            if !self.has_shards_on(SetIndex(set), &layouts, question, &needed).await {
+        for (set, layouts) in payloads {
+            if self.count_shards(set, &layouts, probe, wanted).await.0 < wanted {
                 return false;
             }
         }
         true
     }
 
-    async fn has_shards_on(
+    /// The lowest redundancy among `layouts`, counted up to `wanted`, and the drives that lack a shard.
+    pub(crate) async fn count_shards(
         &self,
         set: SetIndex,
         layouts: &[Layout],
-        question: PayloadProbe,
-        needed: &impl Fn(&Layout) -> usize,
-    ) -> bool {
+        probe: Probe,
+        wanted: Redundancy,
+    ) -> (Redundancy, DriveSet) {
         let payloads: Vec<PayloadId> = layouts.iter().map(|layout| layout.payload).collect();
-        let drives = self.mailbox().drive_count(set) as u8;
-        let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
-        let mut shards = vec![0; layouts.len()];
+        let request = match probe {
+            Probe::Holds => Request::Holds { payloads },
+            Probe::Keep => Request::Keep { payloads },
+        };
+        // Without the replies a read fails, and a hung drive would leave no time for a second try.
+        let insists = probe == Probe::Keep && wanted == Redundancy::Readable;
+        let nodes = self.failure_domains(set);
+        let mut holders = vec![DriveSet::EMPTY; layouts.len()];
+        let (mut replied, mut lacking) = (DriveSet::EMPTY, DriveSet::EMPTY);
+        let mut lowest = Redundancy::Unreadable;
         for send in self.tries() {
-            let send = if question.insists_at_once { <dyn Mailbox>::send_required } else { send };
-            let requests = open.iter().map(|drive| (drive, (question.request)(payloads.clone())));
-            let mut replies = send(self.mailbox(), set, requests.collect());
-            let deadline = self.runtime().now().plus(DEADLINE);
-            while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
-                let Reply::Holds(holds) = reply else { continue };
-                open.remove(drive);
-                for ((layout, holds), shards) in layouts.iter().zip(holds).zip(&mut shards) {
-                    *shards += usize::from(holds && layout.shard_of(drive.0).is_some());
+            let send = if insists { <dyn Mailbox>::send_required } else { send };
+            let others = DriveSet::all(self.mailbox().drive_count(set)) - replied;
+            let take = &mut |drive, reply| {
+                let Reply::Holds(holds) = reply else { return Gathered::TooFew };
+                replied.insert(drive);
+                for ((layout, holds), holders) in layouts.iter().zip(holds).zip(&mut holders) {
+                    *(if holds { holders } else { &mut lacking }) |=
+                        layout.drives() & DriveSet::one(drive);
                 }
-                let mut counted = layouts.iter().zip(&shards);
-                if counted.all(|(layout, shards)| *shards >= needed(layout)) {
-                    return true;
+                let each = layouts.iter().zip(&holders).map(|(layout, holders)| match *holders {
+                    drives if nodes.protect(layout, drives) => Redundancy::Protected,
+                    drives if !is_readable(layout, drives) => Redundancy::Unreadable,
+                    drives if drives == layout.drives() & replied => Redundancy::CompleteOnline,
+                    _ => Redundancy::Readable,
+                });
+                lowest = each.min().unwrap_or(Redundancy::Protected);
+                match lowest {
+                    _ if lowest >= wanted => Gathered::All,
+                    Redundancy::Unreadable => Gathered::TooFew,
+                    _ => Gathered::Enough,
                 }
+            };
+            if self.gather(set, send, (others, &request), STEP_DEADLINE, take).await {
+                break;
             }
         }
-        false
+        (lowest, lacking)
     }
-}
-
-fn shards_to_acknowledge(layout: &Layout) -> usize {
-    shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
-}
-
-fn shards_to_read(layout: &Layout) -> usize {
-    usize::from(layout.data_shards)
 }

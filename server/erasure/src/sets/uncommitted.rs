@@ -13,9 +13,6 @@
 use basalt_engine::record::Layout;
 use basalt_engine::units::{Epoch, Key, SetIndex};
 
-use super::ErasureSets;
-use crate::error::{Error, Result};
-
 /// The staged payloads of a write whose record is undecided.
 pub(crate) struct UncommittedPayloads {
     layouts: Vec<Layout>,
@@ -43,24 +40,13 @@ impl UncommittedPayloads {
     pub(crate) fn nothing() -> Self {
         Self::new(Vec::new(), None)
     }
-}
 
-impl ErasureSets {
-    /// To be called before a record is proposed that names the payload, under the map of `epoch`.
-    pub(crate) async fn claim(
-        &self,
-        set: SetIndex,
-        uncommitted: &mut UncommittedPayloads,
-        epoch: Epoch,
-    ) -> Result<()> {
-        if uncommitted.epoch == Some(epoch) || uncommitted.layouts.is_empty() {
-            return Ok(());
-        }
-        if !self.keep_to_acknowledge(uncommitted.layouts.iter().cloned()).await {
-            let action = "keep the uploaded data until it is committed (upload it again)";
-            return Err(Error::Unavailable { set, action, short_by: 1 });
-        }
-        uncommitted.epoch = Some(epoch);
-        Ok(())
+    /// The payloads that drives must confirm before a proposal under the map of `epoch`.
+    pub(crate) fn to_confirm(&self, epoch: Epoch) -> &[Layout] {
+        if self.epoch == Some(epoch) { &[] } else { &self.layouts }
+    }
+
+    pub(crate) fn note_confirmed(&mut self, epoch: Epoch) {
+        self.epoch = Some(epoch);
     }
 }

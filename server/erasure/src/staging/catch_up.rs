@@ -141,8 +141,10 @@ impl Target<'_> {
         SetIndex(self.layout.set)
     }
 
-    pub(super) fn dropped_out(&self) -> DriveSet {
-        self.layout.drives() - self.recipients.alive() - self.stager.sets().overdue(self.set())
+    fn dropped_out(&self) -> DriveSet {
+        self.layout.drives()
+            - self.recipients.alive()
+            - self.stager.sets().drive_states(self.set()).slow
     }
 
     /// Reopens the shards of `drives`. Returns those that are not offline.
@@ -221,7 +223,9 @@ impl Target<'_> {
             match outcome {
                 Ok(()) => self.recipients.note_rebuilt(drive, run),
                 // The run is still being written, a node is offline, or it is of a release that reads only sealed shards.
-                Err(Error::Unreadable { .. } | Error::Unknown { .. } | Error::Busy) => continue,
+                Err(Error::Unreadable { .. } | Error::Unknown { .. } | Error::Overloaded) => {
+                    continue;
+                }
                 Err(_) => self.recipients.remove(DriveSet::one(drive)),
             }
             has_progressed = true;

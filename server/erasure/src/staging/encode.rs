@@ -96,15 +96,12 @@ impl Stager {
             }
         }
         if object_key.is_none() && !layout.is_compressed() {
-            return stage::stage_for_client(self, key, operation, layout, &mut body).await;
+            return stage::stage(self, key, operation, layout, &mut body).await;
         }
         let mut encoded = Box::new(Encoded::new(self, &layout, object_key, &mut body));
         let staged = match layout.is_compressed() {
             true => Box::pin(stage_open_ended(self, key, operation, layout, &mut *encoded)).await?,
-            false => {
-                Box::pin(stage::stage_for_client(self, key, operation, layout, &mut *encoded))
-                    .await?
-            }
+            false => Box::pin(stage::stage(self, key, operation, layout, &mut *encoded)).await?,
         };
         if let Some(layout) = staged.layout.as_ref().filter(|layout| layout.is_compressed()) {
             *self.state.compression_counts.borrow_mut() += CompressionCounts {

@@ -22,7 +22,7 @@ use crate::api::{BodyDigests, Source};
 use crate::error::{Result, SourceError};
 use crate::payload::admission::Permit;
 
-/// As [`super::stage::stage_for_client`], of a body of 1 to `bound.bytes` bytes.
+/// As [`super::stage::stage`], of a body of 1 to `bound.bytes` bytes.
 pub(super) async fn stage_open_ended(
     stager: &Stager,
     key: &Key,
@@ -45,7 +45,7 @@ pub(super) async fn stage_open_ended(
             discard.defuse();
             Ok(staged)
         }
-        Durable::Readable { shortfall } => restage(stager, key, staged, shortfall).await,
+        Durable::Readable(shortfall) => restage(stager, key, staged, shortfall).await,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The last resort of a write that ends with enough shards to read its payload, but too few to acknowledge it. The payload
+//! Recovers a write that ends with enough shards to read its payload, but too few to acknowledge it. The payload
 //! is read back and written again, coded for the drives that are online now, as the client's retry would be.
 //!
 //! The second copy has an operation id of its own. No record ever names the first one, so it is an ordinary orphan.
@@ -7,22 +7,23 @@ use std::time::Duration;
 
 use basalt_engine::record::Layout;
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
-use basalt_net::quorum;
+use basalt_net::latency::DriveStates;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Stager;
-use super::stage::{Staged, stage};
+use super::shards::Shortfall;
+use super::stage::{Staged, stage_once};
 use crate::api::{BodyDigests, Checksum, Source};
 use crate::error::{Error, Result, SourceError};
 use crate::payload::layout::{self, Content, LayoutParams};
 use crate::payload::read::{PayloadReader, ReadAdmission};
+use crate::placement::KeyLocation;
 use crate::span::Span;
 
 /// A further node may restart during an attempt.
-const ATTEMPTS: u32 = 3;
+const ATTEMPTS: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The bits in which the new ids differ from the old ones. The high ones tell the upload of a part.
 const FRESH_BITS: u128 = (1 << 80) - 2;
@@ -32,38 +33,57 @@ pub(crate) fn restage<'a>(
     stager: &'a Stager,
     key: &'a Key,
     staged: Staged,
-    shortfall: Error,
+    mut shortfall: Shortfall,
 ) -> LocalBoxFuture<'a, Result<Staged>> {
     Box::pin(async move {
         let first = staged.layout.as_ref().expect("it has shards");
+        let unwritten = shortfall.missing;
         for attempt in 0..ATTEMPTS {
-            stager.runtime().sleep(PAUSE * attempt).await;
-            let Some(spread) = spread_now(stager, key, first).await else { break };
+            stager.runtime().sleep(PAUSE * attempt.saturating_sub(1)).await;
+            let Some(spread) = spread_now(stager, key, first, &shortfall).await else { break };
             let fresh = stager.runtime().random_u128() & FRESH_BITS;
             let operation = OperationId(staged.operation.0 ^ fresh);
             let payload = PayloadId(first.payload.0 ^ fresh);
             let layout = layout::choose(payload, Content::of(first), spread);
             let mut body = FromDrives::new(stager, key, first);
-            match stage(stager, key, operation, layout, &mut body).await {
-                Ok(again) => return Ok(Staged { operation, layout: again.layout, ..staged }),
+            body.0.avoid(unwritten);
+            match stage_once(stager, key, operation, layout, &mut body).await {
+                Ok((again, None)) => {
+                    return Ok(Staged { operation, layout: again.layout, ..staged });
+                }
+                Ok((_, Some((next, _discard)))) => {
+                    shortfall.missing |= next.missing;
+                    shortfall.late |= next.late;
+                }
                 Err(error @ Error::Full { .. }) => return Err(error),
                 Err(error) => {
                     tracing::debug!(set = first.set, ?key, %error, "payload not rewritten")
                 }
             }
         }
-        Err(shortfall)
+        Err(shortfall.error)
     })
 }
 
-/// The same parity over the drives that answer now; `None` without a write quorum.
-async fn spread_now(stager: &Stager, key: &Key, first: &Layout) -> Option<LayoutParams> {
-    let (set, parity) = (SetIndex(first.set), first.parity_shards);
-    let online = stager.registers().for_records().read_key_here(set, key).await.ok()?.answered;
-    let down = DriveSet::all(stager.sets().drive_count(set)) - online;
-    let drives = u8::try_from(stager.sets().drive_count(set)).expect("at most sixteen");
-    let data = quorum::data_shards(drives, parity, online.len())?;
-    Some(LayoutParams { set, drives, parity, data, first_drive: first.order[0], down })
+/// The same parity over the drives that answer now, if possible without those that have failed to
+/// store their shard. `None` without a write quorum.
+async fn spread_now(
+    stager: &Stager,
+    key: &Key,
+    first: &Layout,
+    shortfall: &Shortfall,
+) -> Option<LayoutParams> {
+    let place = KeyLocation { set: SetIndex(first.set), first_drive: first.drive_of(0) };
+    let read = stager.registers().for_records().read_key_here(place.set, key).await.ok()?;
+    let states = stager.sets().drive_states(place.set);
+    let cautious = DriveStates {
+        failed: states.failed | (shortfall.missing - shortfall.late),
+        slow: states.slow | shortfall.late,
+        ..states
+    };
+    let on =
+        |drives, states| stager.layout_params_for(place, first.parity_shards, drives, states).ok();
+    on(read.answered - shortfall.missing, &cautious).or_else(|| on(read.answered, &states))
 }
 
 /// A stored payload as a body to write.

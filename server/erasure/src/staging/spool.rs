@@ -173,7 +173,7 @@ impl Spool {
         if self.drives.len() < COPIES {
             self.drives = self.ranked_drives();
         }
-        let (mut written, mut failure) = (Vec::new(), Error::Busy);
+        let (mut written, mut failure) = (Vec::new(), Error::Overloaded);
         while written.len() < COPIES && !self.drives.is_empty() {
             let tried =
                 self.drives.split_off(self.drives.len().saturating_sub(COPIES - written.len()));

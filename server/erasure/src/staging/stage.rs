@@ -27,9 +27,9 @@ use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
 use super::intake::{Intake, stream_of};
 use super::restage::restage;
-use super::shards::{Durable, Shards, Window};
+use super::shards::{Durable, Shards, Shortfall, Window};
 use crate::api::{BodyDigests, Source};
-use crate::error::{Error, Result, SourceError};
+use crate::error::{Result, SourceError};
 use crate::payload::admission::Permit;
 use crate::payload::layout::checksum_shard;
 
@@ -50,20 +50,9 @@ pub struct Staged {
     pub copy: Option<SmallShard>,
 }
 
-/// Takes the whole body and stages it. On success every check of the body has passed.
+/// Takes the whole body and stages it. On success every check of the body has passed. The payload
+/// may end up with another layout and operation.
 pub async fn stage(
-    stager: &Stager,
-    key: &Key,
-    operation: OperationId,
-    layout: Layout,
-    body: &mut impl Source,
-) -> Result<Staged> {
-    let (staged, unacknowledged) = stage_once(stager, key, operation, layout, body).await?;
-    unacknowledged.map_or(Ok(staged), |(shortfall, _discard)| Err(shortfall))
-}
-
-/// As [`stage`], of a body that only its client could send again. The payload may end up with another layout and operation.
-pub(crate) async fn stage_for_client(
     stager: &Stager,
     key: &Key,
     operation: OperationId,
@@ -77,13 +66,13 @@ pub(crate) async fn stage_for_client(
 }
 
 /// If the payload can be read and not acknowledged, the reason comes along, with the guard that frees it.
-async fn stage_once<'a>(
+pub(super) async fn stage_once<'a>(
     stager: &'a Stager,
     key: &Key,
     operation: OperationId,
     layout: Layout,
     body: &mut impl Source,
-) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a>)>)> {
+) -> Result<(Staged, Option<(Shortfall, DiscardOnDrop<'a>)>)> {
     let mut hash = stager.hashing().begin_for(body).of_length(layout.bytes);
     if layout.is_co_staged() {
         let bytes = receive_whole(stager, body, layout.bytes as usize).await?;
@@ -107,7 +96,7 @@ async fn stage_once<'a>(
             discard.defuse();
             Ok((staged, None))
         }
-        Durable::Readable { shortfall } => Ok((staged, Some((shortfall, discard)))),
+        Durable::Readable(shortfall) => Ok((staged, Some((shortfall, discard)))),
     }
 }
 

@@ -341,7 +341,7 @@ impl Rebalancer {
             return Ok(false);
         };
         let payloads = self.store.payload_io().payloads_of(key, &record).await?;
-        Ok(self.store.sets().keep_to_acknowledge(payloads.into_iter()).await)
+        Ok(self.store.sets().keep_protected(payloads.into_iter()).await)
     }
 
     /// What the versions of `object` list, unless that is `known` already.

@@ -50,7 +50,7 @@ impl Rebalancer {
         let place = KeyLocation { set: home, first_drive };
         let operation = OperationId(self.store.runtime().random_u128());
         let rewriting = PayloadRewrite { rebalancer: self, place, key, record, before, operation };
-        let (payloads, copy) = rewriting.payloads().await?;
+        let (operation, payloads, copy) = rewriting.payloads().await?;
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
     }
 
@@ -128,8 +128,8 @@ struct PayloadRewrite<'a> {
 }
 
 impl PayloadRewrite<'_> {
-    /// What the record names from now on, and the copy that travels with it.
-    async fn payloads(&self) -> Result<(Vec<Layout>, Option<SmallShard>)> {
+    /// The record's new operation id and payloads, and the copy that travels with it.
+    async fn payloads(&self) -> Result<(OperationId, Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
         if self.record.form() == PayloadForm::Manifest {
             let manifest =
@@ -139,7 +139,7 @@ impl PayloadRewrite<'_> {
             let content = Content::uncompressed(bytes.len() as u64, 0);
             let mut body = stage::BytesSource::new(bytes);
             let staged = self.stage(self.key, self.operation, content, &mut body).await?;
-            return Ok((staged.layout.into_iter().collect(), None));
+            return Ok((staged.operation, staged.layout.into_iter().collect(), None));
         }
         let is_restored = restore_of(&self.record.extension()).is_some();
         match &own[..] {
@@ -147,9 +147,9 @@ impl PayloadRewrite<'_> {
                 let mut body = self.body(only);
                 let staged =
                     self.stage(self.key, self.operation, Content::of(only), &mut body).await?;
-                Ok((staged.layout.into_iter().collect(), staged.copy))
+                Ok((staged.operation, staged.layout.into_iter().collect(), staged.copy))
             }
-            _ => Ok((self.parts(own).await?, None)),
+            _ => Ok((self.operation, self.parts(own).await?, None)),
         }
     }
 

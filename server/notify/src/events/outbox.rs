@@ -60,7 +60,7 @@ impl PendingEvents {
     /// Waits until all are stored. After an error, the request must not be acknowledged.
     pub async fn stored(&self) -> Result<()> {
         for result in self.results.take() {
-            result.await.unwrap_or(Err(Error::Busy))?;
+            result.await.unwrap_or(Err(Error::Overloaded))?;
         }
         self.failure.take().map_or(Ok(()), |error| Err(*error))
     }

@@ -81,7 +81,7 @@ impl BucketApi {
                 after,
                 limit: page.limit,
             };
-            self.store.lister().list(list).await?
+            self.store.lister().for_plain_read().list(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             Listed::Object(object) => Some((object, None)),

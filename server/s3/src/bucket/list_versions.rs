@@ -47,7 +47,7 @@ impl BucketApi {
                 after,
                 limit: page.limit,
             };
-            self.store.lister().list_versions_promptly(list).await?
+            self.store.lister().for_plain_read().list_versions_promptly(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             ListedVersion::Version { object, name, .. } => Some((object, Some(name.to_string()))),

@@ -141,7 +141,7 @@ impl Notifier {
         match last {
             Some(last) if failed.is_some_and(|failed| now.since(failed) < FAILING) => Ok(last),
             last => {
-                let answer = answer.await.unwrap_or(Err(basalt_store::Error::Busy));
+                let answer = answer.await.unwrap_or(Err(basalt_store::Error::Overloaded));
                 Ok(answer.or_else(|error| last.ok_or(error))?)
             }
         }

@@ -4,7 +4,7 @@ pub mod veeam;
 
 use basalt_notify::events::{Kind, Version};
 use basalt_settings::Compat;
-use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
+use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, Store, VersionName};
 use basalt_wire::date;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
@@ -144,7 +144,8 @@ impl ObjectApi {
         asked: &ReadParameters<'_>,
     ) -> Result<OpenedRead, S3Error> {
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
-        let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
+        let store =
+            asked.on(self.store_to_read(&request.headers)?).for_client(request.is_anonymous);
         let mut sent = None;
         let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
             let has_key = store.keyring().check_key(info.envelope.as_ref()).map_err(S3Error::from);
@@ -173,7 +174,7 @@ impl ObjectApi {
         let asked = ReadParameters::of(request, self.auth.compat.get())?;
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         self.receive_version_probe(request).await?;
-        let store = self.store_to_read(&request.headers)?;
+        let store = asked.on(self.store_to_read(&request.headers)?);
         let found = match asked.part {
             Some(_) => store.objects().head_with_parts(bucket, key, version).await,
             None => store.objects().head(bucket, key, version).await.map(|info| (info, Vec::new())),
@@ -342,6 +343,11 @@ impl<'a> ReadParameters<'a> {
             Some(text) => Some(crate::protocol::multipart::part_number(text)?),
         };
         Ok(Self { request, conditions: ReadConditions::of(&request.headers)?, part, compat })
+    }
+
+    /// A condition is never evaluated against a write that may not take effect.
+    fn on(&self, store: Store) -> Store {
+        if self.conditions.is_empty() { store.for_plain_read() } else { store }
     }
 
     /// The part that the request names. If the part numbers have gaps, MinIO counts by position,

@@ -247,6 +247,11 @@ pub(crate) enum PreconditionResult {
 }
 
 impl<'a> ReadConditions<'a> {
+    pub(crate) fn is_empty(&self) -> bool {
+        let Self { matches, matches_none, modified_since, unmodified_since } = *self;
+        matches.or(matches_none).is_none() && modified_since.or(unmodified_since).is_none()
+    }
+
     pub(crate) fn of(headers: &'a HeaderMap) -> Result<Self, S3Error> {
         let names = ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"];
         Self::named(headers, names)

@@ -27,9 +27,15 @@ impl Lister {
     ) -> LocalBoxFuture<'_, Result<VersionListing>> {
         Box::pin(async move {
             let incarnation = self.registers().read_bucket(&list.bucket).await?.incarnation;
-            match self.minio().backs(&list.bucket, incarnation) {
-                true => self.list_versions_with_minio(incarnation, (list, true), None).await,
-                false => self.list_versions_in(incarnation, list, None).await,
+            let page = match self.minio().backs(&list.bucket, incarnation) {
+                true => {
+                    self.list_versions_with_minio(incarnation, (list.clone(), true), None).await
+                }
+                false => self.list_versions_in(incarnation, list.clone(), None).await,
+            };
+            match page {
+                Err(error) => self.tentative_after(error)?.list_versions_promptly(list).await,
+                page => page,
             }
         })
     }

@@ -26,9 +26,17 @@ impl Objects {
         set: SetIndex,
         write: Write,
     ) -> Result<Option<Head>> {
-        let spare = self.sets().may_rebalance().then(|| Box::new(write.clone()));
+        let (_, record, copy) = write.contents();
+        // If a node fails and leaves too few copies, they are placed on other nodes.
+        let may_move_copies = copy.is_some()
+            && (self.sets().failure_domains(set))
+                .has_critical_node(&record.payload(0), self.sets().quorums(set));
+        let spare =
+            (self.sets().may_rebalance() || may_move_copies).then(|| Box::new(write.clone()));
         match (self.decide_staged(set, write).await, spare) {
-            (Err(Error::Moved), Some(write)) => {
+            (Err(error @ (Error::Moved | Error::Unavailable { .. })), Some(write))
+                if error == Error::Moved || may_move_copies =>
+            {
                 let again = async |home: RoutedKey| home.stage_and_commit(&write).await;
                 Box::pin(self.run_when_open(bucket, object, again)).await
             }
@@ -90,6 +98,7 @@ impl RoutedKey {
                 Error::Body(_) => Error::Unreadable { set: SetIndex(first.set), short_by: 1 },
                 error => error,
             })?;
+            fields.operation = staged.operation;
             (fields.payloads, new_copy) = (staged.layout.into_iter().collect(), staged.copy);
         }
         let write = write.with_contents(Record::encode(&fields), new_copy, before);

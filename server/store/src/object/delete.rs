@@ -273,6 +273,8 @@ impl WritableKey {
         let (condition, may_bypass_governance) =
             (&deletion.condition, deletion.may_bypass_governance);
         let (mut read, standing) = (before, deleter.standing());
+        let registers = self.registers();
+        let mut turn = registers.turn(self.place.set, key);
         for _ in 0..ATTEMPTS {
             let Some(version) =
                 self.registers().version_named(self.place.set, key, &read, name, false).await?
@@ -326,7 +328,7 @@ impl WritableKey {
             };
             if matches!(removed, Err(Error::Busy)) {
                 // Another write came in between.
-                read = self.registers().read_key(self.place.set, key).await?;
+                read = Box::pin(turn.wait_after_loss(&read)).await?;
                 continue;
             }
             removed?;

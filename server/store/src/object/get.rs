@@ -299,8 +299,12 @@ impl Objects {
             Ok(Some((set, version)))
         };
         let (set, version) = loop {
-            if let Some(found) = self.read_routed(bucket, key, &find).await? {
-                break found;
+            match self.read_routed(bucket, key, &find).await {
+                Ok(Some(found)) => break found,
+                Ok(None) => {}
+                Err(error) => {
+                    return self.tentative_after(error)?.find(bucket, key, name, attach).await;
+                }
             }
             if let Some(object) = self.object_in_minio((bucket, known), &stored, name).await? {
                 return self.with_customer_checksums(object).await;

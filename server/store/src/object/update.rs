@@ -68,6 +68,8 @@ impl WritableKey {
         // Drives that do not answer are not waited for once more.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
         let (mut unread, mut has_moved_copies) = (None, false);
+        let registers = self.registers();
+        let mut turn = registers.turn(place.set, key);
         for _ in 0..ATTEMPTS {
             let head = self.registers().read_head(place.set, key, place.first_drive, true).await?;
             let version = match name {
@@ -125,7 +127,9 @@ impl WritableKey {
             };
             match self.registers().write_key(place.set, write).await {
                 // It was overwritten or updated, or the version has moved to its archive.
-                Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => {
+                    Box::pin(turn.wait_after_loss(&head)).await?;
+                }
                 Err(Error::Busy) if is_marker => {}
                 // Other writes went first, and it is unknown whether this change took effect in
                 // between. The caller would only retry.

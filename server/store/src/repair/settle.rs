@@ -14,7 +14,7 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
-use basalt_net::quorum::shards_to_acknowledge_degraded;
+use basalt_net::redundancy::has_spare_shard;
 use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
@@ -151,14 +151,11 @@ impl Repair {
         })
     }
 
-    /// Whether a write of these payloads would be acknowledged if only `drives` had its record and shards.
+    /// Whether superseded records could be dropped if only `drives` had the record and these payloads.
     fn is_durable_on(&self, set: SetIndex, drives: DriveSet, payloads: &[Layout]) -> bool {
-        let is_durable = |layout: &Layout| {
-            let shards = drives.iter().filter(|drive| layout.shard_of(drive.0).is_some()).count();
-            shards >= shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
-        };
         let mut here = payloads.iter().filter(|layout| layout.set == set.0);
-        drives.len() >= self.sets().quorums(set).accept && here.all(is_durable)
+        drives.len() >= self.sets().quorums(set).accept
+            && here.all(|layout| has_spare_shard(layout, drives))
     }
 
     /// Has nothing of a key left that may still be decided. Every voting drive has to say so: one alone may know

@@ -4,7 +4,7 @@
 //! Invariant: any caller that finds an upload in that state can finish it, and a repeated
 //! completion gets the same response.
 
-use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
+use basalt_engine::record::{Fields, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
@@ -166,7 +166,8 @@ impl Uploads {
         condition: Option<Condition>,
     ) -> Result<Written> {
         let set = names.place.set;
-        let mut overwritten = false;
+        let (registers, mut overwritten) = (self.registers(), false);
+        let mut turn = registers.turn(set, &names.object);
         let mut attempts = 0..RACES_MAX;
         let slot = loop {
             attempts.next().ok_or(Error::Busy)?;
@@ -175,16 +176,7 @@ impl Uploads {
             // By version: tags may have been set on it since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
                 // The writer that decided it may have crashed before counting its shards.
-                let (registers, parts) = (self.registers(), uploaded_parts(&record));
-                if !self.sets().may_be_acknowledged(&record, &[]).await
-                    && !Box::pin(registers.rebuild_to_acknowledge(
-                        set,
-                        &names.object,
-                        &record,
-                        &parts,
-                    ))
-                    .await
-                {
+                if !registers.may_acknowledge(set, &names.object, (slot, &record), false).await {
                     let action = "acknowledge the completed upload";
                     return Err(Error::Unavailable { set, action, short_by: 1 });
                 }
@@ -215,8 +207,7 @@ impl Uploads {
                 if record.lineage().is_some() {
                     self.registers().preserve_head(set, &names.object, &head, is_null).await?;
                 }
-                let write = Write::shared(names.object.clone(), record.clone(), &head)
-                    .reusing(uploaded_parts(&record));
+                let write = Write::shared(names.object.clone(), record.clone(), &head);
                 match self.registers().write_key(set, write).await {
                     Ok(()) if record.lineage().is_some() && is_null => {
                         self.registers().end_replaced_null_in_background(
@@ -247,6 +238,7 @@ impl Uploads {
                         self.give_up_completion(names, &upload).await?;
                         return Err(Error::NoSuchUpload);
                     };
+                    let head = Box::pin(turn.wait_after_loss(&head)).await?;
                     (upload, record) =
                         self.retry_completion(names, upload, &head, condition).await?;
                     base = binding(&names.object, &head);
@@ -257,6 +249,7 @@ impl Uploads {
                 }
             }
         };
+        drop(turn);
         if let Some(preview) = self.preview() {
             preview.offer(written(&record, slot).into());
         }
@@ -325,15 +318,6 @@ impl Uploads {
         }
         self.end_upload(names, &before).await?;
         self.remove_parts(names, &[]).await
-    }
-}
-
-/// The payloads of `record` that earlier requests uploaded. A manifest and the pieces of a streamed
-/// PUT are staged by the request that completes the upload.
-fn uploaded_parts(record: &Record) -> Vec<Layout> {
-    match record.form() == PayloadForm::Inline && record.etag().parts > 0 {
-        true => record.payloads().collect(),
-        false => Vec::new(),
     }
 }
 

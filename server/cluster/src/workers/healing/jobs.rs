@@ -50,7 +50,7 @@ impl Jobs {
             let _ = sender.send(store.repair().settle_key(set, &key).await);
         });
         let finished = receiver
-            .map(|result| Finished { candidate, result: result.unwrap_or(Err(Error::Busy)) });
+            .map(|result| Finished { candidate, result: result.unwrap_or(Err(Error::Overloaded)) });
         self.results.push(finished.boxed_local());
     }
 

@@ -86,7 +86,7 @@ impl TieredDataReader {
                 return Ok(Some(bytes));
             }
             Ok(None) => {}
-            Err(Error::Busy) => return Err(Error::Busy),
+            Err(Error::Overloaded) => return Err(Error::Overloaded),
             Err(error) => {
                 tracing::debug!(key = ?self.key, %error, "cannot read the restored copy; reading from the tier");
                 (self.local, self.segments) = (None, VecDeque::new());

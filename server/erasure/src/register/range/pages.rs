@@ -7,6 +7,7 @@ use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Keyspace, SetIndex};
+use basalt_net::mailbox::Replies;
 
 use super::{Range, ShowForwarded};
 use crate::error::{Error, Result};
@@ -16,8 +17,8 @@ use crate::sets::maps::MAPS_MAX;
 /// The timeout for a page with matching fingerprints. [`PAGE_DEADLINE`] applies to full pages.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(1);
 const PAGE_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a listing waits for pages beyond the read quorum, which only save it reads of single
-/// keys.
+/// How long a listing waits for a page that another drive can replace, or that only saves it reads
+/// of single keys.
 const OPTIONAL_PAGE_DEADLINE: Duration = Duration::from_millis(250);
 
 /// The pages that at least R voting drives have returned for one request.
@@ -33,7 +34,7 @@ impl Pages {
     /// Adds the pages of the other voting drives that reply promptly.
     pub(super) async fn add_other_drives(&mut self, registers: &Registers, set: SetIndex) {
         let (sets, request) = (registers.sets(), || Request::List(self.request.clone()));
-        let drives = std::mem::replace(&mut self.others, DriveSet::EMPTY);
+        let drives = std::mem::take(&mut self.others) - sets.drive_states(set).slow;
         for (_, reply) in sets.poll(set, drives, OPTIONAL_PAGE_DEADLINE, request).await {
             if let Reply::Listed(page) = reply
                 && page.fingerprint.epoch == self.epoch
@@ -91,7 +92,10 @@ impl Range {
         let mut page: Option<ListPage> = None;
         let mut fingerprints: Vec<PageFingerprint> = Vec::with_capacity(needed);
         let deadline = registers.runtime().now().plus(AGREEMENT_DEADLINE);
-        while let Some((_, reply)) = registers.sets().next_before(&mut replies, deadline).await {
+        let mut open = drives;
+        while let Some((drive, reply)) = registers.sets().next_before(&mut replies, deadline).await
+        {
+            open.remove(drive);
             match reply {
                 Reply::Listed(listed) => {
                     fingerprints.push(listed.fingerprint.clone());
@@ -100,6 +104,9 @@ impl Range {
                 Reply::Fingerprint(fingerprint) => fingerprints.push(fingerprint),
                 _ => return Ok(None),
             }
+        }
+        if open.len() <= fingerprints.len() && registers.runtime().now() >= deadline {
+            registers.sets().note_slow(self.set, open);
         }
         let alike = fingerprints.windows(2).all(|two| two[0] == two[1]);
         let current = fingerprints.iter().all(|one| one.epoch == epoch);
@@ -134,9 +141,11 @@ impl Range {
         let mut lacking = registers.sets().voting_drives(self.set);
         let (mut untried, mut insists) = (lacking, false);
         let (mut behind, mut given_map) = (DriveSet::EMPTY, DriveSet::EMPTY);
+        let (sets, clock) = (registers.sets(), registers.runtime());
+        let mut replies = Replies::none();
         while pages.len() < needed {
             if untried.is_empty() && !behind.is_empty() {
-                registers.sets().send_map(self.set, behind).await;
+                sets.send_map(self.set, behind).await;
                 (untried, given_map, behind) = (behind, given_map | behind, DriveSet::EMPTY);
             }
             if untried.is_empty() && !insists {
@@ -144,40 +153,44 @@ impl Range {
                 // shortly.
                 (untried, insists) = (lacking, true);
             }
-            // Ask R drives first, and the others only if one of those fails.
+            // Ask R drives first, and the others only if one of those fails or is late.
             let most = if insists { usize::MAX } else { needed - pages.len() };
-            let ask: Vec<DriveIndex> = untried.iter().take(most).collect();
+            let backed_off = sets.backed_off(self.set);
+            let in_order = (untried - backed_off).iter().chain((untried & backed_off).iter());
+            let ask: DriveSet = in_order.take(most).collect();
             if ask.is_empty() {
                 let short_by = u32::try_from(needed - pages.len()).expect("at most sixteen");
                 return Err(Error::Unavailable { set: self.set, action: "list", short_by });
             }
-            ask.iter().for_each(|drive| untried.remove(*drive));
-            let requests = ask.into_iter().map(|drive| (drive, request())).collect();
-            let mut replies = match insists {
-                true => registers.sets().mailbox().send_required(self.set, requests),
-                false => registers.sets().mailbox().send(self.set, requests),
-            };
-            let deadline = registers.runtime().now().plus(PAGE_DEADLINE);
+            untried -= ask;
+            let mut open = ask;
+            let requests = ask.iter().map(|drive| (drive, request())).collect();
+            replies = replies.and(match insists {
+                true => sets.mailbox().send_required(self.set, requests),
+                false => sets.mailbox().send(self.set, requests),
+            });
+            let is_last = untried.is_empty() && behind.is_empty();
+            let deadline =
+                clock.now().plus(if is_last { PAGE_DEADLINE } else { OPTIONAL_PAGE_DEADLINE });
             while pages.len() < needed
-                && let Some((drive, reply)) =
-                    registers.sets().next_before(&mut replies, deadline).await
+                && (is_last || !open.is_empty())
+                && let Some((drive, reply)) = sets.next_before(&mut replies, deadline).await
             {
+                open.remove(drive);
                 let Reply::Listed(page) = reply else { continue };
                 let epoch = page.fingerprint.epoch;
                 if epoch > ours {
                     // The voting drives may have changed.
-                    registers.sets().fetch_map(self.set, drive).await;
+                    sets.fetch_map(self.set, drive).await;
                     return Ok(None);
                 }
                 // A drive with an older map may no longer be the voting member at its position.
                 if epoch < ours {
-                    if !given_map.contains(drive) {
-                        behind.insert(drive);
-                    }
-                    continue;
+                    behind |= DriveSet::one(drive) - given_map;
+                } else if lacking.contains(drive) {
+                    lacking.remove(drive);
+                    pages.push(page);
                 }
-                lacking.remove(drive);
-                pages.push(page);
             }
         }
         Ok(Some(Pages { pages, request: asked, epoch: ours, others: lacking }))
