@@ -43,6 +43,10 @@ impl Overwriter {
         }
     }
 
+    pub(crate) fn connect_to(&mut self, node: &Launch) {
+        (self.node, self.client) = (node.clone(), node.client(TIMEOUT));
+    }
+
     /// Writes a new object if `grows`, and else replaces one. Returns its size.
     pub(crate) fn put(&mut self, grows: bool) -> Result<u64> {
         let at = if grows || self.objects.is_empty() {

@@ -1,6 +1,6 @@
 //! `cargo xtask soak`: four nodes, whose fullest drive stays 90 % full, serve fast and slow clients
-//! while two of the nodes take turns at being killed or cut off one way. No request to the other two may
-//! fail, background work must go on, and their memory, descriptors and dead space must level off.
+//! while they take turns at being killed, frozen or cut off one way. No request to another node may
+//! fail, background work must go on, and memory, descriptors and dead space must level off.
 
 mod features;
 mod levels;
@@ -25,11 +25,13 @@ use crate::{clients, command, random};
 use features::Features;
 use levels::Levels;
 
-const SHAPE: Shape = Shape { nodes: 4, drives: 2, parity: 3 };
-/// Faults hit the nodes before this one, which own the background work. Clients use the others.
-const FIRST_SERVING: usize = 2;
+const SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
+/// Clients use one pair of nodes while faults hit the other.
+const PAIRS: [[usize; 2]; 2] = [[0, 1], NEVER_KILLED];
+/// These nodes are frozen instead, so that leaks add up in them.
+const NEVER_KILLED: [usize; 2] = [2, 3];
 const FULL_MINUTES: u64 = 60;
-const VOLUME_BYTES: u64 = 1536 << 20;
+const VOLUME_BYTES: u64 = 1280 << 20;
 const FILL: f64 = 0.9;
 /// Every node must have a drive that is this full.
 const FILL_MIN: f64 = 0.6;
@@ -68,7 +70,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-/// Runs in the tool's namespaces, and injects each kind of fault at least once.
+/// Runs in the tool's namespaces, and faults each node at least once.
 pub(crate) fn phase(program: &Path, folder: &Path, seed: u64, minutes: u64) -> Verdict {
     if File::open("/dev/loop-control").is_err() {
         println!("SKIPPED: the soak. Its small drives need loop devices: run it as root.");
@@ -102,6 +104,33 @@ struct Load {
 }
 
 impl Load {
+    /// Runs `work` while the `overwriters` use the `serving` nodes.
+    fn during(
+        &self,
+        nodes: &[Launch],
+        serving: &[Launch],
+        overwriters: &mut [Overwriter],
+        work: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.is_over.store(false, Relaxed);
+        thread::scope(|scope| {
+            for (number, node) in nodes.iter().enumerate() {
+                scope.spawn(move || self.watch_fill(number, node));
+            }
+            let threads =
+                Vec::from_iter(overwriters.iter_mut().enumerate().map(|(number, client)| {
+                    scope.spawn(move || {
+                        overwrite(client, &serving[number % serving.len()], number, self)
+                            .inspect_err(|_| self.is_over.store(true, Relaxed))
+                    })
+                }));
+            let outcome = work();
+            self.is_over.store(true, Relaxed);
+            threads.into_iter().try_for_each(|it| it.join().expect("no client panics"))?;
+            outcome
+        })
+    }
+
     /// The least and the greatest of the nodes' fills. They differ because an object that is written
     /// while some drives are slow or offline gets fewer and larger shards.
     fn fill_range(&self) -> (f64, f64) {
@@ -140,48 +169,38 @@ fn soak(
     fleet.start(fleet.nodes())?;
     fleet.await_ready(LIMIT)?;
     let nodes = fleet.launches.clone();
-    let serving = nodes[FIRST_SERVING..].to_vec();
-    Volume::enlarge(&volumes, &serving[0])?;
-    serving[0].client(LIMIT).make_bucket(overwriter::BUCKET)?;
+    Volume::enlarge(&volumes, &nodes[0])?;
+    nodes[0].client(LIMIT).make_bucket(overwriter::BUCKET)?;
     let features =
-        Features::configure(&serving, &folder.join("target"), fleet.ground.own_address())?;
-    let (slow, load) = (SlowClients::prepare(&serving[0], SLOW_OBJECT_BYTES)?, &Load::default());
-    let mut inject_faults = || {
-        while !load.is_filled.load(Relaxed) && !load.is_over.load(Relaxed) {
-            thread::sleep(Duration::from_secs(1));
-        }
-        let (began, mut faults) = (Instant::now(), 0);
-        while (faults < 2 || began.elapsed() < length) && !load.is_over.load(Relaxed) {
-            let fault = inject(&mut fleet, &features, faults)?;
-            let live: u64 = load.live_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum();
-            let sample = levels.sample(&fleet, &volumes, live)?;
-            let (elapsed, (least, most)) = (began.elapsed().as_secs(), load.fill_range());
-            let fill = format!("{:.0} to {:.0} % full", 100.0 * least, 100.0 * most);
-            println!("{elapsed} of {} s: {fault}; {fill}, {sample}", length.as_secs());
-            ensure!(least >= FILL_MIN, "the nodes fill too unevenly: {fill}");
-            faults += 1;
-        }
-        Ok(faults)
-    };
-    let faults = slow.during(&serving, SLOW_DOWNLOADS_AND_UPLOADS, || {
-        thread::scope(|scope| {
-            for (number, node) in nodes.iter().enumerate() {
-                scope.spawn(move || load.watch_fill(number, node));
+        Features::configure(&nodes[0], &folder.join("target"), fleet.ground.own_address())?;
+    let (slow, load) = (SlowClients::prepare(&nodes[0], SLOW_OBJECT_BYTES)?, Load::default());
+    let overwriter = |number| Overwriter::new(&nodes[0], seed, number, 4 << 10..12 << 20);
+    let mut overwriters = Vec::from_iter((0..OVERWRITERS).map(overwriter));
+    let (mut began, mut faults) = (None::<Instant>, 0);
+    while faults < SHAPE.nodes || began.is_some_and(|began| began.elapsed() < length) {
+        let serving = serving_during(faults).map(|node| nodes[node].clone());
+        let fault_pair = || {
+            while !load.is_filled.load(Relaxed) && !load.is_over.load(Relaxed) {
+                thread::sleep(Duration::from_secs(1));
             }
-            let start = |number| {
-                let node = &serving[number as usize % serving.len()];
-                scope.spawn(move || {
-                    overwrite(node, seed, number, load)
-                        .inspect_err(|_| load.is_over.store(true, Relaxed))
-                })
-            };
-            let overwriters = Vec::from_iter((0..OVERWRITERS).map(start));
-            let faults = inject_faults();
-            load.is_over.store(true, Relaxed);
-            overwriters.into_iter().try_for_each(|it| it.join().expect("no client panics"))?;
-            faults
-        })
-    })?;
+            let began = *began.get_or_insert_with(Instant::now);
+            for number in (faults..faults + 2).take_while(|_| !load.is_over.load(Relaxed)) {
+                let fault = inject(&mut fleet, &features, number)?;
+                let live: u64 = load.live_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum();
+                let sample = levels.sample(&fleet, &volumes, live)?;
+                let (elapsed, (least, most)) = (began.elapsed().as_secs(), load.fill_range());
+                let fill = format!("{:.0} to {:.0} % full", 100.0 * least, 100.0 * most);
+                println!("{elapsed} of {} s: {fault}; {fill}, {sample}", length.as_secs());
+                ensure!(least >= FILL_MIN, "the nodes fill too unevenly: {fill}");
+            }
+            Ok(())
+        };
+        slow.during(&serving, SLOW_DOWNLOADS_AND_UPLOADS, || {
+            load.during(&nodes, &serving, &mut overwriters, fault_pair)
+        })?;
+        faults += 2;
+    }
+    overwriters.iter_mut().try_for_each(Overwriter::check_all)?;
     fleet.settle(LIMIT)?;
     fleet.stop(fleet.nodes())?;
     for launch in &fleet.launches {
@@ -195,20 +214,37 @@ fn soak(
     ))
 }
 
+/// The nodes that clients use during fault `number`.
+fn serving_during(number: usize) -> [usize; 2] {
+    PAIRS[1 - number / 2 % 2]
+}
+
+enum Fault {
+    Cut,
+    Freeze,
+    Kill,
+}
+
 /// Injects fault `number`, checks the background work during it, and lets the cluster heal.
 fn inject(fleet: &mut Fleet, features: &Features, number: usize) -> Result<String> {
-    let (node, is_cut, began) =
-        (number / 2 % FIRST_SERVING, number.is_multiple_of(2), Instant::now());
-    let name = format!("node {} {}", node + 1, if is_cut { "cut off one way" } else { "killed" });
-    match is_cut {
-        true => (FIRST_SERVING..SHAPE.nodes).try_for_each(|to| fleet.ground.cut(node, to))?,
-        false => fleet.kill([node])?,
+    let (node, serving, began) = (number % SHAPE.nodes, serving_during(number), Instant::now());
+    let (fault, name) = match (node + number / SHAPE.nodes).is_multiple_of(2) {
+        true => (Fault::Cut, "cut off one way"),
+        false if NEVER_KILLED.contains(&node) => (Fault::Freeze, "frozen"),
+        false => (Fault::Kill, "killed"),
+    };
+    let name = format!("node {} {name}", node + 1);
+    match fault {
+        Fault::Cut => serving.iter().try_for_each(|to| fleet.ground.cut(node, *to))?,
+        Fault::Freeze => fleet.server(node).signal("-STOP")?,
+        Fault::Kill => fleet.kill([node])?,
     }
-    features.check(number).context(name.clone())?;
+    features.check(number, serving.map(|node| &fleet.launches[node])).context(name.clone())?;
     thread::sleep(FAULT.saturating_sub(began.elapsed()));
-    match is_cut {
-        true => fleet.ground.heal()?,
-        false => fleet.start([node])?,
+    match fault {
+        Fault::Cut => fleet.ground.heal()?,
+        Fault::Freeze => fleet.server(node).signal("-CONT")?,
+        Fault::Kill => fleet.start([node])?,
     }
     thread::sleep(3 * FAULT);
     fleet.await_healed(SLOW_DOWNLOADS_AND_UPLOADS.1, LIMIT).context(name.clone())?;
@@ -221,9 +257,9 @@ fn fill_of(node: &Launch) -> Result<f64> {
     Ok(drive_space(node)?.iter().map(|(total, used)| used / total).fold(0.0, f64::max))
 }
 
-/// Keeps the fullest drive at [`FILL`] while it overwrites. At the end it reads all its objects.
-fn overwrite(node: &Launch, seed: u64, number: u64, load: &Load) -> Result<()> {
-    let mut client = Overwriter::new(node, seed, number, 4 << 10..12 << 20);
+/// Keeps the fullest drive at [`FILL`] while it overwrites.
+fn overwrite(client: &mut Overwriter, node: &Launch, number: usize, load: &Load) -> Result<()> {
+    client.connect_to(node);
     while !load.is_over.load(Relaxed) {
         let (fill, began) = (fill_of(node)?.max(load.fill_range().1), Instant::now());
         load.is_filled.fetch_or(fill >= FILL, Relaxed);
@@ -233,12 +269,12 @@ fn overwrite(node: &Launch, seed: u64, number: u64, load: &Load) -> Result<()> {
         }
         let written = client.put(fill < FILL)? + client.put(fill < FILL - 0.02)?;
         load.written_bytes.fetch_add(written, Relaxed);
-        load.live_bytes[number as usize].store(client.live_bytes, Relaxed);
+        load.live_bytes[number].store(client.live_bytes, Relaxed);
         if fill > FILL - 0.08 {
             client.check_one()?;
             let due = Duration::from_secs_f64(written as f64 / OVERWRITE_BYTES_PER_SECOND);
             thread::sleep(due.saturating_sub(began.elapsed()));
         }
     }
-    client.check_all()
+    Ok(())
 }

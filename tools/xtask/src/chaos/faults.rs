@@ -3,9 +3,10 @@
 //! destroyed drive.
 //!
 //! After each fault is over, the cluster is healthy within [`WHOLE_LIMIT`]: every node answers, and
-//! sees every drive. While one node is faulty, no other pauses for longer than [`GAP_LIMIT`]. Every
-//! response is checked against the register and the chains; at the end everything settles, and all
-//! data is read through every node, before and after all of them are killed once more.
+//! sees every drive. The nodes take turns at being faulty. Meanwhile no other fails a request or pauses
+//! for longer than [`GAP_LIMIT`]. Every response is checked against the register and the chains; at the
+//! end everything settles, and all data is read through every node, before and after all of them are
+//! killed once more.
 
 use std::fs;
 use std::path::Path;
@@ -219,7 +220,7 @@ impl Storm<'_> {
                 await_progress(&failures)?;
                 let struck = match (fault, device) {
                     (Fault::SlowDrive, Some(device)) => slow_down(fleet, device, random, short),
-                    _ => strike(fleet, random, short, fault),
+                    _ => strike(fleet, random, short, fault, cycle as usize % fleet.shape.nodes),
                 };
                 let mut struck = struck.with_context(|| format!("{fault:?}"))?;
                 struck.whole_after = fleet.await_whole(WHOLE_LIMIT)?;
@@ -239,18 +240,19 @@ impl Storm<'_> {
             gap.as_millis(),
             failures.causes(|way| way == paused)
         );
+        let on_others = failures.causes(|way| !hit.contains(&way));
+        ensure!(on_others == "none", "{what}: requests to other nodes failed: {on_others}");
         self.fleet.ensure_alive()?;
         let through = cycle as usize % self.fleet.shape.nodes;
         self.field.verify_through(through).with_context(|| format!("after {what}"))?;
         self.ensure_sound()?;
         Ok(format!(
-            "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most; failed on others: {}",
+            "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most",
             whole_after.as_millis(),
             total(&failures.written),
             total(&failures.read),
             total(&failures.writes) + total(&failures.reads) + total(&failures.changes),
             gap.as_millis(),
-            failures.causes(|way| !hit.contains(&way))
         ))
     }
 
@@ -298,9 +300,13 @@ fn await_progress(failures: &Failures) -> Result<()> {
 }
 
 /// Makes a fault and ends it; whether the cluster is whole again is for the caller to find out.
-fn strike(fleet: &mut Fleet, random: &mut Random, short: bool, fault: Fault) -> Result<Struck> {
-    let nodes = fleet.shape.nodes;
-    let node = random.index(nodes);
+fn strike(
+    fleet: &mut Fleet,
+    random: &mut Random,
+    short: bool,
+    fault: Fault,
+    node: usize,
+) -> Result<Struck> {
     let shown = node + 1;
     match fault {
         Fault::KillNode => {

@@ -28,15 +28,14 @@ pub(super) fn environment() -> [(&'static str, String); 5] {
 }
 
 pub(super) struct Features {
-    nodes: Vec<Launch>,
     target: Launch,
     _server: Server,
 }
 
 impl Features {
-    /// Starts the replication target in `folder`, on an `address` that `nodes` can reach.
-    pub(super) fn configure(nodes: &[Launch], folder: &Path, address: IpAddr) -> Result<Self> {
-        let mut target = Launch::new(&nodes[0].program, folder, Layout::FOUR)?;
+    /// Starts the replication target in `folder`, on an `address` that the nodes can reach.
+    pub(super) fn configure(node: &Launch, folder: &Path, address: IpAddr) -> Result<Self> {
+        let mut target = Launch::new(&node.program, folder, Layout::FOUR)?;
         target.address.set_ip(address);
         target.environment.extend(environment());
         let mut server = target.start()?;
@@ -56,21 +55,20 @@ impl Features {
         ] {
             let mut command = Command::new(&mc);
             command.arg("--config-dir").arg(folder.join("mc")).args(arguments.split(' '));
-            command.env("MC_HOST_here", url(&nodes[0])).env("MC_HOST_there", url(&target));
+            command.env("MC_HOST_here", url(node)).env("MC_HOST_there", url(&target));
             command::output_of(&mut command, File::open(&rules)?, LIMIT)?;
         }
-        Ok(Self { nodes: nodes.to_vec(), target, _server: server })
+        Ok(Self { target, _server: server })
     }
 
     /// Writes new objects through one node, and waits until they have expired or reached the target.
-    pub(super) fn check(&self, round: usize) -> Result<()> {
+    pub(super) fn check(&self, round: usize, [writer, reader]: [&Launch; 2]) -> Result<()> {
         let objects = OBJECT_BYTES
             .map(|bytes| (format!("{round}/{bytes}"), random::bytes(round as u64, bytes)));
         let call = |node: &Launch, request: Request<'_>| node.client(LIMIT).call(&request);
         for (key, body) in &objects {
             for bucket in ["expiring", "replicated"] {
-                let answer =
-                    succeeded(call(&self.nodes[0], Request::new("PUT", bucket, key).body(body)))?;
+                let answer = succeeded(call(writer, Request::new("PUT", bucket, key).body(body)))?;
                 ensure!(
                     answer.header("x-amz-server-side-encryption").is_some(),
                     "{key} is not encrypted"
@@ -85,9 +83,9 @@ impl Features {
                     Ok(true)
                 }
             };
-            ensure!(exists(&self.nodes[1], "replicated")?, "{key} is missing");
+            ensure!(exists(reader, "replicated")?, "{key} is missing");
             await_true(&format!("{key} is replicated"), || exists(&self.target, "replicated"))?;
-            await_true(&format!("{key} has expired"), || Ok(!exists(&self.nodes[1], "expiring")?))?;
+            await_true(&format!("{key} has expired"), || Ok(!exists(reader, "expiring")?))?;
         }
         Ok(())
     }

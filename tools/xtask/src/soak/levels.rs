@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, anyhow, ensure};
 
-use super::{FIRST_SERVING, FULL_MINUTES, SHAPE};
+use super::{FULL_MINUTES, NEVER_KILLED, SHAPE};
 use crate::fleet::Fleet;
 use crate::proc;
 use crate::verdict::Verdict;
@@ -29,7 +29,7 @@ impl Levels {
         live_bytes: u64,
     ) -> Result<String> {
         let (mut memory, mut descriptors) = (0, 0);
-        for pid in (FIRST_SERVING..SHAPE.nodes).map(|node| fleet.server(node).pid()) {
+        for pid in NEVER_KILLED.map(|node| fleet.server(node).pid()) {
             memory = memory.max(proc::resident_bytes(pid)? >> 20);
             descriptors = descriptors.max(fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64);
         }

@@ -1,6 +1,6 @@
 //! The phase `restart`: nodes are restarted one by one, each when its maintenance check allows it, while
 //! clients send large PUTs to other nodes. Before each stop another node pauses for two seconds, so that
-//! PUTs go on without its drive. Three nodes are up at all times, and no request may fail. The control
+//! PUTs go on without its drives. Three nodes are up at all times, and no request may fail. The control
 //! stops no node.
 
 use std::io;
@@ -17,13 +17,17 @@ use crate::s3::Request;
 
 const NODES: usize = 4;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "a rolling restart fails no large PUT",
-    shape: Shape { nodes: NODES, drives: 1, parity: 2 },
-    keys: NODES + 1,
-    has_small_drives: false,
-    run: roll,
-}];
+pub(crate) const SCENARIOS: &[Scenario] = &[scenario(4, 4), scenario(1, 2)];
+
+const fn scenario(drives: usize, parity: usize) -> Scenario {
+    Scenario {
+        name: "a rolling restart fails no large PUT",
+        shape: Shape { nodes: NODES, drives, parity },
+        keys: NODES + 1,
+        has_small_drives: false,
+        run: roll,
+    }
+}
 
 const MIB: usize = 1 << 20;
 const PAUSE: Duration = Duration::from_secs(2);
