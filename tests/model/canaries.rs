@@ -90,7 +90,7 @@ pub(crate) fn all() -> Vec<Canary> {
         ),
         canary(
             "a decided write that is acknowledged without its copies",
-            setups::losses(3, 2, 2),
+            setups::copies(3, 2, 2),
             Mistakes { copies_uncounted: true, ..none },
         ),
         canary(

@@ -260,9 +260,18 @@ impl World {
         self.forget_votes(interner);
     }
 
-    /// Records that a client has acknowledged its write.
+    /// Records that a client has acknowledged its write, and checks that a spare copy was stored (I7).
     pub(crate) fn acknowledge(&mut self, interner: &Interner<'_>, operation: u8) {
-        if interner.rules.records[usize::from(operation)].payload_count() > 0 {
+        if let Some(layout) = interner.rules.records[usize::from(operation)].payloads().next() {
+            // A drive may have been lost after it stored its copy.
+            let counts = |drive: &usize| {
+                interner.at(self.drives[*drive].place, |place| {
+                    place.drive.shards & 1 << operation != 0 || place.drive.replaced
+                })
+            };
+            if self.drives().filter(counts).count() < layout.shards().min(2) {
+                self.violated(|| format!("I7: op{operation} is acknowledged without a spare copy"));
+            }
             self.acknowledged |= 1 << operation;
             self.judge_losses(interner);
         }
