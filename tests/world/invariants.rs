@@ -301,13 +301,15 @@ impl InvariantChecker {
     pub fn is_overwritten(&self, version: VersionId) -> bool {
         let operations = &self.operations[&version];
         let mut own = self.decided.iter().filter(|(_, decided)| operations.contains(decided));
-        let is_replaced = |(set, key, slot): &Place| {
+        let is_followed = |(set, key, slot): &Place, by: &dyn Fn(&OperationId) -> bool| {
             let later = self.decided.range((*set, key.clone(), *slot)..);
             let mut later = later.take_while(|((at, of, _), _)| (at, of) == (set, key));
-            later.any(|(_, decided)| !operations.contains(decided))
+            later.any(|(_, decided)| !operations.contains(decided) && by(decided))
         };
-        own.clone().next().is_some()
-            && own.all(|(place, _)| archived(place).is_none() && is_replaced(place))
+        // A forwarding record belongs to no version, and replaces none.
+        let is_version = |it: &OperationId| self.operations.values().any(|all| all.contains(it));
+        own.clone().any(|(place, _)| is_followed(place, &is_version))
+            && own.all(|(place, _)| archived(place).is_none() && is_followed(place, &|_| true))
     }
 
     /// Checks a drive's digest of a key against the state that it reported before (`said`).

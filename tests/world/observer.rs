@@ -167,6 +167,16 @@ impl Observer {
 
     /// Records that the reply has reached the requester.
     pub fn reply_delivered(&self, asked: &Asked, reply: &Reply) {
+        // A report from staging stops counting if the drive no longer has that shard.
+        if let (Reply::Accepted { has_shards: false }, [_]) | (Reply::Holds(_), _) =
+            (reply, &asked.1[..])
+        {
+            for payload in &asked.1 {
+                let mut holders = self.holders.borrow_mut();
+                let holders = holders.entry(*payload).or_default();
+                holders.confirmed -= DriveSet::one(asked.0) - holders.recounted;
+            }
+        }
         for payload in asked.said(reply) {
             let mut holders = self.holders.borrow_mut();
             let holders = holders.entry(payload).or_default();
