@@ -202,7 +202,7 @@ impl Exchange for Proposal {
 
 impl Parts for ProposalContext {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        // The model has one node, or one for each drive, so `nodes` tells no drives apart.
+        // The model has one node, so `nodes` tells no drives apart.
         let Self { set, quorums, nodes: _, voting, epoch, generation, proposer } = self;
         match drive {
             Some(drive) => voting.contains(drive).hash(into),

@@ -40,7 +40,7 @@ pub fn run(seed: u64) -> Ran {
         let first_kind = prng.below(6) as u32;
         let mixed = async move |store: Store, writer: u32, unique: u64| {
             let (key, body) = (SHARED_KEY, unique_body(unique, bytes));
-            let tags = vec![("tag".into(), unique.to_string().into())];
+            let tags = vec![("tag".into(), unique.to_string())];
             let outcome = match (first_kind + writer) % 6 {
                 0 => return upload(&store, &observer, &key, &body, bytes / 2).await,
                 1 | 5 => return overwrite(store, writer, unique).await,

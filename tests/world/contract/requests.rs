@@ -89,7 +89,7 @@ impl OwnKeys {
                 self.change(key, Some(body.clone()), upload).await
             }
             Request::Tag { key } => {
-                let tags = vec![("tag".into(), unique.to_string().into())];
+                let tags = vec![("tag".into(), unique.to_string())];
                 match store.objects().set_tags(BUCKET, &self.name(key), None, &tags).await {
                     Err(Error::NoSuchKey | Error::Deleted { .. }) => {
                         self.check(key, Option::is_none)
