@@ -99,15 +99,21 @@ impl Turn<'_> {
         let drives = sets.drive_count(set) as u64;
         let first = crc64(self.key.as_bytes()) % drives;
         let ticket = self.ticket.map_or_else(|| clock.random_u64(), |(_, ticket)| ticket);
-        let (key, mut silent) = (self.key, DriveSet::EMPTY);
+        let (key, mut silent) = (self.key, sets.drive_states(set).hung);
         for drive in (0..drives).map(|step| DriveIndex(((first + step) % drives) as u8)) {
             while clock.now() < deadline && !silent.contains(drive) {
                 self.ticket = Some((drive, ticket));
                 let request = || Request::TakeTurn { key: key.clone(), ticket };
+                let asked_at = clock.now();
                 match sets.poll(set, DriveSet::one(drive), HUNG_AFTER, request).await[..] {
                     [(_, Reply::Done)] => return,
                     [(_, Reply::Queued)] => {}
-                    [] => silent |= sets.failure_domains(set).node_of(drive),
+                    [] => {
+                        if clock.now().since(asked_at) >= HUNG_AFTER {
+                            sets.note_hung(set, DriveSet::one(drive));
+                        }
+                        silent |= sets.failure_domains(set).node_of(drive);
+                    }
                     _ => break,
                 }
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::record::Layout;
 use basalt_engine::seam::{Clock, Random};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
 use basalt_net::latency::DriveStates;
 use bytes::Bytes;
@@ -76,9 +77,12 @@ async fn spread_now(
     let place = KeyLocation { set: SetIndex(first.set), first_drive: first.drive_of(0) };
     let read = stager.registers().for_records().read_key_here(place.set, key).await.ok()?;
     let states = stager.sets().drive_states(place.set);
+    // A write that has waited for hung drives does not risk another wait.
+    let silent = DriveSet::all(stager.sets().drive_count(place.set)) - read.answered;
+    let suspects = if shortfall.late.is_empty() { DriveSet::EMPTY } else { silent };
     let cautious = DriveStates {
         failed: states.failed | (shortfall.missing - shortfall.late),
-        slow: states.slow | shortfall.late,
+        slow: states.slow | shortfall.late | suspects,
         ..states
     };
     let on =

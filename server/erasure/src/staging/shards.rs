@@ -60,6 +60,8 @@ struct SentStep {
     asked: DriveQuery,
     /// The drives that were offline, or whose replies were lost.
     unreached: DriveSet,
+    /// The drives that reported an I/O error.
+    erred: DriveSet,
     /// Those that were asked for the second time.
     insisted: DriveSet,
 }
@@ -220,7 +222,8 @@ impl<'a> Shards<'a> {
 
     fn send(&self, step: Step) -> SentStep {
         let asked = self.stager.sets().ask(self.set, self.requests(self.alive(), &step));
-        SentStep { step, asked, unreached: DriveSet::EMPTY, insisted: DriveSet::EMPTY }
+        let none = DriveSet::EMPTY;
+        SentStep { step, asked, unreached: none, erred: none, insisted: none }
     }
 
     /// One for each of `drives`.
@@ -264,7 +267,14 @@ impl<'a> Shards<'a> {
                 self.take(&mut sent, drive, &reply);
             }
             if !self.can_do_with(self.alive()) {
-                self.insist(&mut sent);
+                self.insist(sent.unreached, &mut sent);
+            }
+            // Repeating a whole shard costs less than coding the payload again.
+            if !sent.erred.is_empty()
+                && matches!(sent.step, Step::Small(_) | Step::Whole(_))
+                && !sets.failure_domains(self.set).protect(self.layout, self.alive())
+            {
+                self.insist(sent.erred, &mut sent);
             }
             let open = self.alive() & sent.asked.open;
             if open.is_empty() {
@@ -302,9 +312,9 @@ impl<'a> Shards<'a> {
             && quorums.drives - (self.layout.drives() - drives).len() >= quorums.accept
     }
 
-    /// Sends the step once more to the unreached drives, and this time waits for their nodes.
-    fn insist(&mut self, sent: &mut SentStep) {
-        let again = sent.unreached - sent.insisted;
+    /// Sends the step once more to `drives`, and this time waits for their nodes.
+    fn insist(&mut self, drives: DriveSet, sent: &mut SentStep) {
+        let again = drives - sent.insisted;
         if !again.is_empty() && is_readable(self.layout, self.alive() | again) {
             self.recipients.add(again);
             sent.insisted |= again;
@@ -318,6 +328,7 @@ impl<'a> Shards<'a> {
         match reply {
             Reply::Done => return,
             Reply::Failed(DriveError::Full { .. }) => self.full = true,
+            Reply::Failed(DriveError::Io { .. }) => sent.erred |= DriveSet::one(drive),
             Reply::Failed(DriveError::Unavailable { .. }) if self.alive().contains(drive) => {
                 sent.unreached.insert(drive);
             }
