@@ -12,11 +12,11 @@ use crate::request::Reply;
 use crate::seam::{Clock, Moment};
 use crate::units::Key;
 
-/// A queued writer is told to ask again after this time, which shows that it is still running.
+/// The drive replies `Queued` after this time, and the writer renews its lease by asking again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// A ticket expires this long after its last request, so those of a dead node expire together.
 const LEASE: Duration = Duration::from_millis(700);
-/// Further writers are not queued.
+/// Further writers get the turn at once, and race.
 const TICKETS_MAX: usize = 1024;
 
 /// The tickets of all keys, in order of arrival. A key's first ticket has the turn.
