@@ -22,6 +22,7 @@ fn ground(drives: usize) -> ProposalContext {
         set: SetIndex(0),
         quorums,
         nodes: FailureDomains::one_node(drives),
+        parity: 1,
         voting: DriveSet::all(drives),
         epoch,
         generation: 1,

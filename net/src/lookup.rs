@@ -357,6 +357,7 @@ mod tests {
             set: SetIndex(0),
             quorums,
             nodes: crate::redundancy::FailureDomains::one_node(4),
+            parity: 2,
             voting: DriveSet::all(4),
             epoch: EPOCH,
             generation: 1,

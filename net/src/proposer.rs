@@ -49,6 +49,8 @@ pub struct ProposalContext {
     pub set: SetIndex,
     pub quorums: Quorums,
     pub nodes: FailureDomains,
+    /// The parity of class STANDARD: the key must stay readable without that many drives.
+    pub parity: u8,
     /// The drives that vote.
     pub voting: DriveSet,
     pub epoch: Epoch,
@@ -203,10 +205,10 @@ impl Exchange for Proposal {
 impl Parts for ProposalContext {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
         // The model has one node, so `nodes` tells no drives apart.
-        let Self { set, quorums, nodes: _, voting, epoch, generation, proposer } = self;
+        let Self { set, quorums, nodes: _, parity, voting, epoch, generation, proposer } = self;
         match drive {
             Some(drive) => voting.contains(drive).hash(into),
-            None => (set, quorums, epoch, generation, proposer).hash(into),
+            None => (set, quorums, parity, epoch, generation, proposer).hash(into),
         }
     }
 }

@@ -19,6 +19,8 @@ pub struct Quorums {
     /// number: W at a classic ballot, and F (`chosen_fast`) at ballot 0.
     pub chosen: usize,
     pub chosen_fast: usize,
+    /// The most drives without which the others can tell which of two records was chosen at ballot 0.
+    pub fast_losses: usize,
 }
 
 /// How many drives may be lost while the rest can still resolve a collision at ballot 0. This is
@@ -43,7 +45,8 @@ impl Quorums {
         // appear chosen at ballot 0.
         assert!(read + accept > drives && (read..=accept).contains(&recovery));
         assert!(2 * fast + recovery > 2 * drives);
-        Self { drives, read, accept, fast, chosen: accept, chosen_fast: fast }
+        let fast_losses = 2 * fast - drives - 1;
+        Self { drives, read, accept, fast, chosen: accept, chosen_fast: fast, fast_losses }
     }
 }
 

@@ -208,7 +208,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     pub fn new(context: ProposalContext, key: Key, own: Value, seen: &FoundHead, judge: J) -> Self {
         let votes = (seen.answered & context.voting).len();
         Self {
-            fast: votes >= context.quorums.fast,
+            fast: votes >= context.quorums.fast
+                && usize::from(context.parity) <= context.quorums.fast_losses,
             context,
             key,
             own,
@@ -462,5 +463,71 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         step.or_else(|done| {
             Step::Done(done.map_or_else(Outcome::Ended, |()| Outcome::Written(slot)))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::request::{Digest, SlotDigest};
+    use basalt_engine::units::{Ballot, Epoch, Incarnation, Keyspace, SET_DRIVES_MAX, SetIndex};
+
+    use super::*;
+    use crate::quorum::Quorums;
+    use crate::reader::{QuorumRead, Verdict};
+    use crate::redundancy::FailureDomains;
+
+    const SLOT: Slot = Slot::first(1);
+
+    fn record(operation: u128) -> Record {
+        generation::bridge(OperationId(operation << 64), SLOT, None)
+    }
+
+    fn starts_at_ballot_zero(drives: usize, parity: u8) -> bool {
+        let context = ProposalContext {
+            set: SetIndex(0),
+            quorums: Quorums::of(drives),
+            nodes: FailureDomains::one_node(drives),
+            parity,
+            voting: DriveSet::all(drives),
+            epoch: Epoch(1),
+            generation: 1,
+            proposer: 1,
+        };
+        let found = FoundHead { head: None, answered: context.voting, generation: 1 };
+        let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
+        let own = Value { record: record(1), copy: None };
+        let step = Update::new(context, key, own, &found, |_| WriteIntent::Write).start();
+        matches!(step, Step::Send(requests) if matches!(requests[0].1, Request::Accept { .. }))
+    }
+
+    /// Reads the drives that are `left`, of which the `first` hold one record, and the rest another.
+    fn is_readable(drives: usize, left: usize, first: u8) -> bool {
+        let mut read = QuorumRead::new(Quorums::of(drives), DriveSet::all(drives));
+        for drive in DriveSet::all(left).iter() {
+            let accepted = Some((Ballot::FAST, record(1 + u128::from(drive.0 < first))));
+            let slot = SlotDigest {
+                slot: SLOT,
+                accepted,
+                certified: false,
+                settled: false,
+                has_shards: true,
+                promised: Ballot::FAST,
+            };
+            let slots = [slot].into_iter().collect();
+            read.add(drive, Digest { slots, copy: None, generation: 1, epoch: Epoch(1) });
+        }
+        matches!(read.verdict(), Verdict::Head(_)) || read.tentative_head().is_some()
+    }
+
+    #[test]
+    fn a_key_whose_writers_collided_is_readable_without_as_many_drives_as_its_parity() {
+        for drives in 1..=SET_DRIVES_MAX {
+            for parity in 0..=drives as u8 / 2 {
+                let left = drives - usize::from(parity);
+                let is_safe = (0..=left as u8).all(|first| is_readable(drives, left, first));
+                let is_fast = starts_at_ballot_zero(drives, parity);
+                assert_eq!(is_fast, is_safe, "{drives} drives, parity {parity}");
+            }
+        }
     }
 }

@@ -36,6 +36,8 @@ impl Interner<'_> {
             set: SetIndex(0),
             quorums: self.rules.quorums,
             nodes: FailureDomains::one_node(self.rules.drives),
+            // With no loss to allow for, every writer may try ballot 0.
+            parity: 0,
             voting: self.rules.voting(&map),
             epoch: client.epoch,
             generation: 1,

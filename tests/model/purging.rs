@@ -152,6 +152,7 @@ impl World {
             set: SetIndex(0),
             quorums: self.quorums,
             nodes: FailureDomains::one_node(self.quorums.drives),
+            parity: 0,
             voting: DriveSet::all(self.quorums.drives),
             epoch: Epoch(generation.into()),
             generation: self.shown(generation),

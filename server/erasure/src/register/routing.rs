@@ -22,6 +22,7 @@ use super::Registers;
 use super::cluster::{Consistency, RecordRead};
 use super::write::Write;
 use crate::api::Condition;
+use crate::api::StorageClass;
 use crate::error::{Error, Result};
 use crate::format::set_keys::MAPS;
 use crate::format::upload::object_key;
@@ -228,6 +229,7 @@ impl Registers {
             set,
             quorums: self.sets().quorums(set),
             nodes: self.sets().failure_domains(set),
+            parity: self.sets().parity(set, StorageClass::Standard),
             voting,
             epoch: self.sets().epoch(set),
             generation: self.sets().generation(set).max(1),
