@@ -32,6 +32,7 @@ mod bucket_lookup;
 pub mod bucket_record;
 pub mod cluster;
 mod current;
+mod decided_write;
 mod expired_write;
 pub mod head;
 pub(crate) mod moved_log;

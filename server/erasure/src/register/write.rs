@@ -9,7 +9,7 @@ use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex, Slot};
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
 use basalt_net::lookup::FoundHead;
 use basalt_net::proposer::{ProposalError, Value};
@@ -30,7 +30,6 @@ use crate::format::overflow;
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
 use crate::sets::uncommitted::UncommittedPayloads;
-use crate::version::VersionSelector;
 
 /// A write rereads its key after this long, since the generation may have changed unnoticed. It is
 /// well below the shortest interval between two generation changes. Safety does not depend on it.
@@ -493,46 +492,6 @@ impl Registers {
             }
         }
         Err(Error::unknown(set))
-    }
-
-    /// Whether a record that is decided in `slot` may be acknowledged, although drives have reported
-    /// too few of its shards. They may have freed them, because a later write has replaced it.
-    pub fn may_acknowledge<'a>(
-        &'a self,
-        set: SetIndex,
-        key: &'a Key,
-        (slot, record): (Slot, &'a Record),
-        has_copy: bool,
-    ) -> LocalBoxFuture<'a, bool> {
-        Box::pin(async move {
-            let is_replaced = async || self.is_replaced(set, key, slot, record).await == Ok(true);
-            is_replaced().await
-                || self.payload_io().may_acknowledge(key, record, has_copy).await
-                || is_replaced().await
-        })
-    }
-
-    /// Whether later records have ended the version, or given it other payloads.
-    async fn is_replaced(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        slot: Slot,
-        own: &Record,
-    ) -> Result<bool> {
-        let read = self.read_key(set, key).await?;
-        let Some((_, head)) = read.head().filter(|(at, _)| *at > slot) else { return Ok(false) };
-        let shares_payloads = |other: &Record| other.payloads().eq(own.payloads());
-        // A part's payload outlives its key.
-        if shares_payloads(head) || matches!(head.kind(), Kind::Moved | Kind::Relocated) {
-            return Ok(false);
-        }
-        if key.space() != Keyspace::Objects || !own.kind().is_version() {
-            return Ok(true);
-        }
-        let name = VersionSelector::of(slot, own).name(own);
-        let version = self.version_named(set, key, &read, name, false).await?;
-        Ok(!version.is_some_and(|version| shares_payloads(&version.record)))
     }
 
     pub fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {

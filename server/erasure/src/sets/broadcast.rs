@@ -36,7 +36,8 @@ impl ErasureSets {
     ) -> bool {
         let requests = open.iter().map(|drive| (drive, request.clone())).collect();
         let (mut replies, clock) = (send(self.mailbox(), set, requests), self.runtime());
-        let (mut deadline, mut has_enough) = (clock.now().plus(within), false);
+        let sent = clock.now();
+        let (mut deadline, mut has_enough) = (sent.plus(within), false);
         while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
             open.remove(drive);
             match take(drive, reply) {
@@ -45,7 +46,7 @@ impl ErasureSets {
                 Gathered::All => return true,
             }
             if has_enough {
-                deadline = deadline.min(clock.now().plus(self.hung_after(set, open)));
+                deadline = deadline.min(self.hung_at(set, open, sent));
             }
         }
         if has_enough && clock.now() >= deadline {

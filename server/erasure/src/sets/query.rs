@@ -305,12 +305,15 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, now| pace.states(now))
     }
 
-    /// How long to wait for `drives` before they count as hung. Only the first request waits long.
-    pub(crate) fn hung_after(&self, set: SetIndex, drives: DriveSet) -> Duration {
-        match drives.is_subset(self.drive_states(set).hung) {
+    /// When `drives` count as hung, now that the others have answered a request `sent` earlier.
+    /// Only the first request waits long. On a busy set, they get as long again as the others took.
+    pub(crate) fn hung_at(&self, set: SetIndex, drives: DriveSet, sent: Moment) -> Moment {
+        let wait = match drives.is_subset(self.drive_states(set).hung) {
             true => self.hedge_delay(set, LatencyClass::Step),
             false => HUNG_AFTER,
-        }
+        };
+        let now = self.runtime().now();
+        now.plus(wait.max(now.since(sent)))
     }
 
     pub(crate) fn note_hung(&self, set: SetIndex, drives: DriveSet) {
@@ -453,8 +456,7 @@ impl ErasureSets {
                     }
                 }
                 Step::WaitUnlessHung(drives) => {
-                    let at = self.runtime().now().plus(self.hung_after(set, drives));
-                    until = until.unless_hung(drives, at);
+                    until = until.unless_hung(drives, self.hung_at(set, drives, asked.sent));
                 }
                 Step::CheckPayload(record) => {
                     let within_reach = self.is_within_reach(&record).await;

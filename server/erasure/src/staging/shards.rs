@@ -281,9 +281,7 @@ impl<'a> Shards<'a> {
                 break;
             }
             if self.can_do_with(self.alive() - open) {
-                // If all drives are slow, the last ones get as long again as the others took.
-                let patience = sets.hung_after(self.set, open).max(clock.now().since(began));
-                deadline = deadline.min(clock.now().plus(patience));
+                deadline = deadline.min(sets.hung_at(self.set, open, began));
             }
             if let Some((drive, reply)) = sets.next_answer(&mut sent.asked, deadline).await {
                 self.take(&mut sent, drive, &reply);
