@@ -206,6 +206,10 @@ fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> 
     if healing > 0 {
         headers.push(("x-minio-healing-drives", healing.to_string()));
     }
+    let pending: u64 = sets.iter().filter(|set| set.has_backlog).map(SetState::unsettled).sum();
+    if pending > 0 {
+        headers.push(("x-basalt-pending-heal", pending.to_string()));
+    }
     HealthResponse { is_good, headers }
 }
 

@@ -80,7 +80,7 @@ pub(super) async fn look(
 ) -> SetState {
     let mut state = drives(store, places, set).await;
     let (clock, all) = (store.runtime(), DriveSet::all(state.quorums.drives));
-    let most = state.drives.iter().map(|(_, status)| status.unsettled).max().unwrap_or_default();
+    let most = state.unsettled();
     if backlog.see_drives(state.voting() == all.len(), most > 0, clock.now()) {
         let sample = match most > UNSETTLED_MAX as u64 {
             true => Some(Unsettled::TooMany),

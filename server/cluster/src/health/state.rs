@@ -161,9 +161,14 @@ impl SetState {
         self.state_without(DriveSet::EMPTY)
     }
 
+    /// The most keys that any drive has not settled, including writes in flight.
+    pub(super) fn unsettled(&self) -> u64 {
+        self.drives.iter().map(|(_, status)| status.unsettled).max().unwrap_or_default()
+    }
+
     /// Whether only a change on a drive or a connection can alter the state.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.state() == State::Healthy && self.drives.iter().all(|(_, drive)| drive.unsettled == 0)
+        self.state() == State::Healthy && self.unsettled() == 0
     }
 
     /// The state that the set would have with these drives offline.

@@ -113,6 +113,26 @@ fn a_set_is_degraded_from_the_loss_of_a_drive_until_its_objects_are_healed() {
 }
 
 #[test]
+fn health_counts_the_objects_that_are_pending_heal() {
+    simulate(async |store| {
+        let pending = async || {
+            store.runtime().sleep(REFRESH).await;
+            let set = probe::look(&store, &places(4), SET, &mut Backlog::new()).await;
+            let mut headers = health(&[set], &places(4), Health::Cluster).headers.into_iter();
+            headers.find(|(name, _)| *name == "x-basalt-pending-heal").map(|(_, count)| count)
+        };
+        take_offline(&store, &[3]);
+        for key in ["a", "b", "c"] {
+            put(&store, "bucket", key).await;
+        }
+        take_offline(&store, &[]);
+        assert_eq!(pending().await.as_deref(), Some("3"));
+        settle_all(&store).await;
+        assert_eq!(pending().await, None);
+    });
+}
+
+#[test]
 fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
     simulate(async |store| {
         let mut backlog = Backlog::new();
