@@ -413,7 +413,11 @@ impl State {
 
     pub(super) fn taken(&self) -> u64 {
         let length = self.medium.length();
-        length - self.unreserved.as_ref().map_or(0, |all| all.range(..length).count() as u64)
+        length
+            - self
+                .unreserved
+                .as_ref()
+                .map_or(0, |all| (all.len() - all.range(length..).count()) as u64)
     }
 
     /// Gets space for those of `blocks` that have none.
