@@ -78,6 +78,8 @@ const NEED_IO_URING: &str = "test(/lost_wakeups_happen|nodes_of_both_backends|ri
 const PROGRAMS_OF_BACKEND: &str =
     "binary(/^(cli|devices|exhaustion|hung_device|storage|system_calls|volumes)$/)";
 
+/// The seeds of each cluster simulation in the default run: one for each layout of the contract.
+const SHORT_SEEDS: &str = "9";
 const SHORT_CLIENTS: &str = "clients --short --only boto3 --drives 4 --scheme https";
 
 pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
@@ -121,6 +123,7 @@ fn rust_tests(is_full: bool) -> Result<Vec<Step>> {
             true => nextest.env_remove("BASALT_SHORT").env_remove("BASALT_MODEL_ONLY"),
             false => nextest.env("BASALT_SHORT", "1").env("BASALT_MODEL_ONLY", "D = 2,"),
         };
+        nextest.envs((!is_full && name == "simulation").then_some(("BASALT_SEEDS", SHORT_SEEDS)));
         let step = Step { tests_of: Some(build), ..Step::new(name, queue, nextest) };
         Ok(step.after(if build == Optimised { "build-simulations" } else { "build" }))
     };
