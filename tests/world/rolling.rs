@@ -150,6 +150,13 @@ impl Operator {
         let shrunk = self.grow_and_start_decommission().await;
         let stays = |node: &usize| shrunk.positions_of(*node).next().is_some();
         let absent = self.shuffled((0..shrunk.nodes()).filter(stays).collect())[0];
+        if !shrunk.places[0].is_empty() {
+            // A move to an older pool begins only while all of that pool's drives are online.
+            let have_begun = |it: &Assignment| {
+                it.counts().iter().zip(&*shrunk.places).all(|(n, set)| *n == 0 || !set.is_empty())
+            };
+            self.await_assignment("the start of all moves", have_begun).await;
+        }
         processes::kill(&self.grown, &self.shared, absent, false);
         self.await_decommission().await;
         for node in self.stop_dropped_nodes(&shrunk).await.into_iter().filter(|it| *it != absent) {
