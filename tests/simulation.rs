@@ -432,6 +432,7 @@ fn seeds_that_were_found_stay_good() {
             "node" => world::run(seed),
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
+            "node-faults" => node_faults::run(seed),
             "growing" => growing(seed),
             "decommission" => decommission::run(seed),
             "churning" => churning(seed),

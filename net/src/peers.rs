@@ -50,7 +50,7 @@ use crate::wire::frame::Kind;
 use crate::wire::handshake::{ChannelKind, Identity, Negotiated};
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
 use connect::Connection;
-use credit::{Account, Credit};
+use credit::{Charge, Credit};
 use stepwise::LaterSteps;
 
 /// Requests to a node that has been silent for this long are no longer awaited.
@@ -60,7 +60,7 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(1000);
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval between checks for silent nodes.
 const SUSPICION_CHECK_INTERVAL: Duration = CLIENT_CHECK_INTERVAL;
-/// The maximum length of each queue of request batches: those that wait for flow-control credit,
+/// The maximum length of each queue of request batches: those that wait for a drive's credit,
 /// and those that wait for an unreachable node.
 const WAITING_MAX: usize = 1024;
 /// The delay between connection attempts.
@@ -148,8 +148,7 @@ struct InFlightBatch {
     /// `None` once the replies are no longer awaited.
     answers: Option<ReplySender>,
     /// The drives that have not replied yet, each with the credit that its request reserves.
-    open: Vec<(DriveIndex, u64)>,
-    account: Account,
+    open: Vec<(DriveIndex, Charge)>,
     set: SetIndex,
     later: LaterSteps,
 }
@@ -558,14 +557,13 @@ impl<R: Runtime> ConnectedChannel<R> {
     }
 
     fn send(&mut self, ask: QueuedBatch) {
-        let open: Vec<_> = ask.requests.iter().map(|(drive, of)| (*drive, cost(of))).collect();
-        let account = Account::of(&ask);
+        let open: Vec<_> =
+            ask.requests.iter().map(|(drive, of)| (*drive, Charge::of(of))).collect();
         let QueuedBatch { set, mut requests, answers } = ask;
         let (ticket, version) = (self.take_number(), self.link.version());
         let later = LaterSteps::split_off(version, &mut requests);
         self.link.send_request(Kind::Ask, pack_requests(version, ticket, set, requests));
-        self.tickets
-            .insert(ticket, InFlightBatch { answers: Some(answers), open, account, set, later });
+        self.tickets.insert(ticket, InFlightBatch { answers: Some(answers), open, set, later });
     }
 
     fn take_number(&mut self) -> u32 {
@@ -620,8 +618,8 @@ impl<R: Runtime> ConnectedChannel<R> {
             self.link.send_request(Kind::Ask, ask);
             return Ok(());
         }
-        let (_, cost) = ticket.open.swap_remove(at);
-        self.credit.release(ticket.account, cost);
+        let (_, charge) = ticket.open.swap_remove(at);
+        self.credit.release((ticket.set, drive), charge);
         if let Some(answers) = &ticket.answers {
             answers.send(drive, reply);
         }

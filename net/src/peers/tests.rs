@@ -166,6 +166,8 @@ impl Dial for SimDial {
 }
 
 const CREDIT: u32 = 100 * 1024;
+const HUNG_DRIVE: DriveIndex = DriveIndex(15);
+const HANG: Duration = Duration::from_secs(30);
 const SLOW_CALL: Call = Call::Positions;
 
 /// Fake drives that reply after a random delay and count the bytes of outstanding requests.
@@ -181,6 +183,7 @@ impl Service for Drives {
         for (drive, request) in asked.requests {
             let sender = sender.clone();
             let pause = self.runtime.delay(Duration::ZERO..Duration::from_millis(20));
+            let pause = if drive == HUNG_DRIVE { HANG } else { pause };
             let (open, cost) = (self.open_bytes.clone(), cost(&request));
             open.set(open.get() + cost);
             self.most_bytes.set(self.most_bytes.get().max(open.get()));
@@ -496,7 +499,7 @@ fn no_protocol_step_waits_for_the_pages_of_background_work() {
             world.peers.ask(NodeIndex(1), SetIndex(0), vec![(DriveIndex(0), request)], sender);
             replies
         };
-        // Each page exceeds the credit, so they are sent one after the other.
+        // The credit suffices for only a few pages at a time.
         let page = |_| ask(Request::Unsettled { after: None, limit: 2000 });
         let mut pages = Vec::from_iter((0..50).map(page));
         assert!(matches!(ask(Request::Status).next().await, Some((_, Reply::Done))));
@@ -504,6 +507,52 @@ fn no_protocol_step_waits_for_the_pages_of_background_work() {
         for page in &mut pages {
             assert!(matches!(page.next().await, Some((_, Reply::Done))));
         }
+    });
+}
+
+fn read_blocks(world: &World, drives: &[DriveIndex], blocks: u64) -> Replies {
+    let (sender, replies) = Replies::expect(drives.len());
+    let read = |drive: &DriveIndex| {
+        (*drive, Request::ReadRun { payload: PayloadId(1), first_block: 0, blocks })
+    };
+    world.peers.ask(NodeIndex(1), SetIndex(0), drives.iter().map(read).collect(), sender);
+    replies
+}
+
+#[test]
+fn no_request_waits_for_the_credit_that_a_hung_drive_holds() {
+    // The last size exceeds the whole credit.
+    for blocks in [1, 5, 30] {
+        let simulation = Simulation::new(1);
+        let world = world(&simulation, identity(1));
+        simulation.block_on(&world.client.clone(), async move {
+            world.client.sleep(Duration::from_secs(1)).await;
+            let read = |_| read_blocks(&world, &[DriveIndex(0), HUNG_DRIVE], blocks);
+            let (began, mut batches) = (world.client.now(), Vec::from_iter((0..30).map(read)));
+            for replies in &mut batches {
+                assert!(matches!(replies.next().await, Some((DriveIndex(0), Reply::Run(_)))));
+            }
+            assert!(world.client.now().since(began) < HANG, "{blocks} blocks");
+            for replies in &mut batches {
+                assert!(matches!(replies.next().await, Some((HUNG_DRIVE, Reply::Run(_)))));
+            }
+        });
+    }
+}
+
+#[test]
+fn small_requests_to_other_drives_do_not_starve_a_large_one() {
+    let simulation = Simulation::new(1);
+    let world = world(&simulation, identity(1));
+    simulation.block_on(&world.client.clone(), async move {
+        world.client.sleep(Duration::from_secs(1)).await;
+        let small = |at: u8| read_blocks(&world, &[DriveIndex(1 + at % 14)], 1);
+        let _earlier = Vec::from_iter((0..28).map(small));
+        let mut large = read_blocks(&world, &[DriveIndex(0)], 30);
+        let mut later = Vec::from_iter((0..250).map(small));
+        assert!(matches!(large.next().await, Some((_, Reply::Run(_)))));
+        let overtaking = later.iter_mut().filter_map(|it| it.next().now_or_never()).count();
+        assert!(overtaking < 100, "{overtaking} later requests were answered first");
     });
 }
 
