@@ -96,7 +96,7 @@ fn check_node_loss(
     let findings = pools.filter_map(|(loss, number)| {
         let (loss, pool) = (loss?, format!("pool {number}"));
         Some(match loss.remedy() {
-            Some(remedy) => Finding::new(Severity::Warning, pool, loss.effect()).advice(remedy),
+            Some(remedy) => Finding::new(Severity::Warning, pool, loss.effect()).advice(&remedy),
             None => Finding::new(Severity::Ok, pool, loss.effect()),
         })
     });

@@ -9,7 +9,11 @@ use basalt_store::ClassParity;
 pub(crate) enum NodeLoss {
     LosesReducedRedundancy,
     StopsWrites,
-    LosesObjects,
+    /// The parity must cover the `drives` of one node, and can be at most half of a set.
+    LosesObjects {
+        exceeds_half: bool,
+        drives: usize,
+    },
 }
 
 impl NodeLoss {
@@ -27,7 +31,7 @@ impl NodeLoss {
         let on_node = |node| drives.iter().filter(|drive| drive.node == node).count();
         let lost = drives.iter().map(|drive| on_node(drive.node)).max()?;
         if lost > parity.standard.into() {
-            Some(Self::LosesObjects)
+            Some(Self::LosesObjects { exceeds_half: 2 * lost > drives.len(), drives: lost })
         } else if drives.len() - lost < Quorums::of(drives.len()).accept {
             Some(Self::StopsWrites)
         } else {
@@ -38,24 +42,27 @@ impl NodeLoss {
     pub(crate) fn effect(self) -> &'static str {
         match self {
             Self::LosesReducedRedundancy => {
-                "STANDARD objects survive the loss of a node, REDUCED_REDUNDANCY objects do not"
+                "STANDARD objects survive the loss of a node, unless written with less parity; \
+                 REDUCED_REDUNDANCY objects do not"
             }
             Self::StopsWrites => "writes fail while one node is offline",
-            Self::LosesObjects => {
+            Self::LosesObjects { .. } => {
                 "objects are unreadable while one node is offline, and lost if its drives are lost"
             }
         }
     }
 
     /// `None` if only clients that ask for less redundancy are affected.
-    pub(crate) fn remedy(self) -> Option<&'static str> {
+    pub(crate) fn remedy(self) -> Option<String> {
         match self {
             Self::LosesReducedRedundancy => None,
-            Self::StopsWrites => Some("Spread each erasure set over at least three nodes."),
-            Self::LosesObjects => Some(
-                "Use more nodes, or raise MINIO_STORAGE_CLASS_STANDARD to the number of drives \
-                 that one node has in an erasure set.",
-            ),
+            Self::StopsWrites | Self::LosesObjects { exceeds_half: true, .. } => {
+                Some("Spread each erasure set evenly over at least three nodes.".to_owned())
+            }
+            Self::LosesObjects { drives, .. } => Some(format!(
+                "Use more nodes, or set MINIO_STORAGE_CLASS_STANDARD=EC:{drives} and upload \
+                 existing objects again: they keep the parity that they were written with."
+            )),
         }
     }
 }
