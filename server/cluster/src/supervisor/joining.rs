@@ -82,7 +82,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         // It says nothing by a map in which it still votes.
         self.open_to_join(identity.drive, map).await.map_err(|error| text(&error))?;
-        self.join(identity.drive, store).await.map_err(|error| text(&error))
+        self.join(identity.drive, store).await.map_err(|error| failure_reason(&error))
     }
 
     /// Makes an outdated drive drop its keys and rejoin, once it does not vote and the others have every key.
@@ -110,7 +110,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
         }
         self.open_to_join(drive, map).await.map_err(|error| text(&error))?;
-        self.join(drive, store).await.map_err(|error| text(&error))
+        self.join(drive, store).await.map_err(|error| failure_reason(&error))
     }
 
     /// A drive that is too damaged to take over `map` is salvaged, because only an open drive rebuilds its index.
@@ -160,7 +160,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         let (level, map) = (store.sets().level(), store.sets().map(self.set));
         self.format(drive, level, map).await.map_err(|error| text(&error))?;
         self.open_under(None, Freshness::Current).await.map_err(|error| text(&error))?;
-        self.join(drive, store).await.map_err(|error| text(&error))
+        self.join(drive, store).await.map_err(|error| failure_reason(&error))
     }
 
     /// Adds the drive to the set as a learner. Formatted as a candidate, or under a map that lacks
@@ -261,6 +261,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 supervisor.compare_and_admit(&store).await
             };
             if let Err(error) = result {
+                let error = failure_reason(&error);
                 tracing::warn!(drive = supervisor.location.name(), %error, "healing drive does not count towards quorum yet");
             }
             supervisor.comparing.set(false);
@@ -293,5 +294,15 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             "drive healed: it counts towards quorum again"
         );
         Ok(())
+    }
+}
+
+/// Why a change of the set's membership has failed.
+fn failure_reason(error: &basalt_store::Error) -> String {
+    match error {
+        basalt_store::Error::Conflict | basalt_store::Error::PreconditionFailed => {
+            "the erasure set's membership changed at the same time; will retry".to_owned()
+        }
+        error => error.to_string(),
     }
 }
