@@ -29,7 +29,9 @@ pub fn run(seed: u64) -> Ran {
         let slow = places[prng.index(places.len())].disk().expect("it is formatted");
         let loss = async {
             cluster.pass(Duration::from_millis(30)).await;
-            slow.set_latency(Latency::default().times([1, 10, 300][prng.index(3)]));
+            // Scaled outliers would last up to 15 s, and a drive that hangs is one more lost drive.
+            let scaled = Latency::default().times([1, 10, 300][prng.index(3)]);
+            slow.set_latency(Latency { slow: Latency::default().slow, ..scaled });
             cluster.pass(prng.duration(Duration::ZERO..Duration::from_millis(60))).await;
             let exempt = (0..cluster.machine.nodes()).collect();
             clients.tolerate(Tolerance { exempt, delay: None });
