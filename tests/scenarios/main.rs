@@ -17,6 +17,7 @@ mod idle;
 mod lost_set;
 mod many_versions;
 mod missing_set;
+mod node_loss;
 mod partitions;
 mod paused_nodes;
 mod purge;

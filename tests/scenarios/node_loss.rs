@@ -1,0 +1,77 @@
+//! Scenarios of lost nodes whose circumstances the contract's random runs do not produce.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::request::Request;
+use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
+use basalt_world::mailbox::{SimHost, Tamper};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
+use bytes::Bytes;
+
+const SET: SetIndex = SetIndex(0);
+const KEY: Bytes = Bytes::from_static(b"key");
+
+#[test]
+fn objects_written_beside_a_full_drive_survive_the_loss_of_another_node() {
+    let setting = Setting { nodes: 4, drives: 16, parity: 4, frames: true, ..Setting::default() };
+    tell(1, setting, async |cluster: &ScriptedCluster| {
+        cluster.pass(Duration::from_secs(3)).await;
+        let full = cluster.machine.places_of(1).next().and_then(|place| place.disk());
+        full.expect("it is formatted").limit_free(Some(0));
+        let objects = || (0..60).map(|at| (at.to_string(), [1_000, 100_000, 2_000_000][at % 3]));
+        let mut widths = Vec::new();
+        for (key, bytes) in objects() {
+            assert_eq!(cluster.put(&key, bytes).await, Ok(()), "{key}");
+            let (store, name) = (cluster.store(), Bytes::from(key));
+            let key = store.objects().object(BUCKET, &name, None, false).await.unwrap().key;
+            let (_, record) =
+                store.for_records().registers().decide_head(SET, &key).await.unwrap().unwrap();
+            widths.push(record.payload(0).shards());
+        }
+        assert!(widths.contains(&15), "the drive was never full: {widths:?}");
+        processes::kill(&cluster.machine, &cluster.shared, 2, true);
+        for (key, bytes) in objects() {
+            assert_eq!(cluster.read(&key, 1, bytes).await, Ok(()), "{key}");
+        }
+    });
+}
+
+/// Once it is set, only the first two drives receive proposed records.
+#[derive(Default)]
+struct Interruption(Cell<bool>);
+
+impl Tamper for Interruption {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match request {
+            Request::Accept { .. } if self.0.get() && drive.0 >= 2 => {
+                Request::Discard { payload: PayloadId(0) }
+            }
+            other => other,
+        }
+    }
+}
+
+#[test]
+fn an_interrupted_write_is_shown_to_clients_but_is_no_decided_head() {
+    let interruption = Rc::new(Interruption::default());
+    let setting = Setting { tamper: Some(interruption.clone()), ..Setting::default() };
+    tell(1, setting, async move |cluster: &ScriptedCluster| {
+        cluster.put("key", 1_000).await.expect("all drives are online");
+        let store = cluster.store().for_plain_read();
+        let key = store.objects().object(BUCKET, &KEY, None, false).await.unwrap().key;
+        interruption.0.set(true);
+        cluster.put("key", 2_000).await.expect_err("two drives are no write quorum");
+        cluster.machine.places[0][2..].iter().for_each(|place| place.unplug());
+        cluster.pass(Duration::from_secs(10)).await;
+        assert_eq!(ScriptedCluster::read_on(&store, "key", 1, 2_000).await, Ok(()));
+
+        // A repair that a GET starts inherits the handle of that GET.
+        let registers = store.registers().for_records();
+        let error = registers.decide_head(SET, &key).await.expect_err("it is undecided");
+        let of_get = registers.tentative_after(&error).expect("a GET would be repeated");
+        assert_eq!(of_get.decide_head(SET, &key).await, Err(error));
+    });
+}
