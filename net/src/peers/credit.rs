@@ -40,13 +40,13 @@ impl Charge {
 
 pub(super) struct Credit {
     /// Indexed by [`Charge::is_page`].
-    windows: [Window; 2],
+    windows: Box<[Window; 2]>,
 }
 
 impl Credit {
     /// Page requests get an additional credit of half of `granted_bytes`.
     pub(super) fn new(granted_bytes: u64) -> Self {
-        Self { windows: [granted_bytes, granted_bytes / 2].map(Window::new) }
+        Self { windows: Box::new([granted_bytes, granted_bytes / 2].map(Window::new)) }
     }
 
     /// Returns the requests that may be sent now. The others are queued or refused.
