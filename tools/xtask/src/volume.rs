@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use crate::command;
 use crate::server::Launch;
 use crate::slow::succeeded;
+use crate::soak::await_true;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A drive that is formatted with this much free space gets segments of 16 MiB.
@@ -39,11 +40,17 @@ impl Volume {
 
     /// Call this once the drives are formatted. Returns when `node` has noticed.
     pub(crate) fn enlarge(volumes: &[Self], node: &Launch) -> Result<()> {
-        volumes.iter().try_for_each(|volume| fs::remove_file(volume.0.join("ballast")))?;
-        crate::soak::await_true("the drives have grown", || {
-            let drives = drive_space(node)?;
-            Ok(!drives.is_empty() && drives.iter().all(|(total, _)| *total > FORMAT_BYTES as f64))
-        })
+        let smallest = || {
+            Ok::<_, anyhow::Error>(
+                drive_space(node)?.iter().map(|(total, _)| *total).reduce(f64::min).unwrap_or(0.0),
+            )
+        };
+        await_true("the drives report their size", || Ok(smallest()? > 0.0))?;
+        let ballast = |volume: &Self| volume.0.join("ballast");
+        // A drive announces less than its file system has.
+        let grown = smallest()? + fs::metadata(ballast(&volumes[0]))?.len() as f64 / 2.0;
+        volumes.iter().map(ballast).try_for_each(fs::remove_file)?;
+        await_true("the drives have grown", || Ok(smallest()? > grown))
     }
 
     /// The space that the drive takes on the file system.
