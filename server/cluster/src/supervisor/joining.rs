@@ -110,7 +110,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
         }
         self.open_to_join(drive, map).await.map_err(|error| text(&error))?;
-        self.join(drive, store).await.map_err(|error| failure_reason(&error))
+        self.join(drive, store).await.map_err(|error| text(&failure_reason(&error)))
     }
 
     /// A drive that is too damaged to take over `map` is salvaged, because only an open drive rebuilds its index.
