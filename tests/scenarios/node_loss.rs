@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::request::Request;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::processes;
@@ -14,10 +15,13 @@ use bytes::Bytes;
 const SET: SetIndex = SetIndex(0);
 const KEY: Bytes = Bytes::from_static(b"key");
 
+fn four_nodes() -> Setting {
+    Setting { nodes: 4, drives: 16, parity: 4, frames: true, ..Setting::default() }
+}
+
 #[test]
 fn objects_written_beside_a_full_drive_survive_the_loss_of_another_node() {
-    let setting = Setting { nodes: 4, drives: 16, parity: 4, frames: true, ..Setting::default() };
-    tell(1, setting, async |cluster: &ScriptedCluster| {
+    tell(1, four_nodes(), async |cluster: &ScriptedCluster| {
         cluster.pass(Duration::from_secs(3)).await;
         let full = cluster.machine.places_of(1).next().and_then(|place| place.disk());
         full.expect("it is formatted").limit_free(Some(0));
@@ -37,6 +41,66 @@ fn objects_written_beside_a_full_drive_survive_the_loss_of_another_node() {
             assert_eq!(cluster.read(&key, 1, bytes).await, Ok(()), "{key}");
         }
     });
+}
+
+/// A hung drive still answers lookups and opens shards, because neither needs I/O.
+#[test]
+fn a_hung_drive_delays_only_the_first_of_several_long_uploads() {
+    for (seed, drives, parity, bytes) in
+        [(1, 4, 2, 3 << 20), (2, 4, 2, 3 << 20), (3, 16, 4, 13 << 20)]
+    {
+        let setting = Setting { drives, parity, segments: 1_000, ..four_nodes() };
+        tell(seed, setting, async move |cluster: &ScriptedCluster| {
+            cluster.pass(Duration::from_secs(3)).await;
+            // The uploads go through the first node, whose own drives answer first.
+            let hung = cluster.machine.places_of(seed as usize % 2).next().and_then(|it| it.disk());
+            hung.expect("it is formatted").stall();
+            let mut delays = Vec::new();
+            for key in 0..6 {
+                let began = cluster.world.now();
+                assert_eq!(cluster.put(&key.to_string(), bytes).await, Ok(()));
+                delays.push(cluster.world.now().since(began));
+            }
+            let delayed = delays.iter().filter(|delay| **delay > Duration::from_secs(1));
+            assert_eq!(delayed.count(), 1, "{drives} drives: {delays:?}");
+        });
+    }
+}
+
+/// While it is set, two drives lose each shard between its staging and the commit.
+#[derive(Default)]
+struct LostAfterStaging(Cell<bool>);
+
+impl Tamper for LostAfterStaging {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match request {
+            Request::StageSmall { payload, .. } | Request::StageWhole { payload, .. }
+                if self.0.get() && drive.0 >= 14 =>
+            {
+                Request::Discard { payload }
+            }
+            Request::Accept { .. } => {
+                self.0.set(false);
+                request
+            }
+            other => other,
+        }
+    }
+}
+
+#[test]
+fn shards_that_vanish_before_the_commit_are_rebuilt_before_the_acknowledgement() {
+    for bytes in [100_000, 2_000_000] {
+        let loss = Rc::new(LostAfterStaging::default());
+        let setting = Setting { tamper: Some(loss.clone()), mends: false, ..four_nodes() };
+        tell(1, setting, async move |cluster: &ScriptedCluster| {
+            cluster.pass(Duration::from_secs(3)).await;
+            loss.0.set(true);
+            assert_eq!(cluster.put("key", bytes).await, Ok(()));
+            processes::kill(&cluster.machine, &cluster.shared, 1, true);
+            assert_eq!(cluster.read("key", 1, bytes).await, Ok(()));
+        });
+    }
 }
 
 /// Once it is set, only the first two drives receive proposed records.
