@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Prng;
-use basalt_store::{Condition, Error, Result, Store};
+use basalt_store::{Condition, Deletion, Error, Result, Store, VersionName};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -40,11 +40,10 @@ pub fn run(seed: u64) -> Ran {
         let first_kind = prng.below(6) as u32;
         let mixed = async move |store: Store, writer: u32, unique: u64| {
             let (key, body) = (SHARED_KEY, unique_body(unique, bytes));
-            let tags = vec![("tag".into(), unique.to_string())];
             let outcome = match (first_kind + writer) % 6 {
                 0 => return upload(&store, &observer, &key, &body, bytes / 2).await,
                 1 | 5 => return overwrite(store, writer, unique).await,
-                2 => store.objects().set_tags(BUCKET, &key, None, &tags).await.map(drop),
+                2 => tag(&store, unique).await,
                 3 => compare_and_swap(&store, body, Rc::as_ref(&replaced)).await,
                 _ => return delete(&store, key).await,
             };
@@ -54,8 +53,33 @@ pub fn run(seed: u64) -> Ran {
             }
         };
         time_per_write(cluster, writers, MIXED_WRITES, mixed).await;
-        Ran { operations: (SINGLE_WRITES + WRITES + MIXED_WRITES).into(), ..cluster.ran(0) }
+
+        let (kind, observer) = (prng.index(3), cluster.shared.observer.clone());
+        let body = unique_body(0, bytes);
+        put(&cluster.store(), SHARED_KEY, body, Condition::None).await.expect("no other writes");
+        let alike = async move |store: Store, _, unique: u64| {
+            let (key, body) = (SHARED_KEY, unique_body(unique, bytes));
+            match kind {
+                0 => upload(&store, &observer, &key, &body, bytes).await,
+                1 => tag(&store, unique).await,
+                _ => put_and_delete_version(&store, body).await,
+            }
+        };
+        time_per_write(cluster, writers, MIXED_WRITES, alike).await;
+        Ran { operations: (SINGLE_WRITES + WRITES + 2 * MIXED_WRITES).into(), ..cluster.ran(0) }
     })
+}
+
+async fn tag(store: &Store, unique: u64) -> Result<()> {
+    let tags = vec![("tag".into(), unique.to_string())];
+    store.objects().set_tags(BUCKET, &{ SHARED_KEY }, None, &tags).await.map(drop)
+}
+
+async fn put_and_delete_version(store: &Store, body: Bytes) -> Result<()> {
+    let name = put(store, SHARED_KEY, body, Condition::None).await?.name;
+    let (version, condition) = (name.or(Some(VersionName::Null)), Condition::None);
+    let deletion = Deletion { key: SHARED_KEY, version, condition, may_bypass_governance: false };
+    store.objects().delete(BUCKET, &deletion).await.map(drop)
 }
 
 async fn compare_and_swap(
