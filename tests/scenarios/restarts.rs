@@ -17,7 +17,7 @@ use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, Whole, tell};
 use bytes::Bytes;
 use futures_channel::oneshot;
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
@@ -172,10 +172,9 @@ fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
         });
         let stopping = async {
             next_may_stop.await.expect("the first node restarts");
-            let hosts = story.machine.wires.fleet.hosts(2).expect("it runs");
-            let drives = hosts.values().filter_map(|(_, host)| host.drive());
-            join_all(drives.map(|drive| drive.drain_staging())).await;
-            restart(story, 2).await;
+            processes::stop(&story.machine, &story.shared, 2).await;
+            story.pass(SECOND).await;
+            start(story, 2).await;
         };
         join(writing, stopping).await;
     });

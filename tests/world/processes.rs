@@ -15,6 +15,7 @@ use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
 use basalt_net::view::Views;
+use futures_util::future::join_all;
 
 use super::clients::Shared;
 use super::mailbox::Hosts;
@@ -182,6 +183,14 @@ pub fn kill(machine: &Machine, shared: &Rc<Shared>, node: usize, power: bool) {
         // Disks that were stalled respond again for the next process.
         place.disk().iter().for_each(SimDisk::release);
     }
+}
+
+/// Ends the process as SIGTERM does: once the shards that its drives are writing are sealed.
+pub async fn stop(machine: &Machine, shared: &Rc<Shared>, node: usize) {
+    let hosts = machine.wires.fleet.hosts(node).expect("the node runs");
+    let drives = hosts.values().filter_map(|(_, host)| host.drive());
+    join_all(drives.map(|drive| drive.drain_staging())).await;
+    kill(machine, shared, node, false);
 }
 
 /// Suspends the process for `pause`, as SIGSTOP does.

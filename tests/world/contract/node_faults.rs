@@ -19,6 +19,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
+    /// An orderly stop, which first lets the shards in flight be sealed.
+    Stop,
     Kill,
     PowerCut,
     Freeze,
@@ -29,7 +31,8 @@ enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
+        Self::Stop,
         Self::Kill,
         Self::PowerCut,
         Self::Freeze,
@@ -40,7 +43,7 @@ impl Fault {
 
     fn tolerance(self, node: usize) -> Tolerance {
         let (is_exempt, delay) = match self {
-            Self::Kill => (true, Some(SECOND)),
+            Self::Stop | Self::Kill => (true, Some(SECOND)),
             Self::PowerCut | Self::Freeze => (true, Some(3 * SECOND)),
             Self::HungDrive | Self::BrokenLink => (false, Some(3 * SECOND)),
             Self::SlowLink => (true, None),
@@ -104,6 +107,7 @@ async fn fail(
     clients.tolerate(fault.tolerance(node));
     clients.pause_max.set(2 * SECOND);
     match fault {
+        Fault::Stop => processes::stop(machine, shared, node).await,
         Fault::Kill => processes::kill(machine, shared, node, false),
         Fault::PowerCut => processes::kill(machine, shared, node, true),
         Fault::Freeze => processes::pause(machine, world, node, length),
