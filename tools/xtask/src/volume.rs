@@ -20,7 +20,7 @@ const FORMAT_BYTES: u64 = 1200 << 20;
 pub(crate) struct Volume(PathBuf);
 
 impl Volume {
-    /// Makes `drive` a link into a new file system. Ballast takes most of it until [`Self::enlarge`],
+    /// Makes `drive` a link into a new file system. Ballast takes part of it until [`Self::enlarge`],
     /// so that the drive gets many segments and its reserves are a small share, as on a large drive.
     pub(crate) fn mount(drive: &Path, bytes: u64) -> Result<Self> {
         let run = |command: &mut Command| command::output(command, LIMIT);
