@@ -175,6 +175,14 @@ impl SetLatency {
         }
     }
 
+    /// As [`Self::wrote`], for a step of a shard. A hung drive still replies at once if it only
+    /// opens the shard or already has it, so only a reply that has waited for I/O ends that state.
+    pub fn staged(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
+        if took >= SLOW_WRITE || !self.states.hung.contains(drive) {
+            self.wrote(drive, work, took, now);
+        }
+    }
+
     pub fn slow(&mut self, drives: DriveSet, now: Moment) {
         self.states.slow |= drives;
         for drive in drives.iter() {
@@ -333,6 +341,16 @@ mod tests {
         assert_eq!((states.hung, states.slow), (DriveSet::EMPTY, only(1)));
         pace.wrote(DriveIndex(1), LatencyClass::Step, MILLI, at(40));
         assert_eq!(pace.backed_off(at(40)), DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn a_prompt_reply_about_a_shard_does_not_end_a_hang() {
+        let mut pace = pace(4);
+        pace.hung(only(1), at(0));
+        pace.staged(DriveIndex(1), LatencyClass::WriteSmall, MILLI, at(20));
+        assert_eq!(pace.states(at(20)).hung, only(1), "it may have had the shard already");
+        pace.staged(DriveIndex(1), LatencyClass::WriteSmall, 2_000 * MILLI, at(21));
+        assert_eq!(pace.states(at(21)).hung, DriveSet::EMPTY);
     }
 
     fn only(drive: u8) -> DriveSet {

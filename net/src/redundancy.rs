@@ -110,10 +110,18 @@ impl FailureDomains {
     /// The width of a new payload; `None` unless the `prompt` drives, which have just replied, are
     /// a write quorum.
     pub fn width(&self, parity: u8, prompt: DriveSet, states: &DriveStates) -> Option<Width> {
-        let (all, parity_shards) = (self.all(), usize::from(parity));
-        if prompt.len() < Quorums::of(all.len()).accept {
+        let quorum = Quorums::of(self.all().len()).accept;
+        if prompt.len() < quorum {
             return None;
         }
+        // A hung drive answers lookups from memory. Waiting for a late drive is the better choice.
+        let without_hung = self.width_on(parity, prompt - states.hung, states);
+        let has_quorum = |width: &Width| width.online.len() >= quorum;
+        without_hung.filter(has_quorum).or_else(|| self.width_on(parity, prompt, states))
+    }
+
+    fn width_on(&self, parity: u8, prompt: DriveSet, states: &DriveStates) -> Option<Width> {
+        let (all, parity_shards) = (self.all(), usize::from(parity));
         let offline = states.failed - prompt;
         let without = |avoided: DriveSet| {
             let online = all - offline - (avoided - prompt);
@@ -268,6 +276,16 @@ mod tests {
         assert_eq!(data_shards(round_robin(8, 16), 4, &[0, 8]), [12, 10, 12, 12].map(Some));
         assert_eq!(data_shards(round_robin(4, 4), 2, &[1]), [2, 1, 2, 2].map(Some));
         assert_eq!(data_shards(round_robin(3, 6), 3, &[0, 3]), [2, 1, 3, 3].map(Some));
+    }
+
+    #[test]
+    fn a_hung_drive_that_answers_first_gets_a_shard_only_if_the_quorum_needs_it() {
+        let drives = |drives: &[u8]| drives.iter().copied().map(DriveIndex).collect::<DriveSet>();
+        let (hung, prompt) = (drives(&[1]), drives(&[0, 1]));
+        let online = |states| round_robin(3, 3).width(1, prompt, &states).map(|it| it.online);
+        let states = DriveStates { hung, slow: hung, ..Default::default() };
+        assert_eq!(online(DriveStates { lagging: drives(&[2]), ..states }), Some(drives(&[0, 2])));
+        assert_eq!(online(DriveStates { failed: drives(&[2]), ..states }), Some(prompt));
     }
 
     #[test]

@@ -127,10 +127,11 @@ impl ReplyObserver for DriveLatencies {
         let BatchInfo { set, work, sent, .. } = *question;
         self.with(set, |pace, now| {
             pace.answered(drive, work, now.since(sent), now);
-            if matches!(reply, Reply::Done | Reply::Accepted { .. }) {
-                pace.wrote(drive, work, now.since(sent), now);
-            } else if matches!(reply, Reply::Failed(DriveError::Full { .. })) {
-                pace.full(drive, now);
+            match reply {
+                Reply::Accepted { .. } => pace.wrote(drive, work, now.since(sent), now),
+                Reply::Done => pace.staged(drive, work, now.since(sent), now),
+                Reply::Failed(DriveError::Full { .. }) => pace.full(drive, now),
+                _ => {}
             }
         });
         if work.is_read() {
