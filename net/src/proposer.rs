@@ -133,6 +133,8 @@ pub struct Proposal {
     then: DriveSet,
     /// An operation whose payload is permanently lost. Its record is proposed again without it.
     lost: Option<OperationId>,
+    /// Whether the caller needs the winner of this very slot, although it has proposed nothing.
+    needs_winner: bool,
     /// Whether `value` is proposed as a new record, rather than adopted as possibly chosen. Drives
     /// may refuse only a new record for a closing bucket or for lack of space.
     fresh: bool,
@@ -219,6 +221,7 @@ impl Parts for Proposal {
         let Self {
             context, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
             answers, accepted_once, passed, decided, then, lost, bridge, replaces, staged,
+            needs_winner,
         } = self;
         context.hash_part(drive, into);
         match drive {
@@ -228,7 +231,8 @@ impl Parts for Proposal {
             }
             None => {
                 (key, slot, base, own, replaces, bridge, value, phase, ballot).hash(into);
-                (fresh, round_met, rounds, accepted_once, passed, decided, lost).hash(into);
+                (fresh, round_met, rounds, accepted_once, passed, decided, lost, needs_winner)
+                    .hash(into);
             }
         }
     }
@@ -259,6 +263,7 @@ impl Proposal {
             ballot: Ballot::FAST,
             then: DriveSet::EMPTY,
             lost: None,
+            needs_winner: false,
             bridge: None,
             fresh: true,
             round_met: 0,
@@ -276,6 +281,12 @@ impl Proposal {
     #[must_use]
     pub fn despite_loss(self, operation: OperationId) -> Self {
         Self { lost: Some(operation), ..self }
+    }
+
+    /// Does not end at the first drive that has passed the slot, if that has forgotten the winner.
+    #[must_use]
+    pub fn asking_for_winner(self) -> Self {
+        Self { needs_winner: true, ..self }
     }
 
     /// Resets the proposal so that it starts again with a classic round under `context`.

@@ -482,8 +482,8 @@ mod tests {
         generation::bridge(OperationId(operation << 64), SLOT, None)
     }
 
-    fn starts_at_ballot_zero(drives: usize, parity: u8) -> bool {
-        let context = ProposalContext {
+    fn context(drives: usize, parity: u8) -> ProposalContext {
+        ProposalContext {
             set: SetIndex(0),
             quorums: Quorums::of(drives),
             nodes: FailureDomains::one_node(drives),
@@ -492,12 +492,34 @@ mod tests {
             epoch: Epoch(1),
             generation: 1,
             proposer: 1,
-        };
+        }
+    }
+
+    fn starts_at_ballot_zero(drives: usize, parity: u8) -> bool {
+        let context = context(drives, parity);
         let found = FoundHead { head: None, answered: context.voting, generation: 1 };
         let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
         let own = Value { record: record(1), copy: None };
         let step = Update::new(context, key, own, &found, |_| WriteIntent::Write).start();
         matches!(step, Step::Send(requests) if matches!(requests[0].1, Request::Accept { .. }))
+    }
+
+    #[test]
+    fn the_winner_of_a_slot_is_learnt_although_the_first_drive_has_forgotten_it() {
+        let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
+        let mut proposal =
+            Proposal::new(context(4, 2), key, SLOT, None, None, false).asking_for_winner();
+        proposal.start();
+        let passed = |slot, record| {
+            let digest =
+                Digest { slots: Default::default(), copy: None, generation: 1, epoch: Epoch(1) };
+            Reply::Refused { refusal: Refusal::Passed(slot, record), digest }
+        };
+        let first = proposal.on_reply(DriveIndex(0), passed(SLOT.next(), record(2)));
+        assert!(matches!(first, exchange::Step::Wait));
+        let second = proposal.on_reply(DriveIndex(1), passed(SLOT, record(1)));
+        let winner = ProposalError::Passed(SLOT, record(1));
+        assert!(matches!(second, exchange::Step::Done(Err(ended)) if ended == winner));
     }
 
     /// Reads the drives that are `left`, of which the `first` hold one record, and the rest another.

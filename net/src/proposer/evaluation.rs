@@ -117,11 +117,11 @@ impl Proposal {
         }
     }
 
-    /// Handles a slot that is already decided. If a drive may hold this proposal's own record,
+    /// Handles a slot that is already decided. If a drive may hold the caller's record,
     /// waits for a reply that names the winner of this exact slot.
     pub(super) fn judge_passed(&mut self, last: bool) -> Step {
         let (slot, record) = self.passed.clone().expect("checked by the caller");
-        if slot == self.slot || last || !self.may_be_accepted() {
+        if slot == self.slot || last || !(self.needs_winner || self.may_be_accepted()) {
             Step::Done(Err(ProposalError::Passed(slot, record)))
         } else if self.working().len() < self.context.quorums.read {
             // The drives that decided the slot may all be among the others.

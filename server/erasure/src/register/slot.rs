@@ -99,7 +99,8 @@ impl Registers {
         let mut waiter = Waiter::Upkeep;
         for _ in 0..MAPS_MAX {
             let context = self.proposal_context(set, key).await?;
-            let mut proposal = Proposal::new(context, key.clone(), slot, base, None, false);
+            let proposal = Proposal::new(context, key.clone(), slot, base, None, false);
+            let mut proposal = proposal.asking_for_winner();
             match self.sets().run(set, waiter, &mut proposal).await.0 {
                 Ok(()) => {
                     let certificate = proposal.certificate().expect("it is decided");
