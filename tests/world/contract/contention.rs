@@ -17,8 +17,8 @@ use super::{SHAPES, run_on_shape};
 use crate::Ran;
 use crate::scripted::{BUCKET, ScriptedCluster, run_on};
 
+/// A few dozen writes give no reliable rate, because the drives' rare slow replies dominate it.
 const WRITES: u32 = 192;
-const SINGLE_WRITES: u32 = 24;
 const MIXED_WRITES: u32 = 128;
 
 pub fn run(seed: u64) -> Ran {
@@ -29,7 +29,7 @@ pub fn run(seed: u64) -> Ran {
             let written = put(&store, SHARED_KEY, unique_body(unique, bytes), Condition::None);
             written.await.map(|written| observer.acknowledged(written.version))
         };
-        let alone = time_per_write(cluster, 1, SINGLE_WRITES, overwrite.clone()).await;
+        let alone = time_per_write(cluster, 1, WRITES, overwrite.clone()).await;
         let together = time_per_write(cluster, writers, WRITES, overwrite.clone()).await;
         assert!(
             together <= 2 * alone,
@@ -66,7 +66,7 @@ pub fn run(seed: u64) -> Ran {
             }
         };
         time_per_write(cluster, writers, MIXED_WRITES, alike).await;
-        Ran { operations: (SINGLE_WRITES + WRITES + 2 * MIXED_WRITES).into(), ..cluster.ran(0) }
+        Ran { operations: (2 * (WRITES + MIXED_WRITES)).into(), ..cluster.ran(0) }
     })
 }
 
