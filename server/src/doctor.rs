@@ -23,6 +23,9 @@ use crate::{io_backend, machine};
 /// For drive URLs without a port. No host is contacted.
 const DEFAULT_PORT: u16 = 9000;
 
+const ASSUMED_PARITY: &str = "This assumes the parity of this shell's environment, or the default. \
+    A server may have another variable or a stored setting; its banner shows the parity in effect.";
+
 pub fn run(arguments: &Doctor, environment: &Environment) -> Result<(), CommandError> {
     let topology = topology(&arguments.drives, arguments.config.as_deref(), environment)?;
     let paths = drive_paths(topology.as_ref());
@@ -97,7 +100,7 @@ fn check_node_loss(
         let (loss, pool) = (loss?, format!("pool {number}"));
         Some(match loss.remedy() {
             Some(remedy) => Finding::new(Severity::Warning, pool, loss.effect()).advice(&remedy),
-            None => Finding::new(Severity::Ok, pool, loss.effect()),
+            None => Finding::new(Severity::Ok, pool, loss.effect()).advice(ASSUMED_PARITY),
         })
     });
     Ok(findings.collect())

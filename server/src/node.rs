@@ -174,10 +174,10 @@ pub(crate) fn block_signals() -> Result<Arc<Signals>, StartFailure> {
     Ok(Arc::clone(SIGNALS.get_or_init(|| Arc::new(signals))))
 }
 
-/// Runs a node until a stop is requested. `ready` is called once it serves.
+/// Runs a node until a stop is requested. `ready` is called once it serves, with the settings in effect.
 pub fn run(
     config: NodeConfig,
-    ready: impl Fn(&Plan) + Send + Sync + 'static,
+    ready: impl Fn(&DynamicConfig) + Send + Sync + 'static,
 ) -> Result<ExitAction, StartFailure> {
     let signals = block_signals()?;
     // Larger deployments keep huge pages: their speed matters more than their idle memory.
@@ -286,7 +286,7 @@ struct Shared {
     /// The other nodes, as this one's cores find them.
     reach: Reachability,
     traffic: TrafficLog,
-    ready: Box<dyn Fn(&Plan) + Send + Sync>,
+    ready: Box<dyn Fn(&DynamicConfig) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
     initial_buckets: Arc<server::InitialBuckets>,
@@ -474,7 +474,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         runtime.spawn(console::log_traffic(log.clone(), collector.clone()));
     }
     let sampled = ClusterTraffic { overview: overview.clone(), collector, log };
-    runtime.spawn(settings::follow(store, overview.clone(), server.clone(), adjusted));
+    runtime.spawn(settings::follow(store, overview.clone(), server.clone(), adjusted.clone()));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =
             (server.clone(), hosts.clone(), shared.config.index_bytes);
@@ -533,7 +533,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         let telling = async {
             takeover::await_serving(&shared, &runtime).await;
             last.await_buckets().await;
-            (shared.ready)(&shared.plan);
+            last.settings().await_start().await;
+            (shared.ready)(&adjusted.borrow());
             telling.await;
         };
         select(std::pin::pin!(await_signal(&runtime, &shared)), std::pin::pin!(telling)).await;

@@ -20,7 +20,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
 use basalt_s3::auth::users;
 use basalt_s3::limits::{spool, throttle, timeouts};
-use basalt_settings::BaseConfig;
+use basalt_settings::{BaseConfig, DynamicConfig};
 use basalt_store::shared_memory::SharedMemory;
 use sha2::{Digest, Sha256};
 
@@ -166,8 +166,11 @@ pub fn drive_slots(
 pub fn serve(config: ServerConfig) -> Result<ExitAction, CommandError> {
     let memory = memory_budget(&config)?;
     let node = node_config(&config, memory);
-    let config = Arc::new(config);
-    node::run(node, move |_| banner::announce(&config, memory)).map_err(refusal_of)
+    let announce = move |in_effect: &DynamicConfig| {
+        let adjustable = in_effect.clone();
+        banner::announce(&ServerConfig { adjustable, ..config.clone() }, memory);
+    };
+    node::run(node, announce).map_err(refusal_of)
 }
 
 pub(crate) fn memory_budget(config: &ServerConfig) -> Result<memory::Budget, CommandError> {

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use basalt_harness::{Cluster, free_address, has_io_uring, server_program, text};
+use basalt_harness::{Cluster, SECRET, free_address, has_io_uring, server_program, text};
+use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -85,9 +86,23 @@ fn the_doctor_says_what_the_loss_of_a_node_would_mean() {
         let output = cluster.run(&["doctor", &drives], &[("MINIO_STORAGE_CLASS_STANDARD", parity)]);
         let report = text(&output.stdout);
         assert!(report.contains(&format!("pool 1: {effect}")), "{report}");
-        let advises_parity = report.contains("=EC:4 and upload existing objects again");
+        let advises_parity = report.contains("storage_class standard=EC:4");
         assert_eq!(advises_parity, parity == "EC:3", "{report}");
     }
+}
+
+#[test]
+fn the_banner_says_what_the_loss_of_a_node_would_mean_with_the_stored_parity() {
+    let mut cluster = Cluster::new(server_program!(), 3);
+    let drive = |at: usize| cluster.drive_url(at % 3, &format!("d{at}"));
+    cluster.drives = (0..6).map(drive).collect();
+    let effect = "objects are unreadable while one node is offline";
+    assert!(!cluster.start(&[]).contains(effect));
+    let setting = encrypt_admin_body_fast(SECRET, b"storage_class standard=EC:1");
+    cluster.client(0).call("PUT", "/minio/admin/v3/set-config-kv", &setting);
+    cluster.stop_all();
+    let banner = cluster.start(&[]);
+    assert!(banner.contains("STANDARD EC:1") && banner.contains(effect), "{banner}");
 }
 
 #[test]

@@ -291,9 +291,9 @@ fn follow<'a>(
     settings: Settings,
     apply: Box<dyn Fn(DynamicConfig) + 'a>,
 ) -> LocalBoxFuture<'a, ()> {
+    settings.unread_since.set(Some(settings.store.runtime().now()));
     Box::pin(async move {
         let Settings { store, base_config, unread_since, .. } = &settings;
-        unread_since.set(Some(store.runtime().now()));
         let mut seen: Option<Bytes> = None;
         let mut applied = Stored::default();
         loop {

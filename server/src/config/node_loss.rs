@@ -60,8 +60,10 @@ impl NodeLoss {
                 Some("Spread each erasure set evenly over at least three nodes.".to_owned())
             }
             Self::LosesObjects { drives, .. } => Some(format!(
-                "Use more nodes, or set MINIO_STORAGE_CLASS_STANDARD=EC:{drives} and upload \
-                 existing objects again: they keep the parity that they were written with."
+                "Use more nodes, or run `mc admin config set ALIAS storage_class standard=EC:{drives}` \
+                 and upload existing objects again: they keep the parity that they were written with. \
+                 MINIO_STORAGE_CLASS_STANDARD overrides that setting, and all nodes must restart \
+                 together when it changes."
             )),
         }
     }
