@@ -95,7 +95,7 @@ MINIO_OPTS="--quiet --address 127.0.0.1:9100 \
 MINIO_ROOT_USER=operator
 MINIO_ROOT_PASSWORD='a good $ecret'
 END
-  is_refused "chown -R $(id -u basalt):$(id -g basalt) /mnt/drive1"
+  is_refused "nothing is mounted there. If it is not a mount point, make user $(id -u basalt) its owner"
   chown basalt: /mnt/drive?
   start
   endpoint=http://127.0.0.1:9100 BASALT_ROOT_USER=operator BASALT_ROOT_PASSWORD='a good $ecret'
