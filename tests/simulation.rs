@@ -212,28 +212,29 @@ fn slow_clients_hold_the_invariants() {
 }
 
 /// Clients read samples again and again while others overwrite them, on sets with enough data shards.
+fn read_copies(seed: u64) -> Ran {
+    let shape = |options: &mut world::Options| {
+        (options.drives, options.parity) = [(6, 2), (8, 3), (8, 4), (16, 4)][seed as usize / 2 % 4];
+        options.sets = 1;
+        options.workload.rereads_samples = true;
+        options.workload.bytes_max = [100_000, 250_000, 600_000][seed as usize % 3];
+        options.workload.keys = options.workload.keys.min(4);
+        options.workload.clients = options.workload.clients.max(2);
+        options.workload.operations = 20;
+        options.workload.weights.get = 12;
+        if seed.is_multiple_of(5) {
+            options.workload.rest_max = Duration::from_millis(100);
+        }
+    };
+    match seed.is_multiple_of(2) {
+        true => world::run_with(seed, None, Quorums::of, shape),
+        false => world::run_cluster_with(seed, None, Quorums::of, shape),
+    }
+}
+
 #[test]
 fn read_copies_return_only_current_data() {
-    let totals = hold("read_copies_return_only_current_data", READ_COPIES, |seed| {
-        let shape = |options: &mut world::Options| {
-            (options.drives, options.parity) =
-                [(6, 2), (8, 3), (8, 4), (16, 4)][seed as usize / 2 % 4];
-            options.sets = 1;
-            options.workload.rereads_samples = true;
-            options.workload.bytes_max = [100_000, 250_000, 600_000][seed as usize % 3];
-            options.workload.keys = options.workload.keys.min(4);
-            options.workload.clients = options.workload.clients.max(2);
-            options.workload.operations = 20;
-            options.workload.weights.get = 12;
-            if seed.is_multiple_of(5) {
-                options.workload.rest_max = Duration::from_millis(100);
-            }
-        };
-        match seed.is_multiple_of(2) {
-            true => world::run_with(seed, None, Quorums::of, shape),
-            false => world::run_cluster_with(seed, None, Quorums::of, shape),
-        }
-    });
+    let totals = hold("read_copies_return_only_current_data", READ_COPIES, read_copies);
     let hits = totals.all.read_copy_hits;
     assert!(totals.seeds < 10 || hits >= totals.seeds, "read copies served only {hits} GETs");
 }
@@ -433,6 +434,7 @@ fn seeds_that_were_found_stay_good() {
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
             "node-faults" => node_faults::run(seed),
+            "read-copies" => read_copies(seed),
             "growing" => growing(seed),
             "decommission" => decommission::run(seed),
             "churning" => churning(seed),

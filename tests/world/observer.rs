@@ -17,6 +17,8 @@ use super::processes::Spread;
 
 #[derive(Default)]
 pub struct Observer {
+    /// How often readers have reported a drive's shard as corrupt.
+    corruption_reports: RefCell<BTreeMap<(DriveIndex, PayloadId), u32>>,
     /// The records proposed for each version. A version that moves to another set gets a new
     /// record.
     versions: RefCell<BTreeMap<VersionId, BTreeMap<OperationId, Record>>>,
@@ -85,7 +87,13 @@ impl Observer {
         let doubts = |payload: &PayloadId| {
             host.drive().is_some_and(|drive| drive.is_marked_corrupt(*payload))
         };
-        let doubted = holds.iter().flat_map(|asked| &asked.1).copied().filter(doubts).collect();
+        let payloads = holds.iter().flat_map(|asked| &asked.1).copied();
+        let mut doubted: BTreeSet<_> = payloads.filter(doubts).collect();
+        let reports = |payload| self.corruption_reports.borrow().get(&(position, payload)).copied();
+        let reports_before = BTreeMap::from_iter(doubted.iter().map(|it| (*it, reports(*it))));
+        if let Request::DoubtShard { payload, .. } = request {
+            *self.corruption_reports.borrow_mut().entry((position, payload)).or_default() += 1;
+        }
         let installs = match &request {
             Request::InstallMap { map } => speaker.zip(Some(map.generation)),
             _ => None,
@@ -100,6 +108,10 @@ impl Observer {
         }
         if let (Some((speaker, generation)), Reply::Done) = (installs, &reply) {
             self.judge.borrow_mut().installed(speaker.drive, generation);
+        }
+        if matches!(reply, Reply::Done) {
+            // A delayed report about the old shard can mark its replacement while that is flushed.
+            doubted.retain(|payload| reports(*payload) == reports_before[payload]);
         }
         if let Some(asked) = holds {
             self.note_holders(host, &asked, &doubted, &reply);
