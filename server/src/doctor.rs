@@ -100,9 +100,10 @@ fn check_node_loss(
         let (loss, pool) = (loss?, format!("pool {number}"));
         Some(match loss.remedy() {
             Some(remedy) => Finding::new(Severity::Warning, pool, loss.effect()).advice(&remedy),
-            None => Finding::new(Severity::Ok, pool, loss.effect()).advice(ASSUMED_PARITY),
+            None => Finding::new(Severity::Ok, pool, loss.effect()),
         })
     });
+    let findings = findings.map(|finding| finding.advice(ASSUMED_PARITY));
     Ok(findings.collect())
 }
 
