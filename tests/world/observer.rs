@@ -17,7 +17,7 @@ use super::processes::Spread;
 
 #[derive(Default)]
 pub struct Observer {
-    /// How often readers have reported a drive's shard as corrupt.
+    /// How often readers have reported a drive's unmarked shard as corrupt.
     corruption_reports: RefCell<BTreeMap<(DriveIndex, PayloadId), u32>>,
     /// The records proposed for each version. A version that moves to another set gets a new
     /// record.
@@ -91,7 +91,9 @@ impl Observer {
         let mut doubted: BTreeSet<_> = payloads.filter(doubts).collect();
         let reports = |payload| self.corruption_reports.borrow().get(&(position, payload)).copied();
         let reports_before = BTreeMap::from_iter(doubted.iter().map(|it| (*it, reports(*it))));
-        if let Request::DoubtShard { payload, .. } = request {
+        if let Request::DoubtShard { payload, .. } = request
+            && !doubts(&payload)
+        {
             *self.corruption_reports.borrow_mut().entry((position, payload)).or_default() += 1;
         }
         let installs = match &request {
