@@ -81,6 +81,9 @@ pub struct Update<J> {
     is_bridging: bool,
     /// Whether F voting drives are expected to answer.
     fast: bool,
+    /// Whether the write was resumed under a newer map. That map may have been decided to declare
+    /// the payload lost, so a decided record then counts only the copies that drives still have.
+    has_newer_map: bool,
     slots_tried: u32,
     slots_max: u32,
     stage: Stage,
@@ -180,7 +183,7 @@ impl<J> Parts for Update<J> {
         #[rustfmt::skip]
         let Self {
             context, key, own, judge: _, head, generation, fast, slots_tried, slots_max, stage,
-            is_bridging,
+            is_bridging, has_newer_map,
         } = self;
         context.hash_part(drive, into);
         std::mem::discriminant(stage).hash(into);
@@ -198,6 +201,7 @@ impl<J> Parts for Update<J> {
         }
         if drive.is_none() {
             (key, own, head, generation, fast, slots_tried, slots_max, is_bridging).hash(into);
+            has_newer_map.hash(into);
         }
     }
 }
@@ -218,6 +222,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             generation: seen.generation,
             slots_tried: 0,
             is_bridging: false,
+            has_newer_map: false,
             slots_max: SLOTS_MAX,
             stage: Stage::Idle,
         }
@@ -233,6 +238,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
     /// Prepares to restart in the same slot under the current map, after an outcome with
     /// [`Self::may_be_accepted`].
     pub fn resume(&mut self, context: ProposalContext) {
+        self.has_newer_map |= context.epoch != self.context.epoch;
         if let (Stage::Proposing(proposal), Some(_)) = (&self.stage, self.short_of_shards()) {
             // Drives may forget the winner of the slot, so the decision is not asked for again.
             let (slot, staged) = (proposal.slot(), proposal.staged_copies());
@@ -443,7 +449,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             return Step::Done(Outcome::Written(slot));
         }
         let learn = |drive| {
-            let copy = copy_for(record, drive, self.own.copy.as_ref());
+            let copy =
+                copy_for(record, drive, self.own.copy.as_ref().filter(|_| !self.has_newer_map));
             let (epoch, key, record) = (self.context.epoch, self.key.clone(), record.clone());
             (drive, Request::Learn { epoch, key, slot, record, copy })
         };
