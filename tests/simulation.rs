@@ -51,7 +51,8 @@ const EVICTING: u64 = 100;
 const HEALING: u64 = 12;
 const RESTORED: u64 = 30;
 const OUTAGES: u64 = 4;
-const LOSSES: u64 = 150;
+/// About one of these seeds in 75 loses a version.
+const LOSSES: u64 = 600;
 const SET_OUTAGES: u64 = 40;
 const SERVICES: u64 = 20;
 /// For the workers whose runs take longest.
