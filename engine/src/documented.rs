@@ -29,7 +29,7 @@ const PAGES: [&str; 2] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/object-format.md"),
 ];
-const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17 };
+const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17, has_parity: false };
 const OPERATION: OperationId = OperationId(0x0b);
 const PAYLOAD: PayloadId = PayloadId(0x0c);
 
@@ -215,6 +215,7 @@ fn each_kind_of_entry() {
                 payload: PAYLOAD,
                 origin: origin(),
                 stored: StoredLocation::Packed {
+                    is_mirrored: false,
                     checksum: 0x88,
                     at: BlockIndex(8700),
                     offset: 9,

@@ -26,6 +26,7 @@ mod free_space;
 pub mod inspect;
 mod job;
 mod merging;
+mod mirror_writer;
 mod opening;
 mod page_loader;
 mod pages;
@@ -42,11 +43,14 @@ mod scan;
 mod scrub;
 mod segment_drain;
 mod segment_writer;
+mod shard_check;
 mod staging;
 mod superblock_writer;
 mod survey;
+mod torn_copy;
 mod truncation;
 mod turns;
+mod upgrade;
 mod verify;
 
 use std::cell::RefCell;
@@ -77,17 +81,20 @@ use format1::Format1State;
 use free_space::Space;
 use job::Job;
 use merging::Merger;
+use mirror_writer::MirrorWriter;
 use page_loader::Reader;
 use read_copies::ReadCopier;
 use read_leases::Readers;
 use scrub::Scrubber;
+use shard_check::ShardCheck;
 use staging::Staging;
 use superblock_writer::SuperblockWriter;
-use truncation::TruncationCheck;
 
 pub use fast_path::{FastPathResult, PendingReply};
 pub use free_space::{RESERVE_SEGMENTS, SLACK_DIVISOR, SegmentSpace};
-pub use opening::{FormatOptions, announced_bytes, announced_bytes_with, segment_length};
+pub use opening::{
+    FormatOptions, announced_bytes, announced_bytes_with, segment_length, segment_starts,
+};
 pub use read_leases::READ_GRACE_PERIOD;
 pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;
@@ -117,11 +124,12 @@ pub struct Drive<R: Runtime, S: Storage> {
     merger: Merger<R>,
     checkpointer: Checkpointer<R>,
     read_copier: ReadCopier<R>,
-    /// The background jobs of `space` (two), `compactor`, `merger`, `checkpointer` and
-    /// `read_copier`. Fencing wakes their waiters, and closing waits for the jobs to end.
-    jobs: [Rc<Job<R>>; 6],
+    mirror_writer: MirrorWriter<R>,
+    /// The background jobs of `space` (two), `compactor`, `merger`, `checkpointer`, `read_copier`
+    /// and `mirror_writer`. Fencing wakes their waiters, and closing waits for the jobs to end.
+    jobs: [Rc<Job<R>>; 7],
     scrubber: Scrubber,
-    truncation: TruncationCheck,
+    shard_check: ShardCheck,
     turns: turns::Turns,
 }
 
@@ -134,6 +142,8 @@ pub(crate) struct State {
     manifest: Vec<Extent>,
     /// The read error, if one of the manifest's two copies was unreadable.
     manifest_fault: Option<Error>,
+    /// Whether replay needed the parity of a journal batch.
+    has_journal_fault: bool,
     /// The sequence number of the last checkpoint.
     checkpoints: u64,
     /// `Some` while the drive is in format 1.

@@ -14,17 +14,19 @@ mod frame;
 
 pub use entry::{
     ENTRY_FIXED_BYTES_MAX, Entry, Extent, Origin, Span, StoredLocation, byte_position, map_bytes,
-    put_map,
+    packed_bytes, put_map,
 };
 pub use frame::{
-    FRAME_BLOCKS_MAX, FRAME_HEADER_BYTES, FrameHeader, FrameKind, FrameOwner, body_crc,
-    decode_frame_header, encode_frame, frame_blocks, frame_body,
+    FRAME_BLOCKS_MAX, FRAME_HEADER_BYTES, FrameHeader, FrameKind, FrameOwner, add_block, body_crc,
+    decode_frame_header, encode_batch, encode_frame, frame_blocks, frame_body,
 };
 
 /// The format of the journal and the index. Formats from 5 on add a [level](crate::level) to it.
 pub const FORMAT: u16 = 3;
 /// The format that differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
+/// The format that adds redundant metadata, on a drive without peers.
+pub const REDUNDANT_METADATA_FORMAT: u16 = 8;
 /// The format that differs only in having no drive key.
 pub const FORMAT_WITHOUT_DRIVE_KEY: u16 = 2;
 /// The format of the earliest pre-release builds.

@@ -88,6 +88,20 @@ pub struct KeyUpdate<T> {
     pub freed: FreedPayloads,
 }
 
+/// A small shard that only the journal holds.
+pub struct JournaledShard {
+    pub mutation: u64,
+    pub shard: SmallShard,
+    /// Whether it is to be packed twice.
+    pub is_mirrored: bool,
+}
+
+impl JournaledShard {
+    fn packed_bytes(&self) -> u64 {
+        crate::format::packed_bytes(self.shard.bytes.len() as u64, self.is_mirrored)
+    }
+}
+
 pub struct Index {
     set: SetIndex,
     position: u8,
@@ -103,7 +117,7 @@ pub struct Index {
     payloads: RowCache<PayloadId, Payload>,
     checksums: ChecksumCache,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
-    in_journal: BTreeMap<PayloadId, (u64, SmallShard)>,
+    in_journal: BTreeMap<PayloadId, JournaledShard>,
     in_journal_bytes: u64,
     /// Payloads that are here and were found to be wrong: kept, but as good as missing. A restart
     /// forgets them.
@@ -260,19 +274,21 @@ impl Index {
         }
         if old.held.is_some()
             && old.stored().is_none()
-            && let Some((_, shard)) = self.in_journal.remove(&payload)
+            && let Some(journaled) = self.in_journal.remove(&payload)
         {
-            self.in_journal_bytes -= shard.bytes.len() as u64;
+            self.in_journal_bytes -= journaled.packed_bytes();
         }
         match &entry.held {
             Some(StoredPayload {
                 place: PayloadLocation::Journal { checksum, bytes },
                 mutation,
-                ..
+                origin,
             }) => {
-                self.in_journal_bytes += bytes.len() as u64;
                 let shard = SmallShard { checksum: *checksum, bytes: bytes.clone() };
-                self.in_journal.insert(payload, (*mutation, shard));
+                let is_mirrored = self.mirrors_payloads_of(&origin.key);
+                let journaled = JournaledShard { mutation: *mutation, shard, is_mirrored };
+                self.in_journal_bytes += journaled.packed_bytes();
+                self.in_journal.insert(payload, journaled);
             }
             Some(_) => {}
             None => drop(self.marked_corrupt.remove(&payload)),
@@ -353,8 +369,8 @@ impl Index {
     /// The payload that mutation `mutation` put into the journal now is stored at `stored`. Returns
     /// whether it was still there.
     pub fn repack(&mut self, payload: PayloadId, mutation: u64, stored: StoredLocation) -> bool {
-        let found = self.in_journal.get(&payload).filter(|(by, _)| *by == mutation);
-        let Some((_, shard)) = found else { return false };
+        let found = self.in_journal.get(&payload).filter(|it| it.mutation == mutation);
+        let Some(JournaledShard { shard, .. }) = found else { return false };
         let is_same = matches!(stored, StoredLocation::Packed { checksum, bytes, .. }
             if checksum == shard.checksum && bytes as usize == shard.bytes.len());
         assert!(is_same, "payload {payload} was packed as something else: {stored:?}");
@@ -386,6 +402,16 @@ impl Index {
         self.change_payload(payload, |entry| {
             entry.held.as_mut().expect("it is here").place = PayloadLocation::Stored(stored);
         });
+    }
+
+    /// Whether the drive stores its index and its system keys' small payloads twice.
+    pub fn has_mirrors(&self) -> bool {
+        self.tree.runs().wants_mirrors
+    }
+
+    /// Many objects may depend on the value of a system key, but none on a queued event.
+    pub fn mirrors_payloads_of(&self, key: &Key) -> bool {
+        self.has_mirrors() && key.space() == Keyspace::System && key.bucket() != Incarnation::EVENTS
     }
 
     pub fn is_closed(&self, bucket: Incarnation) -> bool {
@@ -434,7 +460,7 @@ impl Index {
     }
 
     /// Payloads whose only place is the journal, with the mutations that put them there.
-    pub fn in_journal(&self) -> &BTreeMap<PayloadId, (u64, SmallShard)> {
+    pub fn in_journal(&self) -> &BTreeMap<PayloadId, JournaledShard> {
         &self.in_journal
     }
     /// Bytes that are read to verify every payload that is here, about.

@@ -14,8 +14,10 @@
 //! - Blocks from `tail` to `head` are not overwritten until a checkpoint frees them.
 //! - The first failed write stops the journal, and nothing is acknowledged after it.
 
+mod batch;
 mod mutation;
 pub(crate) mod replay;
+pub(crate) mod window;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,7 +29,7 @@ use crate::buffer::Buffer;
 use crate::error::{Error, Result};
 use crate::flush::as_flush_failure;
 use crate::format::{
-    ENTRY_FIXED_BYTES_MAX, Entry, Extent, FRAME_HEADER_BYTES, FrameKind, FrameOwner, encode_frame,
+    ENTRY_FIXED_BYTES_MAX, Entry, Extent, FRAME_HEADER_BYTES, FrameOwner, encode_batch,
     frame_blocks,
 };
 use crate::progress::Progress;
@@ -151,6 +153,16 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         BATCH_BLOCKS_MAX.min(BlockCount(region.length.0 / 6))
     }
 
+    /// The parity blocks of each batch.
+    fn parity(&self) -> BlockCount {
+        BlockCount(self.owner.has_parity.into())
+    }
+
+    /// The blocks of a batch whose entries have `bytes` bytes.
+    fn batch_blocks(&self, bytes: usize) -> BlockCount {
+        BlockCount(frame_blocks(bytes).0 + self.parity().0)
+    }
+
     /// Blocks between `tail` and `head`.
     pub(crate) fn used(&self) -> BlockCount {
         self.ring.borrow().used(self.region)
@@ -170,7 +182,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         bytes: usize,
     ) -> Result<Option<Reservation<R, S>>> {
         self.durable.check()?;
-        let blocks = frame_blocks(entries * ENTRY_FIXED_BYTES_MAX + bytes);
+        let blocks = self.batch_blocks(entries * ENTRY_FIXED_BYTES_MAX + bytes);
         let batch_max = Self::batch_blocks_max(self.region);
         if blocks > batch_max {
             return Err(Error::Limit {
@@ -180,8 +192,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         }
         let mut ring = self.ring.borrow_mut();
         // A batch that does not fit before the end of the region leaves a gap there. The two
-        // blocks more let a drive that was killed when full start again.
-        let slack = batch_max.0 + 2;
+        // short batches more let a drive that was killed when full start again.
+        let slack = batch_max.0 + 2 * self.batch_blocks(0).0;
         let taken = ring.used(self.region).0 + ring.reserved.0 + slack;
         if taken + blocks.0 > self.region.length.0 {
             return Ok(None);
@@ -235,11 +247,12 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         number
     }
 
-    /// Appends the first entry of a new start, for which every reservation leaves a block, unless
-    /// former starts took those.
+    /// Appends the first entry of a new start, for which every reservation leaves room, unless
+    /// former starts took it.
     pub(crate) fn append_start(self: &Rc<Self>, mutation: Mutation) {
-        if self.used().0 + 2 < self.region.length.0 {
-            self.push(mutation, BlockCount(1));
+        let blocks = self.batch_blocks(0);
+        if self.used().0 + 2 * blocks.0 < self.region.length.0 {
+            self.push(mutation, blocks);
             self.start_writing();
         }
     }
@@ -247,7 +260,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     fn push(&self, mutation: Mutation, allowed: BlockCount) -> u64 {
         assert!(!mutation.is_empty(), "a mutation has an entry");
         let bytes = mutation.bytes();
-        let blocks = frame_blocks(bytes);
+        let blocks = self.batch_blocks(bytes);
         assert!(blocks <= allowed, "a mutation of {blocks:?} was reserved {allowed:?}");
         let mut ring = self.ring.borrow_mut();
         ring.last += 1;
@@ -357,7 +370,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             ring.writing = false;
             return None;
         }
-        let room = Self::batch_blocks_max(self.region).bytes() as usize - FRAME_HEADER_BYTES;
+        let frame_max = BlockCount(Self::batch_blocks_max(self.region).0 - self.parity().0);
+        let room = frame_max.bytes() as usize - FRAME_HEADER_BYTES;
         let mut bytes = 0;
         let taken = ring
             .waiting
@@ -370,7 +384,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         let batch: Vec<QueuedMutation> = ring.waiting.drain(..taken).collect();
         let reserved: u64 = batch.iter().map(|waiting| waiting.blocks.0).sum();
         let bytes = batch.iter().map(|waiting| waiting.bytes).sum();
-        let length = frame_blocks(bytes);
+        let length = self.batch_blocks(bytes);
         assert!(length.0 <= reserved, "a batch fits the space reserved for its mutations");
         assert!(length <= BATCH_BLOCKS_MAX, "a batch is short enough for replay");
         let at = ring.place(self.region, length);
@@ -386,7 +400,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         assert_eq!(batch[0].number, due, "mutations become durable one after the other");
         assert_eq!(last + 1 - due, taken as u64, "a batch skips no mutation");
         let parts = batch.iter().flat_map(|waiting| waiting.mutation.parts());
-        let buffer = encode_frame(self.owner, FrameKind::Batch, at, sequence, 0, parts);
+        let buffer = encode_batch(self.owner, at, sequence, self.parity(), parts);
         let mut spares = self.spares.borrow_mut();
         batch.into_iter().for_each(|written| spares.reuse(written.mutation));
         Some((at, buffer, last))

@@ -34,7 +34,7 @@ const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
 pub const FIRST_GENERATION: u32 = 1;
 
 /// The newest drive format that this build opens.
-pub const NEWEST_FORMAT: u16 = FeatureLevel::NEWEST.drive_format().expect("drives store it");
+pub const NEWEST_FORMAT: u16 = crate::format::REDUNDANT_METADATA_FORMAT;
 
 impl FeatureLevel {
     pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
@@ -72,5 +72,6 @@ mod tests {
         assert!(LEVELS.is_sorted_by(|a, b| a.2.is_none() || a.2 < b.2));
         assert!(LEVELS.is_sorted_by(|a, b| a.3.is_none() || a.3 < b.3));
         assert!(FeatureLevel::NEWEST.format_code().is_some());
+        assert!(FeatureLevel::NEWEST.drive_format() <= Some(NEWEST_FORMAT));
     }
 }

@@ -1,32 +1,32 @@
 //! The superblock: a drive's identity, its region layout and the root of its checkpoint.
 //!
-//! Four copies are spread over the first MiB, and a content is valid if two copies agree. An update
-//! writes copies 0 and 1, flushes, writes copies 2 and 3, and flushes again, so one pair is always
-//! intact. The valid content with the highest sequence wins. Opening repairs copies damaged by an
-//! interrupted update or bit rot. The layout is in `docs/internals/format.md`.
+//! This file encodes one copy, as `docs/internals/format.md` specifies. [`copies`] reads and writes
+//! all of them.
 
-use futures_util::future::join_all;
+mod copies;
 
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
 use crate::drive_key::{DRIVE_KEY_BYTES, DriveKey, DriveKeys};
 use crate::encoding::{Fields, read_u16, read_u32, read_u64, read_u128};
-use crate::error::{Error, Result};
 use crate::format::{
-    Extent, FORMAT, FrameOwner, LEGACY_FORMAT, SEVERAL_FILES_FORMAT, Span, StoredLocation,
-    map_bytes, put_map,
+    Extent, FORMAT, FrameOwner, LEGACY_FORMAT, REDUNDANT_METADATA_FORMAT, SEVERAL_FILES_FORMAT,
+    Span, StoredLocation, map_bytes, put_map,
 };
-use crate::level::{FeatureLevel, NEWEST_FORMAT};
+use crate::level::FeatureLevel;
 use crate::removed_pools::RemovedPools;
 use crate::request::SetMap;
-use crate::seam::{Storage, WriteSync};
 use crate::units::{
     BLOCK_BYTES, BlockCount, BlockIndex, DeploymentId, DriveId, SET_DRIVES_MAX, SetIndex,
 };
 
-/// Where the copies are stored.
+pub use copies::{Copies, FarSearch, SEGMENTS_START_MAX, erase, open, write};
+
+/// Where the copies in the first MiB are stored.
 pub const COPIES: [BlockIndex; 4] =
     [BlockIndex(0), BlockIndex(64), BlockIndex(128), BlockIndex(192)];
+/// The number of the copy that follows the journal.
+const FAR_COPY: usize = COPIES.len();
 /// The first block behind the superblock's region.
 pub const REGION_END: BlockIndex = BlockIndex(256);
 
@@ -49,10 +49,14 @@ const BASE_FORMAT_AT: usize = MANIFEST_COPY_AT + 24;
 const SEVERAL_FILES_AT: usize = BASE_FORMAT_AT + 2;
 /// From format 6 on.
 const REMOVED_POOLS_AT: usize = SEVERAL_FILES_AT + 1;
+/// From format 8 on: the format that the drive would have without redundant metadata, and whether it has that.
+const PLAIN_FORMAT_AT: usize = 1196;
+const REDUNDANT_AT: usize = PLAIN_FORMAT_AT + 2;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
+const CLOSED: u8 = 2;
 
 const _: () = assert!(DRIVE_KEYS_AT[1] + DRIVE_KEY_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
@@ -66,6 +70,12 @@ pub struct Regions {
 }
 
 impl Regions {
+    /// The block of the superblock's far copy. `None` if the journal has that block, as earlier
+    /// releases formatted it.
+    pub fn far_copy(&self) -> Option<BlockIndex> {
+        (self.journal.end() < self.segments_start).then(|| BlockIndex(self.segments_start.0 - 1))
+    }
+
     /// The number of the segment that holds all of a span, if one does.
     pub fn segment_of(&self, (from, bytes): Span) -> Option<u32> {
         let from = from.checked_sub(self.segments_start.offset_bytes())?;
@@ -106,6 +116,10 @@ pub struct Files {
     pub length: BlockCount,
     /// The storage was found to end here, and not all that it lost is healed yet.
     pub truncated_at: Option<BlockIndex>,
+    /// The drive has no peers, so its metadata survives a bad block by itself.
+    pub has_redundant_metadata: bool,
+    /// The last checkpoint was written when the drive was closed. Only recorded with redundant metadata.
+    pub was_closed: bool,
 }
 
 impl Files {
@@ -186,7 +200,11 @@ pub struct Superblock {
 
 impl Superblock {
     pub fn owner(&self) -> FrameOwner {
-        FrameOwner { drive: self.drive, salt: self.salt }
+        FrameOwner {
+            drive: self.drive,
+            salt: self.salt,
+            has_parity: self.files.has_redundant_metadata,
+        }
     }
 
     /// Keeps the later of the two lists. Only format 6 can store one.
@@ -199,6 +217,13 @@ impl Superblock {
 
     /// The format that a release has to know to open the drive.
     pub fn stored_format(&self) -> u16 {
+        match self.files.has_redundant_metadata {
+            true => self.plain_format().max(REDUNDANT_METADATA_FORMAT),
+            false => self.plain_format(),
+        }
+    }
+
+    fn plain_format(&self) -> u16 {
         let without_level = if self.files.are_several { SEVERAL_FILES_FORMAT } else { self.format };
         self.files.level.drive_format().unwrap_or(without_level)
     }
@@ -206,6 +231,11 @@ impl Superblock {
     /// Whether `map` has the drive's position.
     pub(crate) fn has_place_in(&self, map: &SetMap) -> bool {
         usize::from(self.position) < map.drives.len()
+    }
+
+    /// The block of the copy with this number, if the drive has that copy.
+    fn block_of(&self, copy: usize) -> Option<BlockIndex> {
+        COPIES.get(copy).copied().or_else(|| self.regions.far_copy().filter(|_| copy == FAR_COPY))
     }
 
     pub(crate) fn encode(&self, copy: usize) -> Buffer {
@@ -220,12 +250,17 @@ impl Superblock {
             put(SEVERAL_FILES_AT, &[self.files.are_several.into()]);
         }
         put(REMOVED_POOLS_AT, &self.sets.removed.encode());
-        put(10, &[copy as u8, if self.forming { FORMING } else { 0 }]);
+        if self.files.has_redundant_metadata {
+            put(PLAIN_FORMAT_AT, &self.plain_format().to_le_bytes());
+            put(REDUNDANT_AT, &[1]);
+        }
+        let flags = u8::from(self.forming) * FORMING + u8::from(self.files.was_closed) * CLOSED;
+        put(10, &[copy as u8, flags]);
         put(12, &(LENGTH as u32).to_le_bytes());
         put(16, &self.drive.0.to_le_bytes());
         put(32, &self.deployment.0.to_le_bytes());
         put(48, &self.sequence.to_le_bytes());
-        put(56, &COPIES[copy].0.to_le_bytes());
+        put(56, &self.block_of(copy).expect("the drive has this copy").0.to_le_bytes());
         put(64, &self.set.0.to_le_bytes());
         put(66, &[self.position]);
         put(68, &self.sets.founded.to_le_bytes());
@@ -271,12 +306,12 @@ impl Superblock {
             && &block[..8] == MAGIC
             && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT])
             && usize::from(block[10]) == copy
-            && read_u32(block, 12) as usize == LENGTH
-            && read_u64(block, 56) == COPIES[copy].0;
+            && read_u32(block, 12) as usize == LENGTH;
         if !sound {
             return None;
         }
-        let stored = read_u16(block, 8);
+        let has_redundant_metadata = block[REDUNDANT_AT] != 0;
+        let stored = read_u16(block, if has_redundant_metadata { PLAIN_FORMAT_AT } else { 8 });
         let level = FeatureLevel::highest(|level| level.drive_format() == Some(stored));
         let (format, are_several) = match (level, stored) {
             (FeatureLevel::Initial, SEVERAL_FILES_FORMAT) => {
@@ -342,6 +377,8 @@ impl Superblock {
                 level,
                 length: BlockCount(read_u64(block, LENGTH_AT)),
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
+                has_redundant_metadata,
+                was_closed: block[11] & CLOSED != 0,
             },
             map: SetMap {
                 generation: read_u32(block, GENERATION_AT),
@@ -352,133 +389,8 @@ impl Superblock {
         let has_its_veil = present.is_some() == (superblock.format == FORMAT);
         let has_valid_lengths =
             superblock.regions.are_valid() && superblock.files.length.0 < BLOCKS_MAX;
-        (has_valid_lengths && in_journal && has_its_veil).then_some(superblock)
-    }
-}
-
-/// The contents of the four superblock copies.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Copies {
-    /// Each copy, where it is whole.
-    pub copies: [Option<Superblock>; 4],
-    /// Whether a block holds anything at all.
-    written: [bool; 4],
-}
-
-impl Copies {
-    /// Reads the four copies, treating an unreadable one as invalid. Fails if any has a later
-    /// format, because this release cannot then judge the others.
-    pub async fn read<S: Storage>(storage: &S) -> Result<Self> {
-        let mut copies = [None, None, None, None];
-        let mut written = [false; 4];
-        let end = BlockIndex(storage.geometry().length.0);
-        // Concurrently, because the liveness check would take four delays in a row for one long silence.
-        let reads =
-            COPIES.into_iter().enumerate().filter(|(_, at)| *at < end).map(
-                |(copy, at)| async move {
-                    (copy, storage.read(at, Buffer::zeroed(BlockCount(1))).await)
-                },
-            );
-        for (copy, (buffer, result)) in join_all(reads).await {
-            refuse_later_format(&buffer)?;
-            written[copy] = result.is_err() || buffer.iter().any(|&byte| byte != 0);
-            copies[copy] = result.ok().and_then(|()| Superblock::decode(&buffer, copy));
-        }
-        Ok(Self { copies, written })
-    }
-
-    /// The copies in the blocks before [`REGION_END`], for a caller that only wants to know which drive this is.
-    pub fn in_region(region: &[u8]) -> Self {
-        let block = |copy: usize| {
-            region.chunks(BLOCK_BYTES).nth(COPIES[copy].0 as usize).unwrap_or_default()
-        };
-        Self {
-            copies: std::array::from_fn(|copy| Superblock::decode(block(copy), copy)),
-            written: std::array::from_fn(|copy| block(copy).iter().any(|&byte| byte != 0)),
-        }
-    }
-
-    /// The content that counts: the newest that two copies share.
-    pub fn chosen(&self) -> Option<&Superblock> {
-        let whole = self.copies.iter().flatten();
-        whole
-            .clone()
-            .filter(|one| whole.clone().filter(|other| one == other).count() >= 2)
-            .max_by_key(|one| one.sequence)
-    }
-
-    /// Whether all copies but at most one are valid and belong to `drive`. One may be corrupt or
-    /// being written; more indicate a foreign writer.
-    pub fn are_of(&self, drive: DriveId) -> bool {
-        let own = self.copies.iter().flatten().filter(|copy| copy.drive == drive);
-        self.chosen().is_some_and(|chosen| chosen.drive == drive) && own.count() >= COPIES.len() - 1
-    }
-
-    /// Whether nothing was ever completely formatted here: a format writes the last pair last, and
-    /// until then a drive is forming and holds nothing.
-    pub fn is_blank(&self) -> bool {
-        let unfinished = self.copies[..2].iter().flatten().all(|copy| copy.forming);
-        self.chosen().is_none() && unfinished && !self.written[2] && !self.written[3]
-    }
-}
-
-/// Magic, format version and checksum stand where they do in every format to come.
-fn refuse_later_format(block: &[u8]) -> Result<()> {
-    let format = read_u16(block, 8);
-    let is_later = format > NEWEST_FORMAT
-        && &block[..8] == MAGIC
-        && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
-    if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
-}
-
-/// Writes all copies, so that at every instant two equal ones are stored.
-pub async fn write<S: Storage>(storage: &S, superblock: &Superblock) -> Result<()> {
-    for pair in [[0, 1], [2, 3]] {
-        for copy in pair {
-            let buffer = superblock.encode(copy);
-            let reads_as = Superblock::decode(&buffer, copy);
-            assert_eq!(reads_as.as_ref(), Some(superblock), "a drive could not be opened by this");
-            storage.write(COPIES[copy], buffer, WriteSync::Cached).await?;
-        }
-        storage.flush().await?;
-    }
-    Ok(())
-}
-
-/// Rewrites the copies that differ, one at a time: which two stand is not known beforehand.
-async fn repair<S: Storage>(storage: &S, copies: &Copies, chosen: &Superblock) -> Result<()> {
-    for (copy, content) in copies.copies.iter().enumerate() {
-        if content.as_ref() != Some(chosen) {
-            storage.write(COPIES[copy], chosen.encode(copy), WriteSync::Cached).await?;
-            storage.flush().await?;
-        }
-    }
-    Ok(())
-}
-
-/// Makes the storage blank: what it held is no drive any more.
-pub async fn erase<S: Storage>(storage: &S) -> Result<()> {
-    for at in COPIES {
-        storage.write(at, Buffer::zeroed(BlockCount(1)), WriteSync::Cached).await?;
-    }
-    storage.flush().await
-}
-
-/// Reads the superblock, and repairs its copies if they differ. `None`: never formatted.
-pub async fn open<S: Storage>(storage: &S) -> Result<Option<Superblock>> {
-    storage.flush().await?;
-    let copies = Copies::read(storage).await?;
-    match copies.chosen() {
-        Some(_) if storage.geometry().length.0 < REGION_END.0 => {
-            let at = BlockIndex(storage.geometry().length.0);
-            Err(Error::Corrupt { what: "truncated superblock", at })
-        }
-        Some(chosen) => {
-            repair(storage, &copies, chosen).await?;
-            Ok(Some(chosen.clone()))
-        }
-        None if copies.is_blank() => Ok(None),
-        None => Err(Error::Corrupt { what: "superblock", at: COPIES[0] }),
+        let is_in_place = superblock.block_of(copy) == Some(BlockIndex(read_u64(block, 56)));
+        (has_valid_lengths && in_journal && has_its_veil && is_in_place).then_some(superblock)
     }
 }
 
@@ -488,7 +400,7 @@ mod tests {
     use crate::request::Member;
     use crate::units::Epoch;
 
-    fn sample(sequence: u64) -> Superblock {
+    pub(super) fn sample(sequence: u64) -> Superblock {
         Superblock {
             format: FORMAT,
             sequence,
@@ -503,7 +415,7 @@ mod tests {
                 .rotated([1; DRIVE_KEY_BYTES])
                 .rotated([2; DRIVE_KEY_BYTES]),
             regions: Regions {
-                journal: Extent { start: REGION_END, length: BlockCount(64) },
+                journal: Extent { start: REGION_END, length: BlockCount(63) },
                 segments_start: BlockIndex(320),
                 segment_length: BlockCount(32),
             },
@@ -528,6 +440,7 @@ mod tests {
                 level: FeatureLevel::Initial,
                 length: BlockCount(640),
                 truncated_at: Some(BlockIndex(400)),
+                ..Files::default()
             },
             map: SetMap {
                 epoch: Epoch(10),
@@ -537,14 +450,9 @@ mod tests {
         }
     }
 
-    fn copies(contents: [Option<u64>; 4]) -> Copies {
-        let written = contents.map(|sequence| sequence.is_some());
-        Copies { copies: contents.map(|sequence| sequence.map(sample)), written }
-    }
-
     #[test]
     fn a_superblock_says_what_was_put_into_it() {
-        for copy in 0..4 {
+        for copy in 0..=FAR_COPY {
             let block = sample(1).encode(copy);
             assert_eq!(Superblock::decode(&block, copy), Some(sample(1)));
             assert_eq!(Superblock::decode(&block, (copy + 1) % 4), None);
@@ -566,6 +474,21 @@ mod tests {
             assert_eq!(
                 (&block[8..10], &block[1064..1067]),
                 (&[5, 0][..], &[3, 0, are_several.into()][..])
+            );
+            assert_eq!(Superblock::decode(&block, 0), Some(superblock));
+        }
+    }
+
+    #[test]
+    fn format_8_keeps_the_format_that_it_extends() {
+        for (level, plain) in [(FeatureLevel::Initial, 4), (FeatureLevel::Compression, 7)] {
+            let files =
+                Files { level, has_redundant_metadata: true, was_closed: true, ..sample(1).files };
+            let superblock = Superblock { files, ..sample(1) };
+            let block = superblock.encode(0);
+            assert_eq!(
+                (&block[8..12], &block[1196..1199]),
+                (&[8, 0, 0, 3][..], &[plain, 0, 1][..])
             );
             assert_eq!(Superblock::decode(&block, 0), Some(superblock));
         }
@@ -624,32 +547,5 @@ mod tests {
             assert_eq!(Superblock::decode(&block, 2), None, "byte {at}");
             block[at] ^= 4;
         }
-    }
-
-    #[test]
-    fn the_newest_content_with_two_copies_counts() {
-        let chosen = |contents| copies(contents).chosen().map(|chosen| chosen.sequence);
-        assert_eq!(chosen([Some(2), Some(2), Some(1), Some(1)]), Some(2));
-        assert_eq!(chosen([Some(2), None, Some(1), Some(1)]), Some(1));
-        assert_eq!(chosen([Some(2), Some(2), Some(3), None]), Some(2));
-        assert_eq!(chosen([None, Some(2), None, Some(2)]), Some(2));
-        assert_eq!(chosen([Some(3), Some(2), Some(1), None]), None);
-    }
-
-    #[test]
-    fn one_copy_may_be_missing_of_a_drive_in_use() {
-        assert!(copies([Some(2), Some(2), Some(1), Some(1)]).are_of(DriveId(1)));
-        assert!(copies([Some(2), None, Some(1), Some(1)]).are_of(DriveId(1)));
-        assert!(!copies([None, None, Some(1), Some(1)]).are_of(DriveId(1)));
-        assert!(!copies([Some(3), Some(2), Some(1), None]).are_of(DriveId(1)), "no two are equal");
-        assert!(!copies([Some(1); 4]).are_of(DriveId(2)));
-    }
-
-    #[test]
-    fn an_unfinished_format_is_blank_and_a_lost_superblock_is_not() {
-        assert!(copies([None; 4]).is_blank());
-        assert!(copies([Some(1), None, None, None]).is_blank());
-        assert!(!copies([Some(1), None, None, Some(2)]).is_blank());
-        assert!(!copies([Some(1), Some(1), None, None]).is_blank());
     }
 }

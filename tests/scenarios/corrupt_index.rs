@@ -11,7 +11,7 @@ use basalt_engine::format::Extent;
 use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimDisk;
-use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
+use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
 use basalt_store::Deletion;
 use basalt_world::inspect::{unrest, verify_indexes};
 use basalt_world::mailbox::{SimHost, Tamper};
@@ -53,6 +53,18 @@ async fn longest_piece(story: &ScriptedCluster, disk: &SimDisk) -> Extent {
     extents.into_iter().max_by_key(|extent| extent.length).expect("a piece")
 }
 
+/// The only drive of a set has each piece twice in its extent.
+fn first_copy(story: &ScriptedCluster, piece: Extent) -> Extent {
+    let copies = if story.machine.places[0].len() == 1 { 2 } else { 1 };
+    Extent { length: BlockCount(piece.length.0 / copies), ..piece }
+}
+
+/// Flips a bit in every copy of a piece's block.
+fn flip(story: &ScriptedCluster, disk: &SimDisk, piece: Extent, block: u64) {
+    let length = first_copy(story, piece).length.0.max(1) as usize;
+    (piece.start.0 + block..piece.end().0).step_by(length).for_each(|at| disk.rot(at, 100));
+}
+
 /// Flips a bit on each of the first drives, and restarts. `at` says where in the longest piece of each index, in
 /// percent: keys come first in a piece, then payloads.
 async fn corrupt(story: &ScriptedCluster, at: &[u64]) {
@@ -60,7 +72,7 @@ async fn corrupt(story: &ScriptedCluster, at: &[u64]) {
     for (place, percent) in story.machine.places[0].iter().zip(at) {
         let disk = place.disk().expect("a drive");
         let piece = longest_piece(story, &disk).await;
-        disk.rot(piece.start.0 + piece.length.0 * percent / 100, 100);
+        flip(story, &disk, piece, first_copy(story, piece).length.0 * percent / 100);
     }
     story.restart().await;
     verify_indexes(&story.shared.hosts()).await;
@@ -188,7 +200,26 @@ fn two_drives_of_two_repair_each_other() {
 }
 
 #[test]
-fn a_single_drive_serves_all_keys_but_those_of_the_page() {
+fn a_single_drive_repairs_a_page_from_its_mirror() {
+    tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &ScriptedCluster| {
+        fill(story).await;
+        let disk = story.machine.places[0][0].disk().expect("a drive");
+        // The second round needs the copy that the first has repaired.
+        for percent in [5, 55] {
+            let piece = longest_piece(story, &disk).await;
+            disk.rot(piece.start.0 + piece.length.0 * percent / 100, 100);
+            story.restart().await;
+            assert_eq!(unreadable_objects(story).await, 0);
+            assert_eq!(load(story, 2 * SECOND).await, (0, 0));
+            verify_indexes(&story.shared.hosts()).await;
+            assert_ne!(longest_piece(story, &disk).await, piece, "the piece is written again");
+            assert_eq!(partly_damaged(story), 0);
+        }
+    });
+}
+
+#[test]
+fn a_single_drive_serves_all_keys_but_those_of_a_page_that_lost_both_copies() {
     tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &ScriptedCluster| {
         corrupt(story, &[10]).await;
         let unreadable = unreadable_objects(story).await;
@@ -200,19 +231,21 @@ fn a_single_drive_serves_all_keys_but_those_of_the_page() {
 
 /// Flips a bit in the `nth` of the index pages that opening the drive needs, and returns its block. Those are the pages
 /// of the keys and payloads that the journal changes, and last the counts.
-async fn corrupt_needed_page(story: &ScriptedCluster, disk: &SimDisk, nth: usize) -> u64 {
+async fn corrupt_needed_page(story: &ScriptedCluster, disk: &SimDisk, nth: usize) -> (Extent, u64) {
     let storage = disk.look(&story.world);
     let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
     let mut passed = 0;
-    for block in extents.iter().flat_map(|extent| extent.start.0..extent.end().0) {
-        disk.rot(block, 100);
+    let blocks =
+        |piece: &Extent| std::iter::repeat(*piece).zip(0..first_copy(story, *piece).length.0);
+    for (piece, block) in extents.iter().flat_map(blocks) {
+        flip(story, disk, piece, block);
         if Inspection::read(&storage).await.expect("a drive").damage().is_some() {
             if passed == nth {
-                return block;
+                return (piece, block);
             }
             passed += 1;
         }
-        disk.rot(block, 100);
+        flip(story, disk, piece, block);
     }
     panic!("opening the drive needs only {passed} pages");
 }
@@ -241,7 +274,11 @@ fn is_overwritten(number: usize) -> bool {
 
 /// Crashes with changes in the journal, and with a corrupt page that opening needs on each of the first drives. Returns
 /// the blocks.
-async fn corrupt_and_crash(story: &ScriptedCluster, objects: usize, nth: &[usize]) -> Vec<u64> {
+async fn corrupt_and_crash(
+    story: &ScriptedCluster,
+    objects: usize,
+    nth: &[usize],
+) -> Vec<(Extent, u64)> {
     fill_with(story, objects).await;
     for number in (0..objects).filter(|number| is_overwritten(*number)) {
         story.put(&name(number), BYTES + 1).await.expect("all is well");
@@ -343,7 +380,7 @@ fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
                 assert!(story.put("written afterwards", BYTES).await.is_err());
 
                 // The read error was transient.
-                disk.rot(blocks[0], 100);
+                flip(story, &disk, blocks[0].0, blocks[0].1);
                 story.pass(600 * SECOND).await;
                 assert_eq!(read_errors(story, OBJECTS).await, [""; 0]);
                 story.put("written afterwards", BYTES).await.expect("the drive is healthy");

@@ -117,6 +117,8 @@ pub struct Incarnation(pub u64);
 impl Incarnation {
     /// In the prefix of a listing, stands for every bucket. Buckets have lower incarnations.
     pub const ANY: Self = Self(u64::MAX - 1);
+    /// The system keys of undelivered events.
+    pub const EVENTS: Self = Self(u64::MAX);
 }
 
 /// Position of a drive within its set, from 0.

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::job::Job;
-use super::segment_writer::SegmentWriter;
+use super::segment_writer::{Packing, SegmentWriter};
 use super::{Drive, State};
 use crate::checkpoint::encode_manifest_link;
 use crate::drive_key::{DriveKeys, encrypted_keys};
@@ -207,8 +207,11 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         superblock.sets = drive.state.borrow().superblock.sets;
         superblock.drive_keys =
             drive.state.borrow().next_drive_keys(superblock.format, &drive.runtime);
+        let is_verified = drive.shard_check.is_resolved(&drive.state.borrow());
         superblock.files.length = drive.storage.geometry().length;
-        superblock.files.truncated_at = drive.truncation.first_lost_block(&drive.state.borrow());
+        superblock.files.truncated_at = superblock.files.truncated_at.filter(|_| !is_verified);
+        superblock.files.was_closed =
+            superblock.files.has_redundant_metadata && drive.state.borrow().closing && is_verified;
         superblock.root = Root {
             manifest: Some(manifest),
             manifest_copy,
@@ -267,12 +270,18 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
             let items: Vec<_> = {
                 let state = self.drive.state.borrow();
                 let all = state.index.in_journal().range((from, Bound::Unbounded));
-                let due = all.filter(|(_, (by, _))| *by <= until).take(PACK_AT_ONCE);
-                due.map(|(payload, (by, shard))| (*payload, *by, shard.clone())).collect()
+                let due = all.filter(|(_, it)| it.mutation <= until).take(PACK_AT_ONCE);
+                due.map(|(&payload, it)| Packing {
+                    payload,
+                    token: it.mutation,
+                    shard: it.shard.clone(),
+                    is_mirrored: it.is_mirrored,
+                })
+                .collect()
             };
-            let Some((last, ..)) = items.last() else { return Ok(()) };
-            from = Bound::Excluded(*last);
-            let bytes = items.iter().map(|(.., shard)| shard.bytes.len() as u64).sum();
+            let Some(last) = items.last() else { return Ok(()) };
+            from = Bound::Excluded(last.payload);
+            let bytes = items.iter().map(|item| item.stored_bytes() as u64).sum();
             self.drive.compactor.note_written(bytes);
             let mut result = Ok(());
             let packed = SegmentWriter::new(self.drive, Stream::Packed).write_packs(items).await?;

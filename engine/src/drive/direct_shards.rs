@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::segment_writer::SegmentWriter;
+use super::segment_writer::{Packing, SegmentWriter};
 use super::verify::small_is_intact;
 use super::{Drive, State};
 use crate::abort_guard::AbortGuard;
@@ -64,8 +64,16 @@ impl DirectWriter {
         if drive.state.borrow().announced_free().0 > 0 && small_is_intact(payload, &shard) {
             self.in_flight.update(|count| count + 1);
             let in_flight = AbortGuard::new(|| self.in_flight.update(|count| count - 1));
+            let is_mirrored = drive.state.borrow().index.mirrors_payloads_of(&key);
             let writer = SegmentWriter::new(drive, Stream::Packed).leaving(State::put_reserve);
-            let written = writer.write_packs(vec![(payload, (), shard.clone())]).await;
+            let written = writer
+                .write_packs(vec![Packing {
+                    payload,
+                    token: (),
+                    shard: shard.clone(),
+                    is_mirrored,
+                }])
+                .await;
             drop(in_flight);
             match written.map(|mut written| written.pop().expect("one shard was written").2) {
                 Ok(stored) => return Self::commit(drive, payload, key, operation, stored).await,

@@ -11,6 +11,7 @@ use super::direct_shards::is_direct;
 use super::protocol::Attachments;
 use super::{Drive, State};
 use crate::error::Result;
+use crate::index::JournaledShard;
 use crate::index::PayloadLocation;
 use crate::index::memory::RequiredRows;
 use crate::journal::Reservation;
@@ -171,7 +172,7 @@ fn needs_of(request: &Request) -> RequiredRows<'_> {
 impl State {
     /// Returns a shard that is not packed yet, and therefore in memory.
     fn try_read_small(&self, payload: PayloadId) -> Option<PendingReply> {
-        let (mutation, shard) = self.index.in_journal().get(&payload)?;
+        let JournaledShard { mutation, shard, .. } = self.index.in_journal().get(&payload)?;
         Some(PendingReply::new(Reply::Small(shard.clone()), *mutation))
     }
 

@@ -362,7 +362,7 @@ impl State {
     /// The blocks that a merge leaves free for the next checkpoint, and for the manifest of one in
     /// progress.
     pub(super) fn merge_reserve(&self) -> BlockCount {
-        let changed = BlockCount::covering(self.index.changed_bytes());
+        let changed = BlockCount::covering(self.index.checkpoint_bytes());
         BlockCount(changed.0 + 2 * self.manifest_blocks().0 + self.segments.segment_length().0)
     }
 
@@ -377,7 +377,7 @@ impl State {
         let segment = self.segments.segment_length().0;
         let index = self.index.tree.runs().blocks().0;
         let taken = index.min(MERGE_SEGMENTS * segment + index / GROWTH);
-        let common = self.merge_reserve().0 + segment;
+        let common = self.merge_reserve().0 + segment + self.index.tree.runs().missing_mirrors().0;
         (BlockCount(common + taken), BlockCount(common + index / 2))
     }
 

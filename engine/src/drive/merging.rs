@@ -154,6 +154,7 @@ impl State {
         // start's random numbers.
         let id = runtime.random_u64() ^ self.superblock.sequence << 16;
         Builder::new(id, self.index.tree.salt(), self.index.shape())
+            .mirrored_if(self.index.has_mirrors())
     }
 
     fn stream_of_merge(&self, number: usize) -> Stream {

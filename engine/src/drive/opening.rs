@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use super::format1::Format1State;
 use super::free_space::announced;
+use super::mirror_writer::MirrorWriter;
 use super::page_loader::Reader;
 use super::panics::contained;
 use super::read_copies::ReadCopier;
 use super::read_leases::Readers;
-use super::truncation::{TruncationCheck, restore_length};
+use super::shard_check::ShardCheck;
+use super::truncation::restore_length;
+use super::upgrade::upgrade_layout;
 use super::{
     Checkpointer, Compactor, Drive, Job, Merger, Scrubber, Space, State, SuperblockWriter,
 };
@@ -35,7 +38,8 @@ use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Segments;
 use crate::superblock::{
-    self, Files, ManifestLocation, REGION_END, Regions, Root, SetCount, Superblock,
+    self, Files, ManifestLocation, REGION_END, Regions, Root, SEGMENTS_START_MAX, SetCount,
+    Superblock,
 };
 use crate::superseded::Superseded;
 use crate::tree::run::Runs;
@@ -81,8 +85,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let regions =
             plan_regions(storage.geometry().length_max, storage.first_file_max(), format)?;
         storage.grow(BlockCount(regions.segments_start.0)).await?;
+        // The journal and the far copy go first, so that the storage is blank once no superblock is left.
+        let length = BlockCount(regions.segments_start.0 - REGION_END.0);
+        zero_journal(storage, Extent { start: REGION_END, length }).await?;
         superblock::erase(storage).await?;
-        zero_journal(storage, regions.journal).await?;
         let mut superblock = Superblock {
             format: FORMAT,
             sequence: 1,
@@ -103,7 +109,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 journal_sequence: 1,
             },
             scrub_at: 0,
-            files: Files::default().raised_to(format.level),
+            files: Files {
+                has_redundant_metadata: format.map.drive_count() == 1,
+                ..Files::default().raised_to(format.level)
+            },
             map: format.map.clone(),
         };
         superblock.learn_removed(format.sets.removed);
@@ -165,11 +174,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             loaded.state.get_mut().forget_index(&runtime);
             loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         }
+        let had_mirrors = superblock.files.has_redundant_metadata;
+        let may_be_torn = !superblock.files.was_closed
+            || loaded.head.sequence != superblock.root.journal_sequence;
+        if upgrade_layout(&storage, &mut superblock, &loaded).await? {
+            loaded.state.get_mut().forget_index(&runtime);
+            loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
+        }
+        let has_mirrors = superblock.files.has_redundant_metadata;
         loaded.make_read_only_if_alone(&runtime, &storage, superblock).await?;
         let drive = Self::of(runtime, storage, loaded);
         drive.installed.replace(installed);
         drive.begin_life().await?;
-        TruncationCheck::start(&drive);
+        ShardCheck::start(&drive, may_be_torn && drive.map().drive_count() == 1);
+        if has_mirrors && !had_mirrors {
+            drive.mirror_writer.mirror_all(&drive);
+        }
         Ok(drive)
     }
 
@@ -184,7 +204,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             head,
         );
         let jobs = std::array::from_fn(|_| Job::new(runtime.clone()));
-        let [growth, discards, compactions, merges, checkpoints, read_copies] = jobs.clone();
+        let [growth, discards, compactions, merges, checkpoints, read_copies, mirrors] =
+            jobs.clone();
         Rc::new(Self {
             flushes: Flushes::new(runtime.clone(), Rc::clone(&storage)),
             superblock_writer: SuperblockWriter::new(Rc::clone(&storage)),
@@ -200,9 +221,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             turns: Default::default(),
             checkpointer: Checkpointer::new(checkpoints),
             read_copier: ReadCopier::new(read_copies),
+            mirror_writer: MirrorWriter::new(mirrors),
             jobs,
             scrubber: Scrubber::resume(superblock.scrub_at),
-            truncation: TruncationCheck::default(),
+            shard_check: ShardCheck::default(),
         })
     }
 
@@ -248,9 +270,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         // A checkpoint also records this start. If there is no space for one, the drive still
         // opens: it can serve reads, and deletes may free space.
-        let lacks_manifest = self.state.borrow().report_manifest_fault();
-        if lacks_manifest || self.journal.is_half_full() || self.state.borrow().index.is_overfull()
-        {
+        let needs_repair =
+            self.state.borrow().report_manifest_fault() || self.state.borrow().has_journal_fault;
+        if needs_repair || self.journal.is_half_full() || self.state.borrow().index.is_overfull() {
             match self.checkpoint().await {
                 Ok(()) => return Ok(()),
                 Err(error) => self.journal.check().map_err(|_| error)?,
@@ -303,8 +325,8 @@ impl LoadedDrive {
             Some(place) => reader.read_checkpoint(place).await,
             None => Ok(()),
         })?;
-        let (end, journal) = (storage.geometry().length, state.borrow().superblock.regions.journal);
-        if end.0 < journal.end().0 {
+        let (end, regions) = (storage.geometry().length, state.borrow().superblock.regions);
+        if end.0 < regions.segments_start.0 {
             reader
                 .note(Err(Error::Corrupt { what: "truncated journal", at: BlockIndex(end.0) }))?;
         }
@@ -372,9 +394,17 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             applied.is_ok()
         };
         let mut turns = Yielder::new(&self.turn);
-        let ReplayReport { head, damage, gone, .. } =
+        let ReplayReport { head, damage, reconstructed, gone, .. } =
             replay(self.storage, owner, region, start, &mut turns, apply).await;
         gone.map_or(Ok(()), Err)?;
+        self.state.borrow_mut().has_journal_fault = reconstructed.is_some();
+        // The last batch may be a write that a power cut interrupted.
+        if let Some((at, _)) = reconstructed.filter(|(_, batch)| batch + 1 < head.sequence) {
+            tracing::warn!(
+                block = at.0,
+                "a corrupt block of the journal was reconstructed from parity. Check the health of the device"
+            );
+        }
         self.note(applied)?;
         self.note(self.replay(entries, head.at).await)?;
         self.note(damage.map_or(Ok(()), |at| Err(Error::Corrupt { what: "journal", at })))?;
@@ -390,7 +420,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     }
 }
 
-pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -> Index {
+pub(super) fn index_of(superblock: &Superblock, mut runs: Runs, memory_bytes: u64) -> Index {
+    runs.wants_mirrors = superblock.files.has_redundant_metadata;
     let Superblock { set, position, regions, salt, .. } = *superblock;
     let mut index = Index::new(set, position, regions, Tree::new(salt, runs), memory_bytes);
     index.encryption.switch_to(superblock.drive_keys);
@@ -407,6 +438,7 @@ impl State {
             segments: Segments::new(regions.segments_start, regions.segment_length),
             manifest: Vec::new(),
             manifest_fault: None,
+            has_journal_fault: false,
             checkpoints: root.manifest.map_or(0, |manifest| manifest.checkpoint),
             format1: None,
             damage: None,
@@ -473,6 +505,15 @@ pub fn announced_bytes_with(storage_bytes: u64, segment: BlockCount) -> u64 {
     announced(BlockCount(segments * segment.0), segment).bytes()
 }
 
+/// Where the segment with this number starts on a device of this `length`, as this release and as
+/// releases before 0.3.0 format it. A segment that holds anything has data there.
+pub fn segment_starts(length: BlockCount, number: u64) -> [BlockIndex; 2] {
+    let (journal, segment) = region_lengths(length, length);
+    let former =
+        if journal == JOURNAL_BLOCKS { SEGMENTS_START_MAX } else { REGION_END.plus(journal) };
+    [REGION_END.plus(journal), former].map(|first| first.plus(BlockCount(number * segment.0)))
+}
+
 /// The length of a new drive's segments if its storage can reach `storage_bytes`.
 pub fn segment_length(storage_bytes: u64) -> BlockCount {
     let length = BlockCount::covering(storage_bytes);
@@ -501,9 +542,11 @@ fn plan_regions(
     let (journal_length, segment_length) = region_lengths(capacity, first_file);
     let journal_length = format.journal_blocks.unwrap_or(journal_length);
     let segment_length = format.segment_blocks.unwrap_or(segment_length);
-    let journal = Extent { start: REGION_END, length: journal_length };
-    let regions = Regions { journal, segments_start: journal.end(), segment_length };
-    let least = journal.end().0 + SEGMENTS_MIN * segment_length.0;
+    // The last of the journal's blocks goes to the superblock's far copy.
+    let journal = Extent { start: REGION_END, length: BlockCount(journal_length.0 - 1) };
+    let regions =
+        Regions { journal, segments_start: REGION_END.plus(journal_length), segment_length };
+    let least = regions.segments_start.0 + SEGMENTS_MIN * segment_length.0;
     if capacity.0 < least {
         return Err(Error::Full {
             free_bytes: capacity.bytes(),

@@ -4,6 +4,8 @@
 //! immediately before it starts. Pages are read without pinning: if a piece was freed or moved
 //! meanwhile, the new content fails the checksum and the lookup is retried.
 //!
+//! A bad page of a mirrored piece is read from its other copy, and the piece is rewritten later.
+//!
 //! Any other unreadable page affects only the requests that need it. What happens depends on its
 //! kind: a filter page is treated as matching every key, and an index block is recomputed from the
 //! leaf pages that it points to. A leaf page holds the rows themselves, so it is recorded as lost
@@ -192,7 +194,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             missing.goes_on |= !shared || (has_room && !missing.is_leaf());
             wanted.push(missing);
         }
-        wanted.sort_by_key(|missing| place(missing, &missing.blocks));
+        wanted.sort_by_key(|missing| missing.piece.place(0, missing.blocks.start));
         wanted.dedup_by(|next, before| {
             next.piece.extent() == before.piece.extent() && next.blocks.end <= reach(before).end
         });
@@ -244,11 +246,25 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// Reads the page from the drive, and the following ones if read-ahead is requested. Returns no
     /// pages if the piece was freed or moved meanwhile.
     pub(super) async fn read(&self, missing: &MissingPage) -> Result<Pages> {
+        match self.read_copy(missing, 0).await {
+            Err(error) if error.class() == Class::Drive && missing.piece.copies() > 1 => {
+                let pages = Box::pin(self.read_copy(missing, 1)).await?;
+                if !pages.is_empty() {
+                    self.state.borrow_mut().index.tree.losses.rewrite_later(&missing.piece);
+                }
+                Ok(pages)
+            }
+            read => read,
+        }
+    }
+
+    /// As [`Self::read`], from one copy of the piece.
+    pub(super) async fn read_copy(&self, missing: &MissingPage, copy: u32) -> Result<Pages> {
         let (piece, salt) = (&missing.piece, self.state.borrow().index.tree.salt());
         let (extent, mut blocks) = (piece.extent(), reach(missing));
-        let at = place(missing, &blocks);
+        let at = piece.place(copy, blocks.start);
         let mut error = Error::Corrupt { what: "page of the index", at };
-        if extent.end().0 > self.storage.geometry().length.0 {
+        if piece.place(copy + 1, 0).0 > self.storage.geometry().length.0 {
             return Err(error);
         }
         for _ in 0..TRIES {
@@ -269,10 +285,6 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 /// The blocks that are read for a page.
 fn reach(missing: &MissingPage) -> Range<u32> {
     if missing.goes_on { missing.with_following() } else { missing.blocks.clone() }
-}
-
-fn place(missing: &MissingPage, blocks: &Range<u32>) -> BlockIndex {
-    missing.piece.extent().start.plus(BlockCount(blocks.start.into()))
 }
 
 impl State {

@@ -1,5 +1,5 @@
-//! Verifies and relocates the on-disk pieces of the index. A corrupt page costs nothing if memory
-//! has it or if it can be derived: its piece is rewritten. Any other is recorded as lost, until it
+//! Verifies and relocates the on-disk pieces of the index. A corrupt page costs nothing if the
+//! piece's mirror or memory has it, or if it can be derived: its piece is rewritten. Any other is recorded as lost, until it
 //! can be read again or the index is rebuilt ([`super::rebuild`]).
 
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::tree::piece::{MissingPage, Pages, Piece};
 pub(super) struct PiecePages {
     piece: Rc<Piece>,
     pages: Pages,
-    /// Whether some pages are corrupt on the drive, and were taken from memory or derived.
+    /// Whether some pages are corrupt on the drive, and were taken from elsewhere.
     is_corrupt: bool,
 }
 
@@ -42,7 +42,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.unreadable_pages() > 0 || self.state.borrow().index.tree.losses.has_rewrites()
     }
 
-    /// Rewrites the pieces whose index block or filter is corrupt, and reads the lost pages again.
+    /// Rewrites the pieces with a corrupt page that was not lost, and reads the lost pages again.
     /// Returns why the first of those that stay lost cannot be read.
     pub async fn reread_index(self: &Rc<Self>) -> Option<Error> {
         let pieces = self.state.borrow_mut().index.tree.losses.take_rewrites();
@@ -102,22 +102,15 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             PiecePages { piece: Rc::clone(piece), pages: Pages::new(), is_corrupt: false };
         let (mut at, mut failure) = (0, None);
         while let Some(next) = wanted.get(at) {
-            let pages = match self.read(next).await {
+            let pages = match self.read_copy(next, 0).await {
                 Err(error) if error.class() == Class::Drive => {
                     all.is_corrupt = true;
-                    let in_memory = piece.page(next, &lent).ok();
-                    let substitute = match in_memory {
-                        Some(page) => Some(vec![(next.blocks.start, page)]),
-                        None => self.derive(next).await?,
-                    };
-                    let Some(substitute) = substitute else {
+                    let Some(substitute) = self.substitute(next, &lent).await? else {
                         let error = self.state.borrow_mut().note_unreadable(error, next, &lent);
                         (at, failure) = (at + 1, failure.or(Some(error)));
                         continue;
                     };
-                    let superblock = &self.state.borrow().superblock;
-                    let (set, position) = (superblock.set.0, superblock.position);
-                    tracing::error!(set, position, %error, "corrupt index page found on the drive; rewriting it");
+                    self.state.borrow().log_corrupt_page(&error);
                     substitute
                 }
                 read => read?,
@@ -128,11 +121,49 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             at += pages.len();
             all.pages.extend(pages);
         }
+        if failure.is_none() && !all.is_corrupt && piece.copies() > 1 {
+            all.is_corrupt = !self.is_mirror_whole(&wanted).await?;
+        }
         failure.map_or(Ok(Some(all)), Err)
+    }
+
+    /// The page from the mirror or from memory, or else derived from other pages.
+    async fn substitute(&self, page: &MissingPage, lent: &PinnedPages) -> Result<Option<Pages>> {
+        if page.piece.copies() > 1 {
+            match self.read_copy(page, 1).await {
+                Err(error) if error.class() == Class::Drive => {}
+                read => return read.map(Some),
+            }
+        }
+        match page.piece.page(page, lent) {
+            Ok(cached) => Ok(Some(vec![(page.blocks.start, cached)])),
+            Err(_) => self.derive(page).await,
+        }
+    }
+
+    /// Verifies the second copy of all `pages` of a piece.
+    async fn is_mirror_whole(&self, mut pages: &[MissingPage]) -> Result<bool> {
+        while let Some(next) = pages.first() {
+            match self.read_copy(next, 1).await {
+                Ok(read) if read.is_empty() => break,
+                Ok(read) => pages = pages.get(read.len()..).unwrap_or_default(),
+                Err(error) if error.class() == Class::Drive => {
+                    self.state.borrow().log_corrupt_page(&error);
+                    return Ok(false);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
     }
 }
 
 impl State {
+    fn log_corrupt_page(&self, error: &Error) {
+        let (set, position) = (self.superblock.set.0, self.superblock.position);
+        tracing::error!(set, position, %error, "corrupt index page found on the drive; rewriting it");
+    }
+
     pub(super) fn pieces(&self) -> Vec<Rc<Piece>> {
         self.index.tree.runs().pieces().cloned().collect()
     }

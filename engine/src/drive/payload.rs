@@ -2,19 +2,16 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-
-use super::verify::verify_small;
+use super::verify::{read_either, read_packed, verify_small};
 use super::{Drive, Selection, State};
 use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, split_by_run};
 use crate::error::{Error, Result};
-use crate::format::{Entry, Extent, StoredLocation};
+use crate::format::{Entry, Extent, StoredLocation, packed_bytes};
 use crate::index::memory::RequiredRows;
 use crate::index::{Index, PayloadLocation, StoredPayload, marks_relocated};
 use crate::journal::Mutation;
-use crate::record::COPY_BYTES_MAX;
 use crate::request::{Reply, RunRead, SmallShard};
 use crate::seam::{Runtime, Storage};
 use crate::tree::Row;
@@ -187,7 +184,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     pub(super) async fn read_small(self: &Rc<Self>, payload: PayloadId) -> Result<SmallShard> {
         self.load_payload_row(payload).await?;
-        let (place, mutation, _pin) = {
+        let (place, mutation, wants_mirror, _pin) = {
             let mut state = self.state.borrow_mut();
             let held = state.index.held(payload).ok_or(Error::PayloadMissing { payload })?;
             let (place, mutation) = (held.place.clone(), held.mutation);
@@ -197,29 +194,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
                 _ => None,
             };
-            (place, mutation, pin)
+            (place, mutation, state.wants_mirror(payload), pin)
         };
         self.durable(mutation).await?;
-        let (checksum, at, offset, bytes) = match place {
+        let stored = match place {
             PayloadLocation::Journal { checksum, bytes } => {
                 return Ok(SmallShard { checksum, bytes });
             }
-            PayloadLocation::Stored(StoredLocation::Runs { .. }) => {
-                return Err(Error::PayloadMissing { payload });
-            }
-            PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes }) => {
-                (checksum, at, usize::from(offset), bytes as usize)
-            }
+            PayloadLocation::Stored(stored) => stored,
         };
-        let length = BlockCount::covering((offset + bytes).max(1) as u64);
-        let (buffer, result) = self.storage.read(at, Buffer::unwritten(length)).await;
-        result?;
-        // A short shard is copied: it may be cached, and would keep a much longer buffer alive.
-        let bytes = match bytes as u64 <= COPY_BYTES_MAX {
-            true => Bytes::copy_from_slice(&buffer[offset..offset + bytes]),
-            false => Bytes::from_owner(buffer).slice(offset..offset + bytes),
-        };
-        Ok(SmallShard { checksum, bytes })
+        if !wants_mirror {
+            return read_packed(&*self.storage, payload, &stored, 0).await;
+        }
+        let (shard, intact) = Box::pin(read_either(&*self.storage, payload, &stored)).await?;
+        if intact < 2 {
+            self.mirror_writer.queue(self, payload);
+        }
+        Ok(shard)
     }
 
     /// Reads a small shard, and verifies its checksum.
@@ -403,8 +394,8 @@ impl State {
                     self.segments.release_runs(*extent, freed_by);
                 }
             }
-            StoredLocation::Packed { at, bytes, .. } => {
-                self.segments.release(*at, u64::from(*bytes), freed_by);
+            StoredLocation::Packed { at, bytes, is_mirrored, .. } => {
+                self.segments.release(*at, packed_bytes(u64::from(*bytes), *is_mirrored), freed_by);
             }
         }
     }

@@ -167,7 +167,7 @@ impl Scrubber {
         drive: &Rc<Drive<impl Runtime, impl Storage>>,
         pace: ScrubRate,
     ) -> Result<ScrubOutcome> {
-        if let corrupt @ Some(_) = drive.truncation.next_part() {
+        if let corrupt @ Some(_) = drive.shard_check.next_part() {
             return Ok(ScrubOutcome { rest: Duration::ZERO, corrupt, is_end: false });
         }
         drive.check_open()?;

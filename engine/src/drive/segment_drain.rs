@@ -12,7 +12,7 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 
 use super::payload::{block_of, place_of_run};
-use super::segment_writer::SegmentWriter;
+use super::segment_writer::{Packing, SegmentWriter};
 use super::verify::verified_run;
 use super::{Drive, State, survey};
 use crate::buffer::Buffer;
@@ -34,10 +34,10 @@ const CONCURRENT_READS: usize = 16;
 const COPY_BYTES: u64 = 4 << 20;
 
 /// A copy of a payload that nothing points to yet.
-struct PayloadCopy {
-    payload: PayloadId,
-    from: StoredLocation,
-    to: StoredLocation,
+pub(super) struct PayloadCopy {
+    pub(super) payload: PayloadId,
+    pub(super) from: StoredLocation,
+    pub(super) to: StoredLocation,
 }
 
 /// Moves everything out of `victim`, durably. Returns whether all of it could be read.
@@ -171,7 +171,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         let (mut copies, mut turns) = (copied.into_iter(), yielding::on(&self.drive.runtime));
         while let Some(copy) = copies.next() {
             turns.tick().await;
-            if let Err(error) = self.switch_place(copy).await {
+            if let Err(error) = switch_place(self.drive, copy).await {
                 let mut state = self.drive.state.borrow_mut();
                 copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
                 return Err(error);
@@ -195,7 +195,7 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
             }
             let Some(from) = self.drive.state.borrow().stored(*payload) else { continue };
             let StoredLocation::Runs { data_blocks, extents } = &from else {
-                small.push((*payload, from));
+                small.push((*payload, from, self.drive.state.borrow().wants_mirror(*payload)));
                 continue;
             };
             let Some(number) = extents.iter().position(|it| self.segment.contains(it.start)) else {
@@ -214,10 +214,15 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         }
         for some in small.chunks(CONCURRENT_READS) {
             let read = |payload| read_twice(async move || self.drive.read_verified(payload).await);
-            let shards = join_all(some.iter().map(|(payload, _)| read(*payload))).await;
-            for ((payload, from), shard) in some.iter().zip(shards) {
+            let shards = join_all(some.iter().map(|(payload, ..)| read(*payload))).await;
+            for ((payload, from, is_mirrored), shard) in some.iter().zip(shards) {
                 match shard {
-                    Ok(shard) => packing.push((*payload, from.clone(), shard)),
+                    Ok(shard) => packing.push(Packing {
+                        payload: *payload,
+                        token: from.clone(),
+                        shard,
+                        is_mirrored: *is_mirrored,
+                    }),
                     Err(Error::PayloadMissing { .. }) => {}
                     Err(error) if error.class() != Class::Drive => return Err(error),
                     Err(error) => corrupt.push((*payload, from.clone(), error)),
@@ -281,35 +286,38 @@ impl<R: Runtime, S: Storage> SegmentDrain<'_, R, S> {
         let written = self.drive.storage.write(at, buffer, WriteSync::Cached).await;
         written.inspect_err(|_| self.drive.state.borrow_mut().segments.spoil(at))
     }
+}
 
-    /// Switches the index to the copy, unless the payload changed while it was copied.
-    async fn switch_place(&self, copy: PayloadCopy) -> Result<()> {
-        let PayloadCopy { payload, from, to } = copy;
-        let bound = |state: &State| state.placed_bound(payload, &to);
-        let release = |_: &Error| self.drive.state.borrow_mut().release_beyond(&to, &from, 0);
-        let needs = RequiredRows::payload(&payload);
-        let reservation = self.drive.reserve(&needs, bound).await.inspect_err(release)?;
-        let number = self.drive.journal.last() + 1;
-        let mut mutation = Mutation::default();
-        {
-            let mut state = self.drive.state.borrow_mut();
-            match state.index.move_to(payload, &from, to.clone()) {
-                false => state.release_beyond(&to, &from, 0),
-                true => {
-                    let held = state.index.held(payload).expect("it was moved");
-                    mutation.push(&held.place.entry(payload, held.origin.clone()));
-                    state.release_beyond(&from, &to, number);
-                }
+/// Switches the index to the copy, unless the payload changed while it was copied.
+pub(super) async fn switch_place(
+    drive: &Rc<Drive<impl Runtime, impl Storage>>,
+    copy: PayloadCopy,
+) -> Result<()> {
+    let PayloadCopy { payload, from, to } = copy;
+    let bound = |state: &State| state.placed_bound(payload, &to);
+    let release = |_: &Error| drive.state.borrow_mut().release_beyond(&to, &from, 0);
+    let needs = RequiredRows::payload(&payload);
+    let reservation = drive.reserve(&needs, bound).await.inspect_err(release)?;
+    let number = drive.journal.last() + 1;
+    let mut mutation = Mutation::default();
+    {
+        let mut state = drive.state.borrow_mut();
+        match state.index.move_to(payload, &from, to.clone()) {
+            false => state.release_beyond(&to, &from, 0),
+            true => {
+                let held = state.index.held(payload).expect("it was moved");
+                mutation.push(&held.place.entry(payload, held.origin.clone()));
+                state.release_beyond(&from, &to, number);
             }
         }
-        self.drive.append_if_any(reservation, mutation, number, false);
-        Ok(())
     }
+    drive.append_if_any(reservation, mutation, number, false);
+    Ok(())
 }
 
 impl State {
     /// The payload's location, if it is stored in segments.
-    fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
+    pub(super) fn stored(&self, payload: PayloadId) -> Option<StoredLocation> {
         self.index.payload(payload).stored().cloned()
     }
 

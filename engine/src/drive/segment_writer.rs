@@ -5,19 +5,30 @@ use std::rc::Rc;
 use super::{Drive, State};
 use crate::buffer::Buffer;
 use crate::error::Result;
-use crate::format::{Extent, StoredLocation, byte_position};
+use crate::format::{Extent, StoredLocation, byte_position, packed_bytes};
 use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
 use crate::tree::piece::{BLOCKS_AT_ONCE, BuiltPiece, Pages, Piece};
-use crate::units::{BlockCount, PayloadId};
+use crate::units::{BLOCK_BYTES, BlockCount, PayloadId};
 
 /// Small payloads are packed into writes of about this length.
 const PACK_BYTES: usize = 1 << 20;
 
-/// A small payload being packed, with a token that detects concurrent changes: its journal mutation
-/// or its source location.
-type Packing<T> = (PayloadId, T, SmallShard);
+/// A small payload being packed.
+pub(super) struct Packing<T> {
+    pub(super) payload: PayloadId,
+    /// Detects concurrent changes: its journal mutation or its source location.
+    pub(super) token: T,
+    pub(super) shard: SmallShard,
+    pub(super) is_mirrored: bool,
+}
+
+impl<T> Packing<T> {
+    pub(super) fn stored_bytes(&self) -> usize {
+        packed_bytes(self.shard.bytes.len() as u64, self.is_mirrored) as usize
+    }
+}
 
 pub(super) struct SegmentWriter<'a, R: Runtime, S: Storage> {
     drive: &'a Rc<Drive<R, S>>,
@@ -64,7 +75,7 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
     pub(super) async fn write_piece(&self, piece: &Piece, pages: &Pages) -> Result<Extent> {
         let extent = self.allocate(piece.extent().length).await?;
         let (salt, mut at) = (self.drive.state.borrow().index.tree.salt(), extent.start);
-        for some in pages.chunks(2 * BLOCKS_AT_ONCE as usize) {
+        for some in (0..piece.copies()).flat_map(|_| pages.chunks(2 * BLOCKS_AT_ONCE as usize)) {
             let buffer = piece.encode_pages(salt, some);
             let end = at.plus(buffer.length_blocks());
             assert!(end <= extent.end(), "a piece stays within {extent:?}");
@@ -90,11 +101,11 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
             // Limit the pack to the space left in the open segment, which would otherwise stay
             // unused.
             let room = self.drive.state.borrow().segments.room(self.stream).bytes() as usize;
-            let most = if room >= rest[0].2.bytes.len() { most.min(room) } else { most };
+            let most = if room >= rest[0].stored_bytes() { most.min(room) } else { most };
             let mut bytes = 0;
-            let fitting = rest.iter().take_while(|(_, _, shard)| {
+            let fitting = rest.iter().take_while(|item| {
                 let first = bytes == 0;
-                bytes += shard.bytes.len();
+                bytes += item.stored_bytes();
                 first || bytes <= most
             });
             let (group, after) = rest.split_at(fitting.count());
@@ -115,19 +126,26 @@ impl<'a, R: Runtime, S: Storage> SegmentWriter<'a, R, S> {
         &self,
         group: &[Packing<T>],
     ) -> Result<Vec<(PayloadId, T, StoredLocation)>> {
-        let bytes: usize = group.iter().map(|(_, _, shard)| shard.bytes.len()).sum();
+        let bytes: usize = group.iter().map(Packing::stored_bytes).sum();
         let length = BlockCount::covering(bytes.max(1) as u64);
         let extent = self.allocate(length).await?;
         let mut buffer = Buffer::unwritten(length);
         let mut end = 0;
         let mut places = Vec::with_capacity(group.len());
-        for (payload, from, shard) in group {
-            buffer[end..end + shard.bytes.len()].copy_from_slice(&shard.bytes);
+        for item in group {
+            let Packing { shard: SmallShard { checksum, ref bytes }, is_mirrored, .. } = *item;
+            let (first, rest) = buffer[end..end + item.stored_bytes()].split_at_mut(bytes.len());
+            first.copy_from_slice(bytes);
+            if is_mirrored {
+                let (gap, second) = rest.split_at_mut(BLOCK_BYTES);
+                gap.fill(0);
+                second.copy_from_slice(bytes);
+            }
             let (at, offset) = byte_position(extent.start, end as u64);
-            end += shard.bytes.len();
-            let bytes = u32::try_from(shard.bytes.len()).expect("a small payload");
-            let stored = StoredLocation::Packed { checksum: shard.checksum, at, offset, bytes };
-            places.push((*payload, from.clone(), stored));
+            end += item.stored_bytes();
+            let bytes = u32::try_from(bytes.len()).expect("a small payload");
+            let stored = StoredLocation::Packed { checksum, at, offset, bytes, is_mirrored };
+            places.push((item.payload, item.token.clone(), stored));
         }
         buffer[end..].fill(0);
         self.write_frame(extent, buffer).await?;

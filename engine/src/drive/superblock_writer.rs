@@ -36,7 +36,7 @@ impl<S: Storage> SuperblockWriter<S> {
         let mut error = Error::Corrupt { what: "the superblock", at: BlockIndex(0) };
         for _ in 0..READ_ATTEMPTS {
             let written = state.borrow().superblock.sequence;
-            let copies = Copies::read(&*self.storage).await?;
+            let copies = Copies::read_first_four(&*self.storage).await?;
             match copies.chosen().filter(|_| copies.are_of(of)) {
                 Some(found) if found.sequence >= written => return Ok(()),
                 Some(_) => {
@@ -60,7 +60,7 @@ impl<S: Storage> SuperblockWriter<S> {
         drive.journal.check()?;
         let sequence = drive.state.borrow().superblock.sequence;
         let salt = drive.state.borrow().superblock.salt;
-        let copies = Copies::read(&*self.storage).await?;
+        let copies = Copies::read_first_four(&*self.storage).await?;
         let own = copies.chosen().filter(|found| (found.sequence, found.salt) == (sequence, salt));
         let mut next =
             own.cloned().ok_or(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })?;
@@ -100,7 +100,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub async fn is_untouched(&self) -> Result<bool> {
         let last = || self.state.borrow().superblock.sequence;
         let before = last();
-        let copies = Copies::read(&*self.storage).await?;
+        let copies = Copies::read_first_four(&*self.storage).await?;
         // The next superblock may be in the middle of being written.
         let newest = last() + u64::from(self.superblock_writer.lock.try_lock().is_none());
         let is_last = |chosen: &Superblock| {

@@ -41,8 +41,14 @@ impl Extent {
 pub enum StoredLocation {
     /// In runs. Every extent but the last holds whole runs of the greatest length.
     Runs { data_blocks: u64, extents: Box<[Extent]> },
-    /// Packed with others: `bytes` bytes from byte `offset` of block `at`.
-    Packed { checksum: u64, at: BlockIndex, offset: u16, bytes: u32 },
+    /// Packed with others: `bytes` bytes from byte `offset` of block `at`. If mirrored, a block's
+    /// length of zeros and the same bytes follow, so that the two copies share no block.
+    Packed { checksum: u64, at: BlockIndex, offset: u16, bytes: u32, is_mirrored: bool },
+}
+
+/// The space that a packed shard of `bytes` takes.
+pub const fn packed_bytes(bytes: u64, is_mirrored: bool) -> u64 {
+    if is_mirrored { 2 * bytes + BlockCount(1).bytes() } else { bytes }
 }
 
 impl StoredLocation {
@@ -50,8 +56,9 @@ impl StoredLocation {
     pub fn spans(&self) -> impl Iterator<Item = Span> {
         let (extents, packed) = match self {
             Self::Runs { extents, .. } => (&extents[..], None),
-            Self::Packed { at, offset, bytes, .. } => {
-                (&[][..], Some((at.offset_bytes() + u64::from(*offset), u64::from(*bytes))))
+            Self::Packed { at, offset, bytes, is_mirrored, .. } => {
+                let bytes = packed_bytes(u64::from(*bytes), *is_mirrored);
+                (&[][..], Some((at.offset_bytes() + u64::from(*offset), bytes)))
             }
         };
         extents.iter().map(Extent::span).chain(packed).filter(|(_, bytes)| *bytes > 0)
@@ -138,6 +145,7 @@ const KEY_SET: u8 = 2;
 
 const RUNS: u8 = 0;
 const PACKED: u8 = 1;
+const MIRRORED: u8 = 2;
 
 impl Entry {
     fn kind(&self) -> u8 {
@@ -304,8 +312,8 @@ fn put_stored(out: &mut impl BufMut, stored: &StoredLocation) {
                 out.put_u64_le(extent.length.0);
             }
         }
-        StoredLocation::Packed { checksum, at, offset, bytes } => {
-            out.put_u8(PACKED);
+        StoredLocation::Packed { checksum, at, offset, bytes, is_mirrored } => {
+            out.put_u8(if *is_mirrored { MIRRORED } else { PACKED });
             out.put_u64_le(*checksum);
             out.put_u64_le(at.0);
             out.put_u16_le(*offset);
@@ -375,7 +383,8 @@ impl<'a> Fields<'a> {
                 let extents = (0..count).map(|_| self.extent()).collect::<Result<_, _>>()?;
                 Ok(StoredLocation::Runs { data_blocks, extents })
             }
-            PACKED => Ok(StoredLocation::Packed {
+            form @ (PACKED | MIRRORED) => Ok(StoredLocation::Packed {
+                is_mirrored: form == MIRRORED,
                 checksum: self.u64()?,
                 at: BlockIndex(self.u64()?),
                 offset: self.u16()?,
@@ -435,6 +444,7 @@ mod tests {
                 payload: PayloadId(2),
                 origin: origin.clone(),
                 stored: StoredLocation::Packed {
+                    is_mirrored: true,
                     checksum: 1,
                     at: BlockIndex(2),
                     offset: 3,

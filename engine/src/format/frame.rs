@@ -3,7 +3,7 @@
 use crate::buffer::Buffer;
 use crate::checksum::crc64;
 use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
-use crate::units::{BlockCount, BlockIndex, DriveId};
+use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, DriveId};
 
 /// Of the header, which is the same in all formats.
 const VERSION: u16 = 1;
@@ -33,10 +33,12 @@ pub enum FrameKind {
 pub struct FrameOwner {
     pub drive: DriveId,
     pub salt: u64,
+    /// Whether each new journal batch ends with a parity block.
+    pub has_parity: bool,
 }
 
 /// The head of a frame. `sequence` numbers batches, and checkpoints for the other kinds; `page`
-/// numbers the pages of a run.
+/// numbers the pages of a run, and counts the parity blocks that follow a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FrameHeader {
     pub sequence: u64,
@@ -65,17 +67,57 @@ pub fn encode_frame<'a>(
     page: u32,
     parts: impl Iterator<Item = &'a [u8]> + Clone,
 ) -> Buffer {
-    let body_bytes: usize = parts.clone().map(<[u8]>::len).sum();
-    let length = frame_blocks(body_bytes);
-    assert!(length <= FRAME_BLOCKS_MAX, "a frame of {length:?}");
-    let mut buffer = Buffer::unwritten(length);
+    let mut buffer = Buffer::unwritten(frame_blocks(parts.clone().map(<[u8]>::len).sum()));
+    fill_frame(&mut buffer, owner, kind, at, sequence, page, parts);
+    buffer
+}
+
+/// Lays a journal batch out for `at`: its frame, and `parity` blocks, which are none or one. The
+/// parity block is the XOR of the frame's blocks.
+pub fn encode_batch<'a>(
+    owner: FrameOwner,
+    at: BlockIndex,
+    sequence: u64,
+    parity: BlockCount,
+    parts: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Buffer {
+    assert!(parity.0 <= 1, "a batch has {parity:?} of parity");
+    let length = frame_blocks(parts.clone().map(<[u8]>::len).sum());
+    let mut buffer = Buffer::unwritten(BlockCount(length.0 + parity.0));
+    let (frame, sum) = buffer.split_at_mut(length.bytes() as usize);
+    fill_frame(frame, owner, FrameKind::Batch, at, sequence, parity.0 as u32, parts);
+    if !sum.is_empty() {
+        sum.copy_from_slice(&frame[..BLOCK_BYTES]);
+        frame.chunks(BLOCK_BYTES).skip(1).for_each(|block| add_block(sum, block));
+    }
+    buffer
+}
+
+/// XORs `block` into `sum`.
+pub fn add_block(sum: &mut [u8], block: &[u8]) {
+    for (sum, word) in sum.as_chunks_mut().0.iter_mut().zip(block.as_chunks().0) {
+        *sum = (u64::from_le_bytes(*sum) ^ u64::from_le_bytes(*word)).to_le_bytes();
+    }
+}
+
+fn fill_frame<'a>(
+    buffer: &mut [u8],
+    owner: FrameOwner,
+    kind: FrameKind,
+    at: BlockIndex,
+    sequence: u64,
+    page: u32,
+    parts: impl Iterator<Item = &'a [u8]>,
+) {
+    assert!(buffer.len() as u64 <= FRAME_BLOCKS_MAX.bytes(), "a frame of {} bytes", buffer.len());
     let mut end = FRAME_HEADER_BYTES;
     parts.for_each(|part| {
         buffer[end..end + part.len()].copy_from_slice(part);
         end += part.len();
     });
     buffer[end..].fill(0);
-    let body_crc = body_crc(owner, &buffer[FRAME_HEADER_BYTES..end]);
+    let (body_bytes, body_crc) =
+        (end - FRAME_HEADER_BYTES, body_crc(owner, &buffer[FRAME_HEADER_BYTES..end]));
     let head = &mut buffer[..FRAME_HEADER_BYTES];
     head[0..4].copy_from_slice(&(kind as u32).to_le_bytes());
     head[4..6].copy_from_slice(&VERSION.to_le_bytes());
@@ -89,7 +131,6 @@ pub fn encode_frame<'a>(
     head[56..64].copy_from_slice(&body_crc.to_le_bytes());
     let head_crc = crc64(&head[..HEADER_CRC_AT]) ^ owner.salt;
     head[HEADER_CRC_AT..].copy_from_slice(&head_crc.to_le_bytes());
-    buffer
 }
 
 /// The head of a frame of `owner` that was written for `at`, if `block` starts with one.
@@ -137,7 +178,7 @@ pub fn body_crc(owner: FrameOwner, body: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0xfeed };
+    const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0xfeed, has_parity: false };
 
     #[test]
     fn a_frame_is_found_only_where_and_as_it_was_written() {

@@ -147,7 +147,8 @@ impl Index {
         if let Some(StoredPayload {
             place: PayloadLocation::Journal { bytes, .. }, mutation, ..
         }) = &mut entry.held
-            && let Some((by, shard)) = self.in_journal.get(&payload)
+            && let Some(super::JournaledShard { mutation: by, shard, .. }) =
+                self.in_journal.get(&payload)
         {
             (*mutation, *bytes) = (*by, shard.bytes.clone());
         }
@@ -218,13 +219,20 @@ impl Index {
         self.changed_bytes() + recent + pieces + tracked + self.read_copy_memory
     }
 
-    /// Memory of what a checkpoint has yet to write, which takes no more on the drive.
+    /// Memory of what a checkpoint has yet to write, which takes no more on the drive, except for mirrors.
     #[inline]
     pub fn changed_bytes(&self) -> u64 {
         let small = self.in_journal_bytes + self.in_journal.len() as u64 * BYTES_OF_SMALL;
         small
             + self.deferred.bytes()
             + self.tree.memtables().map(Memtable::memory_bytes).sum::<u64>()
+    }
+
+    /// The most that the next checkpoint writes.
+    #[inline]
+    pub fn checkpoint_bytes(&self) -> u64 {
+        let changed = self.changed_bytes();
+        changed + u64::from(self.has_mirrors()) * (changed - self.in_journal_bytes)
     }
 
     #[inline]

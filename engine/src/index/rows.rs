@@ -113,6 +113,8 @@ const IN_RUNS: u8 = 3;
 const RELOCATED: u8 = 4;
 /// The first of its names is the key under which it was staged.
 const NAMED_BY_ORIGIN: u8 = 8;
+/// Beside [`PACKED`].
+const MIRRORED: u8 = 16;
 
 impl Payload {
     /// Whether there is nothing to say of it.
@@ -150,7 +152,9 @@ impl Payload {
         let by_origin = origin.is_some() && self.names.first() == origin;
         let form = self.held.as_ref().map_or(0, |held| match held.place {
             PayloadLocation::Journal { .. } => IN_JOURNAL,
-            PayloadLocation::Stored(StoredLocation::Packed { .. }) => PACKED,
+            PayloadLocation::Stored(StoredLocation::Packed { is_mirrored, .. }) => {
+                PACKED + u8::from(is_mirrored) * MIRRORED
+            }
             PayloadLocation::Stored(StoredLocation::Runs { .. }) => IN_RUNS,
         });
         out.push(
@@ -173,13 +177,15 @@ impl Payload {
             let operation = OperationId(fields.id()? ^ payload.0);
             let origin = Origin { operation, key: key(&mut fields)?, life: fields.number()? };
             found.names.extend((flags & NAMED_BY_ORIGIN != 0).then(|| origin.key.clone()));
-            let place = place(&mut fields, flags & IN_RUNS)?;
+            let place = place(&mut fields, flags & (IN_RUNS | MIRRORED))?;
             found.held = Some(StoredPayload { origin, place, mutation: 0 });
         }
         while !fields.is_empty() {
             found.names.push(key(&mut fields)?);
         }
-        let is_sound = flags < 2 * NAMED_BY_ORIGIN && !found.is_empty();
+        let is_known =
+            flags < MIRRORED || flags & !(RELOCATED | NAMED_BY_ORIGIN) == MIRRORED + PACKED;
+        let is_sound = is_known && !found.is_empty();
         is_sound.then_some(found).ok_or(MalformedEntry("flags"))
     }
 }
@@ -197,7 +203,7 @@ fn key(fields: &mut Fields<'_>) -> Result<Key, MalformedEntry> {
 fn put_place(out: &mut Vec<u8>, place: &PayloadLocation) {
     match place {
         PayloadLocation::Journal { checksum, .. } => out.extend(checksum.to_le_bytes()),
-        PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes }) => {
+        PayloadLocation::Stored(StoredLocation::Packed { checksum, at, offset, bytes, .. }) => {
             out.extend(checksum.to_le_bytes());
             for number in [at.0, u64::from(*offset), u64::from(*bytes)] {
                 put_number(out, number);
@@ -215,9 +221,10 @@ fn put_place(out: &mut Vec<u8>, place: &PayloadLocation) {
 }
 
 fn place(fields: &mut Fields<'_>, form: u8) -> Result<PayloadLocation, MalformedEntry> {
-    Ok(match form {
+    Ok(match form & IN_RUNS {
         IN_JOURNAL => PayloadLocation::Journal { checksum: fields.u64()?, bytes: Bytes::new() },
         PACKED => PayloadLocation::Stored(StoredLocation::Packed {
+            is_mirrored: form & MIRRORED != 0,
             checksum: fields.u64()?,
             at: fields.block()?,
             offset: fields.number()?,

@@ -282,7 +282,8 @@ fn a_payload_is_packed_as_what_it_was() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     let at = BlockIndex(9);
-    let stored = StoredLocation::Packed { checksum: 0, at, offset: 0, bytes: 4 };
+    let stored =
+        StoredLocation::Packed { checksum: 0, at, offset: 0, bytes: 4, is_mirrored: false };
     index.repack(PayloadId(7), 0, stored);
 }
 
@@ -356,7 +357,13 @@ fn rows_of_an_unsettled_object_are_deferred_until_something_needs_them() {
 
 fn place(index: &mut Index, payload: u128, offset: u16) {
     let origin = Origin { key: key("k"), operation: OperationId(1), life: 1 };
-    let stored = StoredLocation::Packed { checksum: 0, at: BlockIndex(9), offset, bytes: 10 };
+    let stored = StoredLocation::Packed {
+        checksum: 0,
+        at: BlockIndex(9),
+        offset,
+        bytes: 10,
+        is_mirrored: false,
+    };
     assert!(index.apply(Entry::Placed { payload: PayloadId(payload), origin, stored }));
 }
 

@@ -10,7 +10,7 @@ use crate::units::DriveId;
 use crate::yielding::Yielder;
 
 const REGION: Extent = Extent { start: BlockIndex(10), length: BlockCount(30) };
-const OWNER: FrameOwner = FrameOwner { drive: DriveId(3), salt: 4 };
+const OWNER: FrameOwner = FrameOwner { drive: DriveId(3), salt: 4, has_parity: false };
 const START: Boundary = Boundary { at: BlockIndex(10), sequence: 1 };
 
 type SimJournal = Journal<SimRuntime, SimStorage>;

@@ -471,7 +471,12 @@ fn check_direct_io(file: &File, path: &Path, length_bytes: u64) -> Result<()> {
         return Ok(());
     }
     let mut block = Buffer::zeroed(BlockCount(1));
-    file.read_exact_at(&mut block, 0).map_err(|error| {
+    // A bad sector is no reason to refuse the drive: its superblock has other copies.
+    let is_bad_sector = |error: &io::Error| {
+        matches!(error.raw_os_error(), Some(libc::EIO | libc::ENODATA | libc::EILSEQ))
+    };
+    let error = file.read_exact_at(&mut block, 0).err().filter(|error| !is_bad_sector(error));
+    error.map_or(Ok(()), Err).map_err(|error| {
         let reason = format!("a block of {BLOCK_BYTES} bytes cannot be read directly: {error}");
         refused(
             path,

@@ -1,6 +1,6 @@
 //! A piece of a run, comparable to an SSTable: a few MiB of rows in one extent. It holds the
 //! leaves, an index block with each leaf's last subject and offset, and a filter, in that order. A
-//! single-leaf piece has only the leaf.
+//! single-leaf piece has only the leaf. The extent of a *mirrored* piece holds all of that twice.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -21,6 +21,8 @@ pub const BLOCKS_AT_ONCE: u32 = 32;
 const WASTE: usize = 8;
 /// What a manifest has of a piece beside its last subject.
 const NUMBERS_BYTES_MAX: usize = 40;
+/// In a manifest, the bit beside those of the tables that marks a mirrored piece.
+const MIRRORED: u16 = 1 << 15;
 const WRONG: MalformedEntry = MalformedEntry("piece");
 
 /// Pages, with the blocks of their piece at which they begin.
@@ -35,6 +37,7 @@ pub struct Piece {
     pub(super) leaves_end: u32,
     index_block_end: u32,
     end: u32,
+    is_mirrored: bool,
     pub(super) rows: u64,
     pub(super) shadowing: u64,
     /// A bit for each table of which it has rows.
@@ -88,7 +91,15 @@ impl MissingPage {
 
 impl Piece {
     pub fn extent(&self) -> Extent {
-        Extent { start: self.start.get(), length: BlockCount(self.end.into()) }
+        Extent { start: self.start.get(), length: BlockCount(u64::from(self.end * self.copies())) }
+    }
+    /// How often the extent holds each page.
+    pub fn copies(&self) -> u32 {
+        1 + u32::from(self.is_mirrored)
+    }
+    /// Where `copy` has the page that starts at `block` of the piece.
+    pub fn place(&self, copy: u32, block: u32) -> BlockIndex {
+        self.start.get().plus(BlockCount(u64::from(copy * self.end + block)))
     }
     pub fn is_retired(&self) -> bool {
         self.cached.borrow().is_retired
@@ -329,25 +340,29 @@ impl Piece {
         for block in [self.leaves_end, self.index_block_end, self.end] {
             put_number(out, block.into());
         }
-        for number in [self.rows, self.shadowing, self.tables.into()] {
+        let flags = self.tables | (u16::from(self.is_mirrored) * MIRRORED);
+        for number in [self.rows, self.shadowing, flags.into()] {
             put_number(out, number);
         }
         put_length_prefixed(out, &self.last);
     }
 
     pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, MalformedEntry> {
-        let piece = Self {
+        let mut piece = Self {
             id: fields.u64()?,
             start: Cell::new(fields.block()?),
             leaves_end: fields.number()?,
             index_block_end: fields.number()?,
             end: fields.number()?,
+            is_mirrored: false,
             rows: fields.number::<u32>()?.into(),
             shadowing: fields.number::<u32>()?.into(),
             tables: fields.number()?,
             last: fields.counted()?.into(),
             cached: RefCell::default(),
         };
+        (piece.is_mirrored, piece.tables) =
+            (piece.tables & MIRRORED != 0, piece.tables & !MIRRORED);
         let ends = [1, piece.leaves_end, piece.index_block_end, piece.end, u16::MAX.into()];
         ends.is_sorted().then_some(piece).ok_or(WRONG)
     }
@@ -430,6 +445,12 @@ impl Builder {
         let (piece, pages, hashes) = (Piece { id, ..Piece::default() }, Pages::new(), Vec::new());
         let (leaf, index_block) = Default::default();
         Self { piece, pages, salt, shape, leaf, index_block, hashes }
+    }
+
+    #[must_use]
+    pub fn mirrored_if(mut self, is_mirrored: bool) -> Self {
+        self.piece.is_mirrored = is_mirrored;
+        self
     }
 
     /// Adds the next row, unless the piece is full. Returns whether it did.

@@ -36,6 +36,8 @@ pub struct Run {
     /// As [`Piece::tables`], of all that it ever had.
     tables: u16,
     blocks: u64,
+    /// The blocks of its pieces that are not mirrored.
+    unmirrored: u64,
     rows: u64,
     shadowing: u64,
     /// Of its pieces in a manifest, at most.
@@ -52,6 +54,7 @@ impl Run {
     fn push(&mut self, piece: Rc<Piece>) {
         self.tables |= piece.tables;
         self.blocks += piece.extent().length.0;
+        self.unmirrored += unmirrored_blocks(&piece);
         self.rows += piece.rows;
         self.shadowing += piece.shadowing;
         self.encoded_bytes += piece.encoded_bytes_max();
@@ -62,6 +65,7 @@ impl Run {
     fn pop_passed(&mut self) -> Option<Rc<Piece>> {
         let piece = self.pieces.pop_front_if(|piece| piece.last < self.from)?;
         self.blocks -= piece.extent().length.0;
+        self.unmirrored -= unmirrored_blocks(&piece);
         self.rows -= piece.rows;
         self.shadowing -= piece.shadowing;
         self.encoded_bytes -= piece.encoded_bytes_max();
@@ -83,12 +87,18 @@ impl Run {
     }
 }
 
+fn unmirrored_blocks(piece: &Piece) -> u64 {
+    if piece.copies() == 1 { piece.extent().length.0 } else { 0 }
+}
+
 #[derive(Default, Debug)]
 pub struct Runs {
     /// The oldest first.
     all: Vec<Run>,
     /// Rows that scans have passed over because they are gone, since all runs were last merged.
     pub(super) passed_over: Cell<u64>,
+    /// Whether every piece should be mirrored.
+    pub wants_mirrors: bool,
 }
 
 impl Runs {
@@ -109,6 +119,13 @@ impl Runs {
     }
     pub fn blocks(&self) -> BlockCount {
         BlockCount(self.all.iter().map(|run| run.blocks).sum())
+    }
+    /// The blocks by which the runs grow until all pieces that should be mirrored are.
+    pub fn missing_mirrors(&self) -> BlockCount {
+        match self.wants_mirrors {
+            true => BlockCount(self.all.iter().map(|run| run.unmirrored).sum()),
+            false => BlockCount(0),
+        }
     }
     /// Of run `number`, and those that are merged into it.
     pub fn blocks_of_merge(&self, number: usize) -> BlockCount {
@@ -150,7 +167,8 @@ impl Runs {
 
     /// The first of the runs from `free` on that is worth merging with all behind it.
     fn due(&self, free: usize, is_full: bool) -> Option<usize> {
-        if free == 0 && (self.needs_full_merge() || (is_full && self.may_shrink())) {
+        let is_due = || self.needs_full_merge() || self.missing_mirrors().0 > 0;
+        if free == 0 && (is_due() || (is_full && self.may_shrink())) {
             return Some(0);
         }
         let last = self.all.len().checked_sub(MERGED_AT_ONCE as usize)?;

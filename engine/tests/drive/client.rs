@@ -7,7 +7,7 @@ use basalt_engine::drive_key::encrypted_keys;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::sim::Prng;
-use basalt_engine::units::{Ballot, Key, OperationId, PayloadId, Slot};
+use basalt_engine::units::{Ballot, Incarnation, Key, Keyspace, OperationId, PayloadId, Slot};
 
 use crate::model::{Model, Shape};
 use crate::support::{
@@ -35,9 +35,13 @@ pub(crate) struct Mix {
     pub(crate) others: u64,
     /// Of the longest copy.
     pub(crate) bytes: usize,
+    /// Whether the drive has redundant metadata. One key is then a bucket setting.
+    pub(crate) is_redundant: bool,
 }
 
-pub(crate) const EVERYTHING: Mix = Mix { copies: 4, smalls: 2, runs: 2, others: 1, bytes: 8000 };
+pub(crate) const EVERYTHING: Mix =
+    Mix { copies: 4, smalls: 2, runs: 2, others: 1, bytes: 8000, is_redundant: false };
+pub(crate) const REDUNDANT: Mix = Mix { is_redundant: true, ..EVERYTHING };
 
 pub(crate) struct Client {
     pub(crate) number: u64,
@@ -57,6 +61,9 @@ impl Client {
         // In some runs the veil is exchanged all the time.
         if number == 0 && seed % 3 == 1 {
             [keys[4], _] = encrypted_keys();
+        }
+        if mix.is_redundant {
+            keys[3] = Key::new(Keyspace::System, Incarnation(1), &number.to_le_bytes());
         }
         let prng = Prng::new(seed << 8 | number);
         let start = Step { asked: 0, durable: Some(0), after: Model::default() };

@@ -14,11 +14,11 @@ use basalt_engine::sim::{Prng, Recording, RecordingCursor, SimDisk, check_seeds,
 use basalt_engine::units::{Key, PayloadId};
 use futures_util::future::join_all;
 
-use crate::client::{Client, EVERYTHING, Mix, check_payload};
+use crate::client::{Client, EVERYTHING, Mix, REDUNDANT, check_payload};
 use crate::model::{Model, Shape};
 use crate::support::{
-    SimDrive, audit, digest, format, formatted_disk, in_world, inspect, make_former, orphans,
-    with_drive,
+    SimDrive, audit, digest, format, formatted_disk, in_world, inspect, make_former,
+    make_redundant, orphans, with_drive,
 };
 
 /// Runs with power cuts, for each mix of requests.
@@ -78,7 +78,9 @@ impl History {
 /// Records a run of several clients, with checkpoints and restarts. Some drives are of format 1 at first.
 fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
     let disk = formatted_disk(seed);
-    if seed % 4 == 1 {
+    if mix.is_redundant {
+        make_redundant(&disk);
+    } else if seed % 4 == 1 {
         make_former(&disk);
     }
     disk.record();
@@ -265,13 +267,18 @@ fn power_cuts_lose_nothing_of_long_shards() {
 
 #[test]
 fn power_cuts_lose_nothing_of_the_index() {
-    let mix = Mix { copies: 8, smalls: 0, runs: 0, others: 1, bytes: 100 };
+    let mix = Mix { copies: 8, smalls: 0, runs: 0, others: 1, bytes: 100, ..EVERYTHING };
     cut_everywhere("power_cuts_lose_nothing_of_the_index", mix);
 }
 
 #[test]
 fn power_cuts_lose_nothing_of_anything() {
     cut_everywhere("power_cuts_lose_nothing_of_anything", EVERYTHING);
+}
+
+#[test]
+fn power_cuts_lose_nothing_of_anything_on_a_single_drive() {
+    cut_everywhere("power_cuts_lose_nothing_of_anything_on_a_single_drive", REDUNDANT);
 }
 
 #[test]

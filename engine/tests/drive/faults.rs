@@ -280,7 +280,7 @@ fn two_equal_superblocks_are_enough() {
             disk.rot(at, 77);
         }
         assert_eq!(damage_of(&disk), None);
-        for at in [0, 64, 128] {
+        for at in [0, 64, 128, crate::support::SEGMENTS_START - 1] {
             disk.rot(at, 77);
         }
         let opened = in_world(&disk, 3, |storage, runtime| async move {

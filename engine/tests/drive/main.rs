@@ -1,6 +1,7 @@
 //! One drive as its callers see it, on a simulated disk: against a model, across restarts, power
 //! cuts at any point, and faults of the device.
 
+mod bad_blocks;
 mod calls;
 mod capacity;
 mod checksum_cache;
@@ -9,6 +10,7 @@ mod compaction;
 mod crash;
 mod direct_shards;
 mod drive_key;
+mod far_copy;
 mod faults;
 mod files;
 mod full;
@@ -25,6 +27,7 @@ mod salvage;
 mod scrub;
 mod space;
 mod support;
+mod torn_copy;
 mod truncation;
 mod whole_shards;
 

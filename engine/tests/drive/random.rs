@@ -11,9 +11,11 @@ use basalt_engine::units::{Incarnation, Keyspace};
 use basalt_engine::usage::Usage;
 use futures_util::future::join_all;
 
-use crate::client::{Client, EVERYTHING, check_payload};
+use crate::client::{Client, EVERYTHING, Mix, REDUNDANT, check_payload};
 use crate::model::Model;
-use crate::support::{SimDrive, audit, digest, formatted_disk, orphans, with_drive};
+use crate::support::{
+    SimDrive, audit, digest, formatted_disk, make_redundant, orphans, with_drive,
+};
 
 /// What all clients together know.
 async fn check_all(drive: &Rc<SimDrive>, clients: &[Client]) {
@@ -55,10 +57,22 @@ async fn check_model(drive: &Rc<SimDrive>, model: &Model) {
 
 #[test]
 fn the_drive_knows_what_the_model_knows() {
-    check_seeds("the_drive_knows_what_the_model_knows", scaled(60), |seed| {
+    compare_with_model("the_drive_knows_what_the_model_knows", EVERYTHING);
+}
+
+#[test]
+fn a_single_drive_knows_what_the_model_knows() {
+    compare_with_model("a_single_drive_knows_what_the_model_knows", REDUNDANT);
+}
+
+fn compare_with_model(name: &str, mix: Mix) {
+    check_seeds(name, scaled(60), |seed| {
         let disk = formatted_disk(seed);
+        if mix.is_redundant {
+            make_redundant(&disk);
+        }
         let mut clients: Vec<Client> =
-            (0..3).map(|number| Client::new(number, seed, EVERYTHING, Rc::new(|| 0))).collect();
+            (0..3).map(|number| Client::new(number, seed, mix, Rc::new(|| 0))).collect();
         let mut prng = Prng::new(seed);
         for restart in 0..8 {
             let (steps, orderly) = (prng.below(60), prng.coin());

@@ -14,12 +14,12 @@ use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{
     Certificate, Digest, ListRequest, Member, Reply, Request, SetMap, SmallShard,
 };
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Storage, WriteSync};
 use basalt_engine::sim::{SimDisk, SimRuntime, SimStorage, Simulation};
 use basalt_engine::superblock::{self, SetCount, Superblock};
 use basalt_engine::units::{
-    BLOCK_BYTES, Ballot, BlockCount, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
-    OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
+    BLOCK_BYTES, Ballot, BlockCount, BlockIndex, DeploymentId, DriveId, Epoch, Incarnation, Key,
+    Keyspace, OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
 use bytes::Bytes;
 
@@ -72,6 +72,52 @@ pub(crate) fn make_earlier(disk: &SimDisk, format: u16) {
         let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
         let former = Superblock { format, drive_keys: DriveKeys::default(), ..found };
         superblock::write(&storage, &former).await.expect("the disk is well");
+    });
+}
+
+/// Gives a drive that holds nothing yet the redundant metadata of a drive without peers.
+pub(crate) fn make_redundant(disk: &SimDisk) {
+    in_world(disk, 1, move |storage, _| async move {
+        let mut found =
+            superblock::open(&storage).await.expect("the disk is well").expect("a drive");
+        found.files.has_redundant_metadata = true;
+        superblock::write(&storage, &found).await.expect("the disk is well");
+    });
+}
+
+/// A disk with the only drive of a set, of room for a few thousand keys.
+pub(crate) fn single_drive() -> SimDisk {
+    let (journal, segment) = (BlockCount(256), BlockCount(128));
+    let disk = SimDisk::new(3, BlockCount(JOURNAL_START + journal.0 + 60 * segment.0));
+    let mut format =
+        FormatOptions { journal_blocks: Some(journal), segment_blocks: Some(segment), ..format() };
+    format.map.drives.truncate(1);
+    in_world(&disk, 1, |storage, runtime| async move {
+        Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+    });
+    disk
+}
+
+/// Makes independent copies of a disk at rest.
+pub(crate) fn copier(disk: &SimDisk) -> impl Fn() -> SimDisk + use<> {
+    disk.record();
+    let recording = disk.take_recording();
+    move || recording.image_at(0, 0)
+}
+
+/// Overwrites `blocks` with what `content` gives for each.
+pub(crate) fn overwrite(
+    disk: &SimDisk,
+    blocks: std::ops::Range<u64>,
+    content: impl Fn(u64) -> [u8; BLOCK_BYTES],
+) {
+    let mut buffer = Buffer::zeroed(BlockCount(blocks.end - blocks.start));
+    for (block, at) in buffer.chunks_mut(BLOCK_BYTES).zip(blocks.clone()) {
+        block.copy_from_slice(&content(at));
+    }
+    in_world(disk, 1, |storage, _| async move {
+        let written = storage.write(BlockIndex(blocks.start), buffer, WriteSync::Durable).await;
+        written.expect("the disk is well");
     });
 }
 

@@ -34,7 +34,7 @@ use basalt_engine::generation::turned;
 use basalt_engine::level::{FIRST_GENERATION, FeatureLevel};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Member, SetMap};
-use basalt_engine::superblock::SetCount;
+use basalt_engine::superblock::{SetCount, Superblock};
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
@@ -56,6 +56,12 @@ pub struct Identity {
 }
 
 impl Identity {
+    pub fn of(superblock: &Superblock) -> Self {
+        let Superblock { drive, deployment, set, sets, forming, .. } = *superblock;
+        let (position, map) = (DriveIndex(superblock.position), superblock.map.clone());
+        Self { drive, deployment, set, position, sets, forming, map }
+    }
+
     /// Whether the drive was formatted as a replacement and the crash came before its set knew it:
     /// there is nothing on it.
     pub fn never_joined(&self) -> bool {

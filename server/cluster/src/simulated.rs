@@ -9,9 +9,10 @@ use std::rc::Rc;
 
 use basalt_engine::Error;
 use basalt_engine::seam::Random;
+use basalt_engine::seam::Storage;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::superblock::Copies;
-use basalt_engine::units::{BlockCount, DriveIndex};
+use basalt_engine::units::BlockCount;
 
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
@@ -210,16 +211,8 @@ impl DriveLocation for SimDriveLocation {
             return LocationContents::Unusable("the directory is not there".to_owned());
         }
         match copies.chosen() {
-            Some(superblock) => LocationContents::Ours(Identity {
-                drive: superblock.drive,
-                deployment: superblock.deployment,
-                set: superblock.set,
-                position: DriveIndex(superblock.position),
-                sets: superblock.sets,
-                forming: superblock.forming,
-                map: superblock.map.clone(),
-            }),
-            None if copies.is_blank() => LocationContents::Blank,
+            Some(superblock) => LocationContents::Ours(Identity::of(superblock)),
+            None if copies.is_blank_file(storage.geometry().length) => LocationContents::Blank,
             None => LocationContents::Unusable("it has no valid superblock".to_owned()),
         }
     }

@@ -274,6 +274,7 @@ mod tests {
     fn an_object() {
         let digest = Digest { slots: smallvec::smallvec![slot(true, false)], ..Digest::default() };
         let packed = StoredLocation::Packed {
+            is_mirrored: false,
             checksum: 0,
             at: basalt_engine::units::BlockIndex(900),
             offset: 16,

@@ -1,8 +1,8 @@
 //! Examines a block device: its contents, and whether it is in use.
 //!
 //! Invariants: a device is blank only if all sampled blocks are zero, at both ends and spread over
-//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures:
-//! superblocks can survive under a new file system, and opening the drive would repair them and
+//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures, or
+//! nothing while the superblock's far copy exists: superblocks can survive under a new file system, and opening the drive would repair them and
 //! damage that file system. This module writes only the replacement marker, and only to a blank
 //! device.
 
@@ -15,12 +15,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use basalt_config::topology::capacity;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::crc64;
-use basalt_engine::superblock::{COPIES, MAGIC, REGION_END};
+use basalt_engine::drive::segment_starts;
+use basalt_engine::superblock::{COPIES, FarSearch, MAGIC, REGION_END, SEGMENTS_START_MAX};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 use rustix::fs::OFlags;
 
 use super::location::{LOCK_POLL_INTERVAL, LOCK_RELEASE_TIMEOUT};
-use super::{Fault, Loss, State};
+use super::{Fault, Loss, RESCUE_HINT, State};
 use crate::lost_set::CONSENT_LIFETIME;
 
 /// The block of a blank device that holds the replacement marker.
@@ -35,6 +36,12 @@ const END: BlockCount = BlockCount(4 << 20 >> 12);
 /// Read in between, within a second on a hard disk.
 const SAMPLES: u64 = 64;
 const SAMPLE: BlockCount = BlockCount(256 << 10 >> 12);
+/// Of n segments, the next sample skips n divided by this.
+const SEGMENT_SPACING: u64 = 8;
+/// In one MiB. A failing device takes seconds for each.
+const BAD_BLOCKS_MAX: usize = 4;
+/// Bit rot changes no more bytes of a block, and no other program writes so few.
+const ROTTEN_BYTES_MAX: usize = 4;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 /// What others put at which byte. They give a refusal its words; anything else is refused as well.
@@ -108,25 +115,65 @@ impl Device {
     }
 
     pub fn contents(&self) -> Result<State, Fault> {
-        let head = self.read(BlockIndex(0), BlockCount(REGION_END.0))?;
+        let (head, unreadable) = self.read_despite_bad_blocks(BlockIndex(0))?;
         let state = head_of(&head).map_err(|what| self.foreign(&what))?;
-        if state == State::Blank {
-            self.check_unused()?;
+        if state == State::Ours {
+            return Ok(state);
         }
-        Ok(state)
+        match unreadable.map_or_else(|| self.check_unused(), Err) {
+            Ok(()) => Ok(state),
+            Err(_) if self.has_far_copy()? => Ok(State::Ours),
+            Err(fault) => Err(fault),
+        }
     }
 
-    /// Refuses a device that has anything behind its first MiB.
+    /// Refuses a device that has anything behind its first MiB. It reads both ends, evenly spaced
+    /// samples, and the starts of the segments that a drive fills first.
     pub fn check_unused(&self) -> Result<(), Fault> {
         let ends = [REGION_END.0, self.length.0 - END.0].map(|at| (at, END));
         let samples = (1..SAMPLES).map(|sample| (self.length.0 / SAMPLES * sample, SAMPLE));
-        for (at, length) in ends.into_iter().chain(samples) {
+        let segments = std::iter::successors(Some(0), |it| Some(it + 1 + it / SEGMENT_SPACING))
+            .map(|number| segment_starts(self.length, number))
+            .take_while(|starts| starts.iter().all(|at| at.0 < self.length.0));
+        let starts = segments.flatten().map(|at| (at.0, BlockCount(1)));
+        for (at, length) in ends.into_iter().chain(starts).chain(samples) {
             let blocks = self.read(BlockIndex(at), length)?;
             if let Some(block) = blocks.chunks(BLOCK_BYTES).position(|block| !is_zero(block)) {
-                return Err(self.foreign(&data_at(BlockIndex(at + block as u64))));
+                return Err(self.without_superblock(BlockIndex(at + block as u64)));
             }
         }
         Ok(())
+    }
+
+    fn has_far_copy(&self) -> Result<bool, Fault> {
+        let mut search = FarSearch::default();
+        for first in (REGION_END.0..SEGMENTS_START_MAX.0).step_by(REGION_END.0 as usize) {
+            let (blocks, _) = self.read_despite_bad_blocks(BlockIndex(first))?;
+            for (at, block) in (first..).zip(blocks.chunks(BLOCK_BYTES)) {
+                // A later format is refused when the drive is opened.
+                if search.visit(BlockIndex(at), Some(block)).is_err() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(search.copy().is_some())
+    }
+
+    /// Reads a MiB. A few unreadable blocks read as zeros, and the first one's error is returned.
+    fn read_despite_bad_blocks(&self, at: BlockIndex) -> Result<(Buffer, Option<Fault>), Fault> {
+        let length = BlockCount(REGION_END.0);
+        if let Ok(blocks) = self.read(at, length) {
+            return Ok((blocks, None));
+        }
+        let (mut blocks, mut faults) = (Buffer::zeroed(length), Vec::new());
+        for (at, block) in (at.0..).zip(blocks.chunks_mut(BLOCK_BYTES)) {
+            match self.read(BlockIndex(at), BlockCount(1)) {
+                Ok(read) => block.copy_from_slice(&read),
+                Err(fault) if faults.len() == BAD_BLOCKS_MAX => return Err(fault),
+                Err(fault) => faults.push(fault),
+            }
+        }
+        Ok((blocks, faults.into_iter().next()))
     }
 
     /// Ignores a marker that has expired.
@@ -156,6 +203,17 @@ impl Device {
         let mut blocks = Buffer::zeroed(length);
         self.file.read_exact_at(&mut blocks, at.offset_bytes()).map_err(unusable)?;
         Ok(blocks)
+    }
+
+    fn without_superblock(&self, data: BlockIndex) -> Fault {
+        Fault::new(
+            format!("it has no valid superblock, but holds {}", data_at(data)),
+            format!(
+                "if it was a Basalt drive, {RESCUE_HINT}; otherwise name an empty device, or, if \
+                 nothing on this one is needed, empty it first: {}",
+                wipe_command(&self.path)
+            ),
+        )
     }
 
     fn foreign(&self, what: &str) -> Fault {
@@ -188,15 +246,23 @@ fn head_of(head: &[u8]) -> Result<State, String> {
     let is_drive = blocks().any(|(at, block)| COPIES.contains(&at) && block.starts_with(MAGIC));
     let is_ours = |at: BlockIndex, block: &[u8]| match at {
         // A partition table leaves the first bytes of its block as they were.
-        BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
+        BlockIndex(0) if block.starts_with(MAGIC) => is_whole(block) || signed.is_none(),
+        BlockIndex(0) => is_drive && signed.is_none() && is_rotten(&block[..MAGIC.len()], MAGIC, 1),
         REPLACE_MARKER_BLOCK => is_drive_marker(block) || set_marked_ms(block).is_some(),
         _ => is_drive && COPIES.contains(&at),
     };
-    match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block)) {
+    let was_zero =
+        |block| is_drive && signed.is_none() && is_rotten(block, &ZEROS, ROTTEN_BYTES_MAX);
+    match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block) && !was_zero(block)) {
         Some((at, _)) => Err(signed.map_or_else(|| data_at(at), |(.., what)| (*what).to_owned())),
         None if is_drive => Ok(State::Ours),
         None => Ok(State::Blank),
     }
+}
+
+/// Whether `bytes` differ from the `original` in at most `most` places.
+fn is_rotten(bytes: &[u8], original: &[u8], most: usize) -> bool {
+    bytes.iter().zip(original).filter(|(byte, original)| byte != original).count() <= most
 }
 
 fn is_whole(superblock: &[u8]) -> bool {
@@ -310,6 +376,37 @@ mod tests {
         for (at, signature, what) in SIGNATURES {
             assert_eq!(head(&[&drive[..], &[(at, signature)]].concat()), Err(what.to_owned()));
         }
+    }
+
+    #[test]
+    fn a_flipped_bit_in_the_first_mebibyte_leaves_a_drive_ours() {
+        let drive = COPIES.map(|at| (at.offset_bytes() as usize, &MAGIC[..]));
+        for at in [0, 7, 100, 4096, 50_000, 262_144, (1 << 20) - 1] {
+            assert_eq!(
+                head(&[&drive[..], &[(at, b"\x80")]].concat()),
+                Ok(State::Ours),
+                "byte {at}"
+            );
+        }
+        assert!(head(&[&drive[..], &[(8192, b"another program's label")]].concat()).is_err());
+    }
+
+    #[test]
+    fn a_large_device_with_little_data_behind_a_zeroed_start_is_not_blank() {
+        let (file, length) = (tempfile::tempfile().unwrap(), BlockCount(1 << 40 >> 12));
+        file.set_len(length.bytes()).unwrap();
+        let device = Device { path: PathBuf::new(), file, number: 0, length };
+        assert_eq!(device.contents().ok(), Some(State::Blank));
+        // As after `dd count=1024` on a drive with 1.25 GiB.
+        for number in 16..20 {
+            let at = segment_starts(length, number)[0].offset_bytes();
+            device.file.write_all_at(b"a shard", at).unwrap();
+        }
+        let fault = device.contents().unwrap_err().to_string();
+        assert!(
+            fault.contains("no valid superblock") && fault.contains("basalt export"),
+            "{fault}"
+        );
     }
 
     #[test]

@@ -14,12 +14,14 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
-use basalt_engine::units::{BlockCount, DriveIndex};
+use basalt_engine::units::BlockCount;
 use futures_util::future::join_all;
 
 use super::device::{self, Device};
 use super::volume::{Volume, probably_unmounted};
-use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice};
+use super::{
+    DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, RESCUE_HINT, State, hung, mounts, notice,
+};
 use crate::drives;
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
@@ -106,41 +108,56 @@ impl LocalDriveLocation {
             Ok(false) => self.open_file().await,
             Err(error) => Err(error),
         };
-        let has_further = opened.as_ref().is_ok_and(|storage| storage.file_count() > 1);
-        let copies = match opened {
-            Ok(storage) => Copies::read(&storage).await,
-            Err(error) => Err(error),
-        };
-        let copies = match copies {
+        match opened {
+            Ok(storage) => self.contents_of(&storage, is_device == Ok(true)).await,
+            Err(error) => LocationContents::Unusable(error.to_string()),
+        }
+    }
+
+    async fn contents_of(&self, storage: &DriveStorage, is_device: bool) -> LocationContents {
+        let copies = match Copies::read(storage).await {
             Ok(copies) => copies,
             Err(error) => return LocationContents::Unusable(error.to_string()),
         };
         match copies.chosen() {
-            Some(superblock) => LocationContents::Ours(Identity {
-                drive: superblock.drive,
-                deployment: superblock.deployment,
-                set: superblock.set,
-                position: DriveIndex(superblock.position),
-                sets: superblock.sets,
-                forming: superblock.forming,
-                map: superblock.map.clone(),
-            }),
-            None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
+            Some(superblock) => LocationContents::Ours(Identity::of(superblock)),
+            None if is_device => match self.ask_device(Device::check_unused).await {
                 Ok(()) if copies.is_blank() => LocationContents::Blank,
                 _ => LocationContents::Unusable(format!(
-                    "the device has no valid superblock. Empty it to have the drive healed from \
-                     the others: {}",
+                    "the device has no valid superblock. {RESCUE_HINT}. If the rest of its erasure set is \
+                     healthy, empty it to have the drive healed from the others: {}",
                     device::wipe_command(&self.place.path)
                 )),
             },
             // A format that a power cut interrupted before anything was there to lose.
-            None if copies.is_blank() && !has_further => LocationContents::Blank,
+            None if copies.is_blank_file(storage.geometry().length)
+                && storage.file_count() == 1 =>
+            {
+                LocationContents::Blank
+            }
             None => LocationContents::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 Keep that file. If the rest of its erasure set is healthy, a new drive at this \
-                 path is healed from the others (docs/runbooks/replace-a-drive.md)"
+                 Keep that file. {RESCUE_HINT}. If the rest of its erasure set is healthy, a new \
+                 drive at this path is healed from the others (docs/runbooks/replace-a-drive.md)"
             )),
         }
+    }
+
+    /// The last check before formatting, under the lock: a drive may have been mounted or restored
+    /// here since the location was examined.
+    async fn check_holds_nothing(
+        &self,
+        storage: &DriveStorage,
+        is_device: bool,
+    ) -> Result<(), Error> {
+        let reason = match self.contents_of(storage, is_device).await {
+            LocationContents::Unusable(reason) => reason,
+            LocationContents::Ours(identity) if identity.is_of_formed_set() => {
+                "it is not formatted, because it holds a drive now".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(refused(&self.place.path, reason, "Check what is mounted there"))
     }
 
     fn growth(&self) -> Growth {
@@ -346,6 +363,7 @@ impl DriveLocation for LocalDriveLocation {
         self.check_not_moved().await?;
         if self.is_device().await? {
             let storage = self.open_device().await?;
+            self.check_holds_nothing(&storage, true).await?;
             storage
                 .write(
                     device::REPLACE_MARKER_BLOCK,
@@ -355,9 +373,13 @@ impl DriveLocation for LocalDriveLocation {
                 .await?;
             return Ok(storage);
         }
-        self.take_lock().await?;
         self.ask(check_fenced).await?;
-        self.ask(|path| remove_blank(&path.join(DATA_FILE))).await?;
+        if self.ask(has_data_file).await? {
+            self.check_holds_nothing(&self.open_file().await?, false).await?;
+            self.ask(remove_data_file).await?;
+        } else {
+            self.take_lock().await?;
+        }
         DriveStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), self.growth()).await
     }
 }
@@ -406,16 +428,19 @@ fn check_fenced(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// A blank data file is what an interrupted format leaves. That never has further files.
-fn remove_blank(data_file: &Path) -> Result<(), Error> {
-    if !further_files(data_file).is_ok_and(|further| further.is_empty()) {
+/// An interrupted format may have left the first data file, but never further ones.
+fn has_data_file(path: &Path) -> Result<bool, Error> {
+    let data_file = path.join(DATA_FILE);
+    if !further_files(&data_file).is_ok_and(|further| further.is_empty()) {
         let reason = "its directory may hold further data files of a drive".to_owned();
-        return Err(refused(data_file, reason, "Check the drive"));
+        return Err(refused(&data_file, reason, "Check the drive"));
     }
-    match fs::remove_file(data_file) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(refused(data_file, format!("cannot be replaced: {error}"), "Check the drive"))
-        }
-        _ => Ok(()),
-    }
+    Ok(data_file.exists())
+}
+
+fn remove_data_file(path: &Path) -> Result<(), Error> {
+    let data_file = path.join(DATA_FILE);
+    fs::remove_file(&data_file).map_err(|error| {
+        refused(&data_file, format!("cannot be replaced: {error}"), "Check the drive")
+    })
 }

@@ -3,7 +3,7 @@
 use basalt_engine::units::{Incarnation, Key};
 
 /// No bucket has this incarnation. Its keys are the set's undelivered events.
-pub const EVENTS_INCARNATION: Incarnation = Incarnation(u64::MAX);
+pub const EVENTS_INCARNATION: Incarnation = Incarnation::EVENTS;
 
 pub const MAPS: &str = "map/";
 pub(crate) const WATERMARKS: &str = "watermark/";
