@@ -611,6 +611,11 @@ fn a_scrub_that_is_cut_off_keeps_its_findings() {
     hold("a_scrub_that_is_cut_off_keeps_its_findings", SERVICES, scrub::run);
 }
 
+#[test]
+fn a_backup_is_of_one_moment_whatever_clients_do() {
+    hold("a_backup_is_of_one_moment_whatever_clients_do", SERVICES, basalt_world::backup::run);
+}
+
 /// A user's access is granted and revoked while nodes fail.
 #[test]
 fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {

@@ -44,6 +44,7 @@ mod scrub;
 mod segment_drain;
 mod segment_writer;
 mod shard_check;
+mod snapshot;
 mod staging;
 mod superblock_writer;
 mod survey;
@@ -130,6 +131,7 @@ pub struct Drive<R: Runtime, S: Storage> {
     jobs: [Rc<Job<R>>; 7],
     scrubber: Scrubber,
     shard_check: ShardCheck,
+    snapshot: snapshot::Snapshot,
     turns: turns::Turns,
 }
 
@@ -208,6 +210,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.journal.check()?;
         self.storage.probe().await?;
         self.superblock_writer.check(&self.state, self.id()).await?;
+        self.snapshot.expire(self);
         self.space.maintain(self).await;
         self.read_copier.maintain(self);
         Ok(())

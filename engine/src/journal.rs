@@ -94,6 +94,8 @@ struct Ring {
     /// Number of the last mutation appended.
     last: u64,
     writing: bool,
+    /// No batch is composed meanwhile.
+    is_paused: bool,
     /// Whether the last batch holds nothing that anyone would miss.
     marked: bool,
 }
@@ -132,6 +134,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             waiting: VecDeque::new(),
             last: 0,
             writing: false,
+            is_paused: false,
             marked: true,
         };
         Rc::new(Self {
@@ -312,6 +315,17 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         Boundary { at: ring.head, sequence: ring.sequence }
     }
 
+    /// Keeps the journal at its [`Self::boundary`] until [`Self::resume_writing`]. Mutations are
+    /// still appended, and wait.
+    pub(crate) fn pause_writing(&self) {
+        self.ring.borrow_mut().is_paused = true;
+    }
+
+    pub(crate) fn resume_writing(self: &Rc<Self>) {
+        self.ring.borrow_mut().is_paused = false;
+        self.start_writing();
+    }
+
     /// Frees everything before `boundary`, which a durable checkpoint covers.
     pub(crate) fn release(&self, boundary: Boundary) {
         {
@@ -326,7 +340,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
 
     fn start_writing(self: &Rc<Self>) {
         let mut ring = self.ring.borrow_mut();
-        if ring.writing || ring.waiting.is_empty() {
+        if ring.writing || ring.is_paused || ring.waiting.is_empty() {
             return;
         }
         ring.writing = true;
@@ -366,7 +380,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     fn compose(&self) -> Option<(BlockIndex, Buffer, u64)> {
         let mut ring = self.ring.borrow_mut();
         assert!(ring.writing, "only the writer composes batches");
-        if ring.waiting.is_empty() || self.durable.check().is_err() {
+        if ring.waiting.is_empty() || ring.is_paused || self.durable.check().is_err() {
             ring.writing = false;
             return None;
         }

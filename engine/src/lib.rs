@@ -35,6 +35,7 @@ pub mod runtime;
 pub mod seam;
 mod segment;
 pub mod sim;
+pub mod snapshot;
 pub mod subset;
 pub mod superblock;
 pub mod superseded;

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::read_copy::{ReadCopy, ReadCopyState};
 use crate::record::{Layout, Record};
 use crate::removed_pools::RemovedPools;
+use crate::snapshot;
 use crate::subset::DriveSet;
 use crate::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, KEY_PREFIX_BYTES, Key, OperationId, PayloadId,
@@ -315,6 +316,11 @@ pub enum Request {
         key: Key,
         ticket: u64,
     },
+    /// A step of the backup with this random `id`.
+    Snapshot {
+        id: u64,
+        step: snapshot::Step,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -445,6 +451,7 @@ pub enum Reply {
     /// Another writer still has the turn. The sender keeps its place if it asks again.
     Queued,
     ReadCopy(ReadCopyState),
+    Snapshot(snapshot::Answer),
     Failed(Error),
 }
 

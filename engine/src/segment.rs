@@ -17,6 +17,7 @@ mod holes;
 mod lending;
 mod provisioning;
 mod selection;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,6 +69,8 @@ struct Segment {
     unreserved: bool,
     /// Dead bytes that a copy of its content would have too.
     padding_bytes: u32,
+    /// The blocks that were filled when a snapshot was taken, while it needs them. It also has a pin.
+    held: u64,
     /// Counts allocations and releases, and wraps around.
     changes: u32,
 }
@@ -115,6 +118,8 @@ pub(crate) struct Segments {
     freed: BTreeMap<usize, Vec<Extent>>,
     /// Segments that may have holes which are not listed.
     unsurveyed: BTreeSet<usize>,
+    /// What was released since a snapshot began ([`snapshot`]).
+    released: Option<snapshot::Released>,
     live_bytes: u64,
 }
 
@@ -140,6 +145,7 @@ impl Segments {
             holes: Holes::default(),
             freed: BTreeMap::new(),
             unsurveyed: BTreeSet::new(),
+            released: None,
             live_bytes: 0,
         }
     }
@@ -284,6 +290,9 @@ impl Segments {
         segment.freed_by = segment.freed_by.max(freed_by);
         if bytes > 0 && segment.live_bytes == 0 {
             self.dying.insert(index);
+        }
+        if let Some(released) = &mut self.released {
+            released.note(at, bytes);
         }
     }
 

@@ -238,6 +238,11 @@ impl Superblock {
         COPIES.get(copy).copied().or_else(|| self.regions.far_copy().filter(|_| copy == FAR_COPY))
     }
 
+    /// Every copy, with its block.
+    pub(crate) fn encode_copies(&self) -> impl Iterator<Item = (BlockIndex, Buffer)> {
+        (0..=FAR_COPY).filter_map(|copy| Some((self.block_of(copy)?, self.encode(copy))))
+    }
+
     pub(crate) fn encode(&self, copy: usize) -> Buffer {
         let mut buffer = Buffer::zeroed(BlockCount(1));
         let mut put = |at: usize, bytes: &[u8]| buffer[at..at + bytes.len()].copy_from_slice(bytes);

@@ -65,6 +65,8 @@ pub enum Command {
     Doctor(Doctor),
     /// Wait until a server can serve requests; for health checks
     Ready(crate::ready::Ready),
+    /// Copy a running one-node deployment as of one moment
+    Backup(crate::backup::Backup),
     /// Show the contents of a drive that is not in use
     Inspect(Inspect),
     /// Mark drives as lost and heal onto their empty replacements

@@ -3,6 +3,7 @@
 //! [`cli`] and [`config`] turn arguments and variables into a checked configuration. [`start`] examines the machine, and
 //! [`node`] runs the cores.
 
+pub mod backup;
 pub mod banner;
 pub mod bench;
 pub mod cli;
@@ -15,6 +16,7 @@ mod machine;
 pub mod manual;
 pub mod minio;
 pub mod node;
+mod progress;
 pub mod ready;
 pub mod replace;
 pub mod start;

@@ -52,6 +52,9 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
         }
         Command::Doctor(doctor) => doctor::run(doctor, &environment?)?,
         Command::Ready(options) => ready::run(options, &cli.global, &environment?)?,
+        Command::Backup(options) => {
+            basalt_server::backup::run(options, &cli.global, &environment?)?
+        }
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Replace(replace) => replace::run(replace)?,
         Command::GiveUpSet(command) => replace::give_up_set(command)?,

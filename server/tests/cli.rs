@@ -27,7 +27,7 @@ fn help_is_as_reviewed() {
     let commit = head.as_ref().and_then(|head| head.get(..12)).unwrap_or(env!("SOURCE_COMMIT"));
     assert_eq!(
         version.trim(),
-        format!("basalt {release} (commit {commit}, drive formats up to 7)")
+        format!("basalt {release} (commit {commit}, drive formats up to 8)")
     );
 }
 

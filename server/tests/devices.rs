@@ -90,7 +90,7 @@ fn devices_serve_are_replaced_and_inspected() {
     // While it runs: not by a device that has anything, and by that one once it has not.
     devices[4].write(BYTES - 1, b"x");
     plug("d0", 4);
-    cluster.await_line(0, &["which is not Basalt data"]);
+    cluster.await_line(0, &["it has no valid superblock, but holds data"]);
     let mark = cluster.server(0).log_mark();
     devices[4].write(BYTES - 1, b"\0");
     cluster.wait_until("healing", || cluster.server(0).has_line(mark, &["drive healed"]));

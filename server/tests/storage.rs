@@ -114,10 +114,7 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     assert!(files.iter().all(|file| fs::metadata(file).unwrap().len() <= FILE_BYTES));
     let (is_sound, said) = inspected(&cluster, "d");
     assert!(is_sound && said.contains(&format!("data files   {}", files.len())), "{said}");
-    assert!(
-        ["4", "5", "6", "7"].iter().any(|at| said.contains(&format!("format       {at}"))),
-        "{said}"
-    );
+    assert!(said.contains("format       8"), "{said}");
 
     cluster.environment.remove(FILE_SIZE_MAX);
     cluster.start(&["d"]);
@@ -194,6 +191,42 @@ fn a_file_that_is_truncated_while_the_server_runs_is_noticed() {
     cluster.await_line(0, &["its data file was truncated"]);
     check(&cluster, 300_000);
     cluster.stop(0);
+}
+
+#[test]
+fn a_drive_without_its_start_is_restored_or_refused_and_never_formatted() {
+    const BYTES: usize = 300_000;
+    for drives in ["d1", "d{1...4}"] {
+        let mut cluster = new_node(&[]);
+        let files =
+            Vec::from_iter((1..=4).map(|number| cluster.path(&format!("d{number}/basalt.data"))));
+        let zero = |mebibytes: usize| {
+            for file in files.iter().filter_map(|file| File::options().write(true).open(file).ok())
+            {
+                file.write_all_at(&vec![0; mebibytes << 20], 0).unwrap();
+            }
+        };
+        cluster.start(&[drives]);
+        put(&cluster, BYTES);
+        cluster.kill(0);
+        zero(1);
+        cluster.start(&[drives]);
+        check(&cluster, BYTES);
+        assert!(cluster.stop(0).contains("superblock was restored from the far copy"));
+
+        // The second time, only the file's length shows that it was a drive.
+        for mebibytes in [25, 40] {
+            zero(mebibytes);
+            let modified = || fs::metadata(&files[0]).unwrap().modified().unwrap();
+            let (before, address) = (modified(), cluster.addresses[0].to_string());
+            let said = cluster.refusal(&["server", "--address", &address, drives], &ROOT).1;
+            assert!(
+                said.contains("no valid superblock") && said.contains("basalt export"),
+                "{said}"
+            );
+            assert_eq!(modified(), before);
+        }
+    }
 }
 
 #[test]

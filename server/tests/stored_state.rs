@@ -7,8 +7,10 @@
 //! clock that was set back, and do not depend on the reader's.
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -385,4 +387,90 @@ fn overflowed_data_returns_to_its_set() {
     let cluster = read_overflow();
     cluster.await_line(0, &["released data that this erasure set took", "left=0"]);
     paths().for_each(|path| assert_intact(&cluster.client(0), &path));
+}
+
+const POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::lake/*"]}]}"#;
+const TAGS: &[u8] =
+    b"<Tagging><TagSet><Tag><Key>team</Key><Value>data</Value></Tag></TagSet></Tagging>";
+
+fn single_drive() -> Cluster {
+    let mut cluster = node(&[]);
+    cluster.drives = vec!["a/d1".to_owned()];
+    cluster
+}
+
+/// The server is killed with objects and settings in its checkpoint, and more objects in its journal.
+fn write_single_drive() -> Cluster {
+    let mut cluster = single_drive();
+    cluster.start(&[]);
+    let client = cluster.client(0);
+    client.put("/lake", b"");
+    client.put("/lake?policy=", POLICY.as_bytes());
+    client.put("/lake?tagging=", TAGS);
+    client.put("/lake/long", &content("/lake/long"));
+    (0..200).for_each(|number| client.put(&format!("/lake/{number}"), &[number]));
+    cluster.stop(0);
+    cluster.start(&[]);
+    (200..210).for_each(|number| cluster.client(0).put(&format!("/lake/{number}"), &[number]));
+    cluster.kill(0);
+    cluster
+}
+
+fn check_single_drive(cluster: &mut Cluster) {
+    cluster.start(&[]);
+    let client = cluster.client(0);
+    (0..210).for_each(|number| assert_eq!(client.get(&format!("/lake/{number}")), [number]));
+    assert_intact(&client, "/lake/long");
+    assert!(text(&client.get("/lake?policy=")).contains("s3:GetObject"));
+    assert!(text(&client.get("/lake?tagging=")).contains("team"));
+    client.put("/lake/new", b"new");
+}
+
+fn zero_first_mebibyte(cluster: &Cluster) {
+    shell(
+        cluster,
+        "dd if=/dev/zero of=\"$0\" bs=1M count=1 conv=notrunc status=none",
+        "a/d1/basalt.data",
+    );
+}
+
+/// Release 0.3.0 wrote the image.
+#[test]
+fn a_single_drive_of_format_7_is_upgraded() {
+    let mut cluster = single_drive();
+    shell(&cluster, "tar -xzf \"$0\"", image("single-drive-7", write_single_drive));
+    check_single_drive(&mut cluster);
+    assert!(cluster.stop(0).contains("drive upgraded to format 8"));
+    zero_first_mebibyte(&cluster);
+    check_single_drive(&mut cluster);
+}
+
+/// The first server with format 8 wrote the image.
+#[test]
+fn a_single_drive_of_format_8_opens_from_its_redundant_copies() {
+    let mut cluster = single_drive();
+    shell(&cluster, "tar -xzf \"$0\"", image("single-drive-8", write_single_drive));
+    let path = cluster.path("a/d1/basalt.data");
+    let (file, bytes) =
+        (File::options().write(true).open(&path).unwrap(), std::fs::read(&path).unwrap());
+    let is_batch = |(at, block): &(usize, &[u8])| {
+        block.starts_with(b"BJnl") && block[32..40] == (*at as u64).to_le_bytes()
+    };
+    let batches = bytes.chunks(4096).enumerate().filter(is_batch).map(|(at, _)| at);
+    let segments_start = u64::from_le_bytes(bytes[96..104].try_into().unwrap()) as usize;
+    let mut written =
+        bytes.chunks(4096).enumerate().skip(segments_start).filter(|it| it.1 != [0; 4096]);
+    let setting = written
+        .find_map(|(at, block)| Some(at * 4096 + block.windows(4).position(|it| it == b"team")?));
+    // The first block of every batch, and the first copy of a setting.
+    for offset in batches.map(|at| at * 4096).chain([setting.unwrap()]) {
+        file.write_all_at(b"rot", offset as u64).unwrap();
+    }
+    zero_first_mebibyte(&cluster);
+    check_single_drive(&mut cluster);
+    let log = cluster.stop(0);
+    assert!(
+        log.contains("restored from the far copy") && log.contains("reconstructed from parity"),
+        "{log}"
+    );
 }

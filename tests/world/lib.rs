@@ -14,6 +14,7 @@
 //! [`bit_rot`] checks that corruption is found without client reads. [`degraded`] has the scenarios
 //! that are checked under load, and [`contract`] those in which no request may fail.
 
+pub mod backup;
 pub mod bit_rot;
 pub mod clients;
 pub mod contract;

@@ -108,6 +108,9 @@ impl<R: Runtime> Compactor<R> {
         drive: &Rc<Drive<R, impl Storage>>,
         blocks: BlockCount,
     ) -> Result<bool> {
+        if drive.snapshot.give_way(drive) {
+            return Ok(true);
+        }
         if self.is_blocked.get() && self.job.idle_time() < BLOCKED_PAUSE {
             // Unsealed shards block their segments only until their uploads pause or end.
             if drive.state.borrow().staging.is_empty() {

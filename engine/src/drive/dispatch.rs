@@ -84,6 +84,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::TakeTurn { key, ticket } => {
                 Ok(self.turns.take(&self.runtime, key, ticket).await)
             }
+            Request::Snapshot { id, step } => Box::pin(self.snapshot.serve(self, id, step)).await,
             Request::EndTurn { key, ticket } => {
                 self.turns.end(&key, ticket);
                 Ok(Reply::Done)

@@ -119,6 +119,9 @@ impl<R: Runtime> Space<R> {
                 AllocationResult::Full if self.may_measure_again(drive.runtime.now()) => {
                     self.measure(drive).await
                 }
+                AllocationResult::Full if drive.state.borrow().segments.snapshot_holds_space() => {
+                    drive.snapshot.give_way(drive);
+                }
                 AllocationResult::Full => {
                     drive.compactor.start_if_short(drive);
                     return Err(drive.state.borrow().full());

@@ -218,6 +218,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             space: Space::new(growth, discards),
             compactor: Compactor::new(compactions),
             merger: Merger::new(merges),
+            snapshot: Default::default(),
             turns: Default::default(),
             checkpointer: Checkpointer::new(checkpoints),
             read_copier: ReadCopier::new(read_copies),

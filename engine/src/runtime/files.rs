@@ -52,6 +52,11 @@ fn capacity_beside(spare_percent: u64, held_bytes: u64, free_bytes: u64, sharing
     held_bytes.max(own - own / 100 * spare_percent)
 }
 
+/// The name of the further file that continues the data file called `first` at block `start`.
+pub fn further_file_name(first: &str, start: BlockIndex) -> String {
+    format!("{first}{FURTHER}{}", start.0)
+}
+
 /// The first block of the file called `name`, if it is a further file of the data file called `first`.
 pub fn further_file_start(first: &str, name: &str) -> Option<BlockIndex> {
     let number = name.strip_prefix(first)?.strip_prefix(FURTHER)?;
@@ -298,7 +303,7 @@ impl DriveStorage {
         // The directory at the path must still be the drive's, and the drive in use.
         first.storage.probe().await?;
         let mut path = self.path.clone().into_os_string();
-        path.push(format!("{FURTHER}{}", start.0));
+        path.push(further_file_name("", start));
         let file = DirectStorage::create(&self.runtime, path.as_ref(), BLOCKS_MAX).await?;
         if first.storage.is_given_up() {
             file.give_up();

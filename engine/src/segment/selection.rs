@@ -43,7 +43,7 @@ impl Segments {
     /// The bytes that emptying the segment frees, if that is worth `effort`.
     fn gain(&self, segment: &Segment, effort: Effort) -> Option<u64> {
         let (length, live, dead) = (self.length.bytes(), segment.live_bytes, segment.dead_bytes());
-        if live == 0 || segment.spoiled || segment.draining {
+        if live == 0 || segment.spoiled || segment.draining || segment.held > 0 {
             return None;
         }
         if self.is_thin && effort == Effort::Idle {

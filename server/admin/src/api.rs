@@ -212,6 +212,16 @@ impl AdminApi {
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }
+            // A backup holds every object and secret, which no policy can grant.
+            AdminRoute::Backup(_) if !asking.is_root => {
+                Err(AdminError::from(Reason::AccessDenied).into())
+            }
+            AdminRoute::Backup("begin") => {
+                Ok(response::json((self.admin)(StatusQuery::BeginBackup).await?))
+            }
+            AdminRoute::Backup(operation) => {
+                Box::pin(crate::status::backup::serve(&self.store, operation, &target.query)).await
+            }
             AdminRoute::Bench(call) => {
                 asking.check(&[Action::HealthInfo])?;
                 let request = (call, &target.query, headers);

@@ -34,6 +34,8 @@ pub enum AdminRoute<'a> {
     HealSequence,
     /// An operation of `basalt minio`.
     Takeover(&'a str),
+    /// An operation of `basalt backup`.
+    Backup(&'a str),
     /// A probe of `basalt bench`.
     Bench(bench::Call),
     OfSettings(settings::Call),
@@ -115,6 +117,9 @@ impl<'a> AdminRoute<'a> {
             }
             _ if let Some(operation) = operation.strip_prefix("takeover/") => {
                 Self::Takeover(operation)
+            }
+            ("POST", _) if let Some(operation) = operation.strip_prefix("backup/") => {
+                Self::Backup(operation)
             }
             ("GET", "metrics") => Self::OfScanning,
             _ => {

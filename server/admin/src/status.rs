@@ -1,6 +1,7 @@
 //! Answers the admin calls that report on the cluster, and those that stop or freeze its nodes.
 
 pub mod activity;
+pub mod backup;
 pub(crate) mod degraded;
 mod drives;
 pub(crate) mod heal_sequence;
@@ -54,6 +55,7 @@ pub enum StatusQuery {
     Degraded(degraded::Query),
     Pools,
     Takeover(takeover::TakeoverCall),
+    BeginBackup,
     /// The background workers of this node.
     Workers,
     /// The workers and outbound queues of every node.
@@ -87,7 +89,7 @@ impl StatusQuery {
         match self {
             Self::Info | Self::Workers | Self::Activity => &[Action::ServerInfo],
             Self::Takeover(call) => call.actions(),
-            Self::StorageInfo => &[Action::StorageInfo],
+            Self::StorageInfo | Self::BeginBackup => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
             Self::Pools => &[Action::ServerInfo, Action::Decommission],
@@ -204,6 +206,7 @@ impl ClusterStatus {
                     .to_string())
             }
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
+            StatusQuery::BeginBackup => self.begin_backup().await,
             StatusQuery::Workers => {
                 let all = self.metrics.workers().await.ok_or(basalt_store::Error::Overloaded)?;
                 Ok(workers::message(places, &all).to_string())

@@ -8,6 +8,7 @@
 //! fault of one drive fails only a first start: later, the node decides whether the other drives
 //! suffice, and rechecks each drive with [`current_state`] while it runs.
 
+pub mod backup;
 mod contents;
 pub mod device;
 pub mod folders;

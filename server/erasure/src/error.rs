@@ -90,6 +90,9 @@ pub enum Error {
     Encryption(#[from] EncryptionError),
     #[error(transparent)]
     Minio(#[from] basalt_minio::Error),
+    /// A backup cannot begin or continue.
+    #[error("{reason}")]
+    Backup { reason: String, is_temporary: bool },
     /// The takeover from MinIO does not allow the request.
     #[error("{0}")]
     Takeover(String),

@@ -5,6 +5,7 @@
 //! [`Lifecycle`] and [`Converter`] use [`Tiering`], and [`Rebalancer`] uses [`Purger`]. The other jobs
 //! are independent.
 
+mod backup;
 mod conversion;
 mod inspect;
 mod lifecycle;
@@ -17,6 +18,7 @@ use std::cell::{Cell, RefCell};
 
 use basalt_store::Store;
 
+pub use backup::{Backup, DriveSnapshot};
 pub use conversion::Converter;
 pub use conversion::changes::{Change, ChangeKind};
 pub use conversion::kept::KeptKey;

@@ -188,7 +188,8 @@ impl Reply {
             From::Refused { refusal, digest } => {
                 Self::Refused { refusal: refusal.into(), digest: digest.into() }
             }
-            From::Done => Self::Done,
+            // No peer can ask for a snapshot.
+            From::Done | From::Snapshot(_) => Self::Done,
             From::NotCached => Self::NotCached,
             From::Queued => Self::Queued,
             From::ReadCopy(ReadCopyState::Absent) => Self::ReadCopyAbsent,

@@ -279,6 +279,10 @@ impl Request {
             From::TakeTurn { .. } | From::EndTurn { .. } if version < VERSION_TURNS => {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
             }
+            // Only a drive's own node backs it up. The sender takes the reply for a refusal.
+            From::Snapshot { .. } => {
+                Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
             From::TakeTurn { key, ticket } => Self::TakeTurn { key: pack_key(&key), ticket },
             From::EndTurn { key, ticket } => Self::EndTurn { key: pack_key(&key), ticket },
             From::Changes { since, limit } => {

@@ -16,7 +16,7 @@ use rustix::process::{getegid, geteuid};
 use super::folders::is_empty_folder;
 use super::{
     DATA_FILE, DriveRequirements, Fault, NEW_ROOT_CREDENTIALS_FILE, REPLACE_MARKER_FILE,
-    ROOT_CREDENTIALS_FILE, State, mounts, notice, unreadable,
+    ROOT_CREDENTIALS_FILE, State, backup, mounts, notice, unreadable,
 };
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
@@ -27,6 +27,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 pub(super) struct Contents<'a> {
     directory: &'a Path,
     has_data: bool,
+    is_backup: bool,
     /// MinIO's files, if there are any, are or will be taken over.
     accepts_minio: bool,
     /// The name of one of its further data files.
@@ -43,6 +44,7 @@ impl<'a> Contents<'a> {
         let mut contents = Self {
             directory,
             has_data: false,
+            is_backup: false,
             accepts_minio: false,
             further: None,
             strays: Vec::new(),
@@ -57,6 +59,7 @@ impl<'a> Contents<'a> {
                 REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
+                backup::FILE if kind.is_file() => contents.is_backup = true,
                 LOST_AND_FOUND => {}
                 ROOT_CREDENTIALS_FILE | NEW_ROOT_CREDENTIALS_FILE if kind.is_file() => {}
                 _ if kind.is_file() && name.starts_with(SET_ASIDE_PREFIX) => {}
@@ -93,6 +96,9 @@ impl<'a> Contents<'a> {
     }
 
     pub(super) fn state_for(&self, access: Access) -> Result<State, Fault> {
+        if self.is_backup {
+            backup::check(self.directory, self.has_data)?;
+        }
         if self.has_data {
             self.check_access(&self.directory.join(DATA_FILE), access)?;
             return Ok(State::Ours);
@@ -201,7 +207,8 @@ impl<'a> Contents<'a> {
 
 /// Whether Basalt may need the name for a file.
 fn is_reserved(name: &str) -> bool {
-    [DATA_FILE, REPLACE_MARKER_FILE, notice::FILE, MARKER_FILE, NEW_MARKER_FILE].contains(&name)
+    [DATA_FILE, REPLACE_MARKER_FILE, notice::FILE, backup::FILE, MARKER_FILE, NEW_MARKER_FILE]
+        .contains(&name)
         || further_file_start(DATA_FILE, name).is_some()
 }
 

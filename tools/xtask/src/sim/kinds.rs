@@ -67,11 +67,13 @@ pub(super) const KINDS: &[Kind] = &[
     store("initial-buckets", 1, "initial_buckets_are_created_without_one_node"),
     store("pending-revocation", 1, "revocations_are_finished_without_one_node"),
     store("conversion", 1, "conversion_continues_without_its_node"),
+    store("backup", 1, "a_backup_is_of_one_moment_whatever_clients_do"),
     store("scrub", 1, "a_scrub_that_is_cut_off_keeps_its_findings"),
     store("bit-rot", 1, "what_nobody_reads_is_mended"),
     sites("deployments", 6, "simulation::deployments_converge"),
     sites("sites", 1, "sites::faults::sites_end_with_what_was_written_and_not_removed"),
     drive("drive", 1, "random::the_drive_knows_what_the_model_knows"),
+    drive("single-drive", 1, "random::a_single_drive_knows_what_the_model_knows"),
     drive("full-drive", 1, "full::all_keys_of_a_full_drive_are_deleted_in_any_order"),
     drive(
         "overwrites",
@@ -80,6 +82,7 @@ pub(super) const KINDS: &[Kind] = &[
     ),
     drive("lent-segments", 1, "read_copies::data_takes_the_space_of_copies_under_load"),
     drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
+    drive("single-power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything_on_a_single_drive"),
     // One seed takes minutes. As the last kind, it cannot use up the time of others.
     store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
 ];

@@ -1,0 +1,61 @@
+//! Shows the progress, rate and time left of a command that copies data, on standard error. A
+//! terminal sees one line updated in place, and anything else a new line now and then.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use basalt_config::topology::capacity;
+
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const CLEAR_LINE: &str = "\r\x1b[K";
+
+pub(crate) struct Progress {
+    title: &'static str,
+    done_bytes: u64,
+    total_bytes: u64,
+    began: Instant,
+    /// When the next line is due. `None` if none is shown.
+    due: Option<Duration>,
+    is_terminal: bool,
+}
+
+#[expect(clippy::disallowed_methods, reason = "a command shows the time that really passes")]
+impl Progress {
+    pub(crate) fn new(title: &'static str, total_bytes: u64, is_shown: bool) -> Self {
+        let (is_terminal, due) =
+            (is_shown && io::stderr().is_terminal(), is_shown.then_some(TERMINAL_INTERVAL));
+        Self { title, done_bytes: 0, total_bytes, began: Instant::now(), due, is_terminal }
+    }
+
+    pub(crate) fn advance(&mut self, bytes: u64) {
+        self.done_bytes += bytes;
+        let elapsed = self.began.elapsed();
+        if self.due.is_none_or(|due| elapsed < due) {
+            return;
+        }
+        self.due = Some(elapsed + if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL });
+        let rate = ((self.done_bytes as f64 / elapsed.as_secs_f64()) as u64).max(1);
+        let left = self.total_bytes.saturating_sub(self.done_bytes).div_ceil(rate);
+        let [done, total, rate] = [self.done_bytes, self.total_bytes, rate].map(capacity::text);
+        let (hours, minutes, seconds) = (left / 3600, left / 60 % 60, left % 60);
+        let line = format!(
+            "{}: {done} of {total}, {rate}/s, {hours}:{minutes:02}:{seconds:02} left",
+            self.title
+        );
+        show(&if self.is_terminal { format!("{CLEAR_LINE}{line}") } else { line + "\n" });
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            show(CLEAR_LINE);
+        }
+    }
+}
+
+fn show(text: &str) {
+    // A closed standard error must not stop the work.
+    let _ = io::stderr().write_all(text.as_bytes());
+}

@@ -1,0 +1,212 @@
+//! `basalt backup` on a running server, and servers on what it and `tar` leave.
+#![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+use basalt_bench::s3::text_of;
+use basalt_harness::{Client, Cluster, ROOT, SECRET, server_program, text};
+use basalt_wire::admin::encryption::encrypt_admin_body_fast;
+
+const OBJECTS: usize = 40;
+const APP: (&str, &str) = ("app", "the secret of app");
+
+fn body(number: usize) -> Vec<u8> {
+    let bytes = [100, 20_000, 1_000_000, 1_000_000][number % 4];
+    format!("object {number}, ").repeat(bytes / 10).into_bytes()
+}
+
+fn start(drives: &str) -> Cluster {
+    let cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1);
+    let mut cluster = cluster.with(&[("BASALT_BROWSER", "off")]);
+    cluster.start(&[drives]);
+    let client = cluster.client(0);
+    client.put("/lake", b"");
+    (0..OBJECTS).for_each(|number| client.put(&format!("/lake/{number}"), &body(number)));
+    let user = serde_json::json!({ "secretKey": APP.1, "status": "enabled" }).to_string();
+    let user = encrypt_admin_body_fast(SECRET, user.as_bytes());
+    client.put("/minio/admin/v3/add-user?accessKey=app", &user);
+    client.put("/minio/admin/v3/set-user-or-group-policy?isGroup=false&policyName=consoleAdmin&userOrGroup=app", b"");
+    cluster
+}
+
+fn backup(cluster: &Cluster, to: &str) -> Command {
+    cluster.command(&["backup", &cluster.url(0), "--to", to])
+}
+
+#[track_caller]
+fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stderr)
+}
+
+/// Returns whether `tar` succeeded.
+fn unpack(archive: &[u8], into: &Path) -> bool {
+    fs::create_dir(into).unwrap();
+    let mut tar = Command::new("tar");
+    let mut tar =
+        tar.arg("-xC").arg(into).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    tar.stdin.take().unwrap().write_all(archive).unwrap();
+    tar.wait().unwrap().success()
+}
+
+fn allocated_bytes(path: &Path) -> u64 {
+    let below =
+        fs::read_dir(path).into_iter().flatten().map(|it| allocated_bytes(&it.unwrap().path()));
+    fs::metadata(path).unwrap().blocks() * 512 + below.sum::<u64>()
+}
+
+fn check_objects(client: &Client, numbers: impl Iterator<Item = usize>) {
+    for number in numbers {
+        assert!(client.get(&format!("/lake/{number}")) == body(number), "object {number}");
+    }
+}
+
+#[test]
+fn a_server_starts_on_a_backup_that_was_taken_under_writes() {
+    for (drives, copied) in [("d", "drive1"), ("d{1...4}", "drive{1...4}")] {
+        let mut cluster = start(drives);
+        let (client, written, is_done) =
+            (cluster.client(0), AtomicUsize::new(0), AtomicBool::new(false));
+        client.put("/log", b"");
+        let mut moments = Vec::new();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::SeqCst) {
+                    client.put(&format!("/log/{:06}", written.load(Ordering::SeqCst)), &body(1));
+                    written.fetch_add(1, Ordering::SeqCst);
+                }
+            });
+            cluster.wait_until("the first write", || written.load(Ordering::SeqCst) > 0);
+            for to in ["copy", "-"] {
+                let before = written.load(Ordering::SeqCst);
+                let output = backup(&cluster, to).output().unwrap();
+                moments.push((before..=written.load(Ordering::SeqCst) + 1, output));
+            }
+            is_done.store(true, Ordering::SeqCst);
+        });
+        cluster.stop(0);
+        for ((allowed, output), directory) in moments.into_iter().zip(["copy", "unpacked"]) {
+            assert!(
+                output.status.success() && text(&output.stderr).contains(copied),
+                "{}",
+                text(&output.stderr)
+            );
+            assert!(directory == "copy" || unpack(&output.stdout, &cluster.path(directory)));
+            cluster.start(&[&format!("{directory}/{copied}")]);
+            let client = cluster.client(0).signing_as(APP);
+            check_objects(&client, 0..OBJECTS);
+            let exists = |number: &usize| {
+                client.ask("HEAD", &format!("/log/{number:06}"), &[], b"").status == 200
+            };
+            let kept = Vec::from_iter((0..*allowed.end() + 5).filter(exists));
+            assert!(
+                allowed.contains(&kept.len()) && kept.iter().copied().eq(0..kept.len()),
+                "{kept:?}, {allowed:?}"
+            );
+            assert_eq!(text_of(&client.get("/"), "Name"), ["lake", "log"]);
+            client.put("/lake/new", &body(2));
+            let log = cluster.stop(0);
+            assert!(!log.contains("ERROR"), "{log}");
+        }
+    }
+}
+
+#[test]
+fn a_backup_is_about_as_large_as_the_data_that_is_left() {
+    let mut cluster = start("d");
+    let is_kept = |number: &usize| number % 8 == 2;
+    for number in (0..OBJECTS).filter(|number| !is_kept(number)) {
+        cluster.client(0).call("DELETE", &format!("/lake/{number}"), b"");
+    }
+    // The drive frees a shard once no reader can want it.
+    cluster.stop(0);
+    cluster.start(&["d"]);
+    let stored: u64 = (0..OBJECTS).filter(is_kept).map(|number| body(number).len() as u64).sum();
+    succeed(&mut backup(&cluster, "copy"));
+    let archive = backup(&cluster, "-").output().unwrap().stdout;
+    for bytes in [allocated_bytes(&cluster.path("copy")), archive.len() as u64] {
+        assert!((stored..stored + stored / 4).contains(&bytes), "{bytes} bytes for {stored}");
+    }
+    cluster.stop(0);
+    cluster.start(&["copy/drive1"]);
+    check_objects(&cluster.client(0), (0..OBJECTS).filter(is_kept));
+}
+
+#[test]
+fn no_server_starts_on_an_interrupted_backup() {
+    let mut cluster = start("d{1...2}");
+    let archive = backup(&cluster, "-").output().unwrap().stdout;
+
+    // The reader of the pipe goes away. The next backup need not wait for that one's lease.
+    let mut piped = backup(&cluster, "-").spawn().unwrap();
+    piped.stdout.take().unwrap().read_exact(&mut [0; 10_000]).unwrap();
+    let output = piped.wait_with_output().unwrap();
+    assert!(
+        !output.status.success() && text(&output.stderr).contains("the copy cannot be written")
+    );
+
+    // `tar` takes an archive that ends between two files for whole.
+    let marked = archive.windows(14).rposition(|it| it == b"drive1/basalt.").unwrap();
+    for (number, bytes) in [3000, archive.len() / 3, marked].into_iter().enumerate() {
+        unpack(&archive[..bytes], &cluster.path(&format!("cut{number}")));
+    }
+    succeed(&mut backup(&cluster, "cut1"));
+    cluster.stop(0);
+    for cut in ["cut0", "cut2"] {
+        let (address, drives) = (cluster.addresses[0].to_string(), format!("{cut}/drive{{1...2}}"));
+        let said = cluster.refusal(&["server", "--address", &address, &drives], &ROOT).1;
+        assert!(said.contains("it holds an incomplete backup"), "{said}");
+    }
+    cluster.start(&["cut1/drive{1...2}"]);
+    check_objects(&cluster.client(0), 0..OBJECTS);
+}
+
+#[test]
+fn a_backup_needs_root_and_overwrites_nothing() {
+    let cluster = start("d");
+    let refusal = |to, variables: &[(&str, &str)]| {
+        cluster.refusal(&["backup", &cluster.url(0), "--to", to], variables).1
+    };
+    let said = refusal("copy", &[("AWS_ACCESS_KEY_ID", APP.0), ("AWS_SECRET_ACCESS_KEY", APP.1)]);
+    assert!(said.contains("use the root credentials"), "{said}");
+    succeed(&mut backup(&cluster, "copy"));
+    for taken in ["copy", "d"] {
+        let said = refusal(taken, &ROOT);
+        assert!(said.contains("name a new or empty directory"), "{said}");
+    }
+}
+
+/// The copy has the start of the data file from before, and the rest from after, the reuse of space.
+#[test]
+fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
+    let mut cluster = start("d");
+    let (copy, original) = (cluster.path("torn/basalt.data"), cluster.path("d/basalt.data"));
+    succeed(Command::new("cp").arg("-r").arg(cluster.path("d")).arg(cluster.path("torn")));
+    let bytes = fs::read(&original).unwrap();
+    let blocks = bytes.chunks(4096).enumerate().filter(|(_, block)| block.starts_with(b"BsltCsum"));
+    let first = blocks.map(|(at, _)| at as u64).next().unwrap();
+    File::options()
+        .write(true)
+        .open(copy)
+        .unwrap()
+        .write_all_at(&[0; 3 << 20], first * 4096)
+        .unwrap();
+    cluster.stop(0);
+    for _ in 0..2 {
+        cluster.start(&["torn"]);
+        cluster.await_line(0, &["it is a torn copy"]);
+        cluster.await_line(0, &["the torn drive was checked"]);
+        cluster.wait_until("the state degraded", || {
+            let health = cluster.client(0).ask("GET", "/minio/health/cluster", &[], b"");
+            health.header("x-basalt-state") == Some("degraded")
+        });
+        cluster.stop(0);
+    }
+}
