@@ -179,7 +179,7 @@ fn a_backup_needs_root_and_overwrites_nothing() {
     succeed(&mut backup(&cluster, "copy"));
     for taken in ["copy", "d"] {
         let said = refusal(taken, &ROOT);
-        assert!(said.contains("name a new or empty directory"), "{said}");
+        assert!(said.contains(&format!("{taken} cannot take the backup")), "{said}");
     }
 }
 
