@@ -227,6 +227,7 @@ pub fn run(
         });
     let processors = usize::from(crate::machine::default_cores()).saturating_sub(spared.len());
     let shared = Arc::new(Shared {
+        locked_secrets: Arc::default(),
         owners,
         silences: StallDetector::default(),
         outbox,
@@ -289,6 +290,8 @@ struct Shared {
     ready: Box<dyn Fn(&DynamicConfig) + Send + Sync>,
     ending: ShutdownHandle,
     probes: Probes,
+    /// How many stored secrets this node cannot decrypt.
+    locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
     initial_buckets: Arc<server::InitialBuckets>,
     md5_lanes: Arc<SharedLanes>,
     #[cfg(feature = "brokers")]

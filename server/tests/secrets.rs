@@ -4,6 +4,11 @@
 //! They decrypt only the deployment's wrapped keys, so the test searches the drives for those, both
 //! as stored and under each drive key. One drive is offline during the change.
 
+#[path = "secrets/manual.rs"]
+mod manual;
+#[path = "secrets/recovery.rs"]
+mod recovery;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

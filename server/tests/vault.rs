@@ -3,6 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 #![allow(clippy::disallowed_methods, reason = "the mock does not run on a core")]
 
+#[path = "secrets/manual.rs"]
+mod manual;
+#[path = "vault/recovery.rs"]
+mod recovery;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};

@@ -144,7 +144,8 @@ impl AdminApi {
         match asked {
             AdminRoute::Known(StatusQuery::Info) => {
                 asking.check(StatusQuery::Info.actions())?;
-                Ok(response::json(Box::pin(self.info()).await?))
+                let may_list_users = asking.may(basalt_iam::policy::Action::ListUsers);
+                Ok(response::json(Box::pin(self.info(may_list_users)).await?))
             }
             AdminRoute::Known(question) => {
                 asking.check(question.actions())?;

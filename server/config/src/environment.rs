@@ -29,7 +29,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("ROOT_USER_OLD", "Previous root user name; set for one start to re-encrypt users' secrets"),
     ("ROOT_PASSWORD_OLD", "Previous root secret; set together with ROOT_USER_OLD"),
     ("KMS_SECRET_KEY", "Master key as NAME:KEY (32 bytes, base64); docs/operating/encryption.md"),
-    ("KMS_SECRET_KEY_OLD", "Previous master key; set for one start after a change"),
+    ("KMS_SECRET_KEY_OLD", "Previous master key, or `lost`; set for one start after a change"),
     ("KMS_AUTO_ENCRYPTION", "`on` encrypts every new object under the master key"),
     ("KMS_CACHE_TIME", "How long a key service's keys are cached [default: 5m]"),
     ("KMS_KEY_NAME_OLD", "Previous default key of the key service; set after a change"),

@@ -122,8 +122,17 @@ impl Stored {
     }
 
     pub fn has_sealed(&self) -> bool {
-        let mut values = self.0.values().flat_map(BTreeMap::values);
-        values.any(|value| matches!(value, Value::Sealed { .. }))
+        self.sealed().next().is_some()
+    }
+
+    /// The section, key and ciphertext of each secret that is still encrypted.
+    pub fn sealed(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+        self.0.iter().flat_map(|(section, keys)| {
+            keys.iter().filter_map(move |(key, value)| match value {
+                Value::Sealed { sealed } => Some((section.as_str(), key.as_str(), sealed.as_str())),
+                Value::Plain(_) | Value::Secret(_) => None,
+            })
+        })
     }
 
     /// Re-encrypts the secrets that use an older key and returns their number.

@@ -214,16 +214,21 @@ pub enum EncryptionError {
     )]
     NeedsService { service: String },
     #[error(
-        "SSE-S3 objects are under the key '{stored}', but the default key is '{default}'; correct the name, or set BASALT_KMS_KEY_NAME_OLD={stored} to move them"
+        "SSE-S3 objects are under the key '{stored}', but the default key is '{default}'; correct the name, or set BASALT_KMS_KEY_NAME_OLD={stored} to move them, or to replace that key if it is lost"
     )]
     OtherDefaultKey { stored: String, default: String },
     #[error("there is no master key '{named}'; the server's master key is '{present}'")]
     OtherMasterKey { named: String, present: String },
     #[error(
         "the key-encryption key is wrapped with another master key; restart this node with that \
-         master key in MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD to rotate it"
+         master key in MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD to rotate it. If that \
+         key is lost, BASALT_KMS_SECRET_KEY_OLD=lost lets new objects use the current one"
     )]
     WrappedOtherwise,
+    #[error(
+        "{count} master keys or default keys are lost, and no further one can be replaced; restore one of them, or use SSE-KMS with a key service"
+    )]
+    TooManyLostKeys { count: usize },
     #[error("the object is encrypted with SSE-C; the request must provide its key")]
     KeyLacks,
     #[error("the SSE-C key in the request does not match the object's key")]

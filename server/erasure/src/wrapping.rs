@@ -20,6 +20,8 @@ pub struct WrappingKeys {
     name: Option<String>,
     /// Objects are encrypted though neither their writers nor their buckets ask for it.
     encrypts_all: bool,
+    /// The operator has declared that the previous master key is lost.
+    has_lost_master_key: bool,
 }
 
 /// Decides when to tell the operator that previous keys are still needed.
@@ -41,7 +43,8 @@ impl WrappingKeys {
     }
 
     pub fn new(first: [u8; KEY_BYTES], former: Vec<[u8; KEY_BYTES]>) -> Self {
-        Self { keys: [vec![first], former].concat(), name: None, encrypts_all: false }
+        let keys = [vec![first], former].concat();
+        Self { keys, name: None, encrypts_all: false, has_lost_master_key: false }
     }
 
     pub fn named(self, name: &str) -> Self {
@@ -50,6 +53,15 @@ impl WrappingKeys {
 
     pub fn encrypting_all(self, encrypts_all: bool) -> Self {
         Self { encrypts_all, ..self }
+    }
+
+    pub fn with_lost_master_key(self, has_lost_master_key: bool) -> Self {
+        Self { has_lost_master_key, ..self }
+    }
+
+    /// Whether a key that cannot be unwrapped may be replaced. Otherwise the master key may be mistyped.
+    pub fn has_lost_master_key(&self) -> bool {
+        self.has_lost_master_key
     }
 
     /// The name of the master key, if one is configured.

@@ -7,8 +7,10 @@
 mod cache;
 mod delegation;
 mod federated;
+mod key_renewal;
 mod keyring;
 mod ldap_sync;
+mod locked_secrets;
 mod minio_sessions;
 mod records;
 mod retired_keys;
@@ -41,6 +43,7 @@ use sessions::IssuedSessions;
 
 pub use delegation::{Delegator, TableGrant, VendedAccess};
 pub use keyring::Keys;
+pub use locked_secrets::{LockedSecret, LockedSecrets};
 pub use minio_sessions::MinioSession;
 pub use records::{
     AccessKey, DirectoryEntry, Group, IamRecord, NamedPolicy, RemoteTarget, Tier, User,
@@ -66,11 +69,18 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] basalt_store::Error),
     #[error(
-        "user secrets were encrypted with another key: start once with the previous root \
-         credentials in BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD, or the previous \
-         MINIO_KMS_SECRET_KEY in BASALT_KMS_SECRET_KEY_OLD"
+        "stored secrets are locked, because they were encrypted with another key: start once with \
+         the previous root credentials in BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD, or the \
+         previous MINIO_KMS_SECRET_KEY in BASALT_KMS_SECRET_KEY_OLD. If those are lost, set the \
+         secrets again; with a master key, first start once with BASALT_KMS_SECRET_KEY_OLD=lost"
     )]
     Sealed,
+    #[error(
+        "no key for secrets can be added, because {} locked keys still protect secrets: start with \
+         the credentials of one of them, or remove the locked secrets",
+        keyring::KEYS_MAX
+    )]
+    KeyringFull,
     /// A later release may have written it.
     #[error("{what} cannot be read: {reason}")]
     Unclear { what: String, reason: String },
@@ -170,8 +180,8 @@ impl Identities {
         self.open_if_present(name, self.restricted_bytes::<T>(name).await?).await
     }
 
-    /// As [`Self::read`], but a secret that is lost is left empty.
-    pub async fn read_to_change<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
+    /// As [`Self::read`], but a secret that cannot be decrypted is left empty.
+    pub async fn read_even_if_locked<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
         match self.restricted_bytes::<T>(name).await? {
             Some(bytes) => Ok(Some(self.open_to_change(name, &bytes).await?.0)),
             None => Ok(None),
@@ -271,11 +281,17 @@ impl Identities {
         if let Some(sealed) = sealed {
             let what = name_of::<T>(name);
             let secret = match self.open_with_own_key(&what, &sealed) {
-                Some((secret, _)) => Some(secret),
-                None => self.keys().await?.open(&what, &sealed),
+                Some((secret, _)) => secret,
+                None => {
+                    let keys = self.existing_keys().await?;
+                    let reason = "its secret cannot be decrypted".to_owned();
+                    keys.open(&what, &sealed).ok_or(match keys.has_locked() {
+                        true => Error::Sealed,
+                        false => Error::Unclear { what, reason },
+                    })?
+                }
             };
-            let reason = "its secret cannot be decrypted".to_owned();
-            value.set_secret(secret.ok_or(Error::Unclear { what, reason })?);
+            value.set_secret(secret);
         }
         Ok(value)
     }
@@ -287,7 +303,7 @@ impl Identities {
         bytes: &Bytes,
     ) -> Result<(T, Option<String>)> {
         match self.open(name, bytes).await {
-            Err(Error::Unclear { .. }) if T::OUTLIVES_SECRET => decode(name, bytes, &self.root),
+            Err(Error::Sealed | Error::Unclear { .. }) => decode(name, bytes, &self.root),
             opened => Ok((opened?, None)),
         }
     }

@@ -104,6 +104,17 @@ impl Providers {
         Self { openid, is_ldap_unusable: ldap.is_err(), ldap: ldap.ok().flatten(), unusable }
     }
 
+    /// Leaves out a directory whose password is still encrypted. An anonymous bind may find no users,
+    /// and the sync would then disable their access keys.
+    pub(crate) fn leave_out_locked(&mut self, stored: &basalt_config::stored::Stored) {
+        let is_locked = stored.sealed().any(|(section, ..)| section == ldap::SUBSYSTEM);
+        if self.ldap.take_if(|directory| is_locked && !directory.has_password()).is_some() {
+            self.unusable =
+                Some("the LDAP lookup_bind_password is locked; set it again".to_owned());
+            self.is_ldap_unusable = true;
+        }
+    }
+
     /// The LDAP directory, if one is configured. Fails if it was left out.
     pub fn checked_ldap(&self) -> identity::Result<Option<&ldap::Directory>> {
         match self.unusable.as_ref().filter(|_| self.is_ldap_unusable) {

@@ -347,7 +347,10 @@ impl From<basalt_store::EncryptionError> for S3Error {
             F::WrongKey => (Code::AccessDenied, "Access Denied."),
             F::OtherMasterKey { .. } => return Self::new(Code::KmsKeyNotFound, reason),
             F::Blocked => return Self::new(Code::AccessDenied, reason),
-            F::WrappedOtherwise | F::NeedsService { .. } | F::OtherDefaultKey { .. } => {
+            F::WrappedOtherwise
+            | F::NeedsService { .. }
+            | F::OtherDefaultKey { .. }
+            | F::TooManyLostKeys { .. } => {
                 return Self::new(Code::ServiceUnavailable, reason);
             }
             F::Service(error) => {

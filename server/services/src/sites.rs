@@ -14,6 +14,7 @@ pub mod join;
 mod membership;
 pub mod merge;
 mod metadata;
+mod recovery;
 pub mod resync;
 mod status;
 mod sync;
@@ -94,6 +95,7 @@ impl SiteReplicator {
         }
     }
 
+    /// A peer's secret is empty if it is locked, so that an operator can add or remove the peer.
     async fn site_group_of(&self, own: Membership) -> Result<SiteGroup<'_>, S3Error> {
         let kept = self.identities.list_decrypted::<Site>().await?.into_iter();
         let others = kept.filter(|(ticket, _)| !own.has_left && !own.removed.contains(ticket));

@@ -129,8 +129,11 @@ impl Settings {
     pub async fn opened(&self) -> Result<Stored> {
         let mut stored = self.stored().await?;
         if stored.has_sealed() {
-            let keys = self.identities.keys().await?;
-            stored.open(&*keys);
+            stored.open(&*self.identities.existing_keys().await?);
+        }
+        // An export without its secrets would look complete.
+        if stored.has_sealed() && self.identities.has_locked_keys().await? {
+            return Err(identity::Error::Sealed.into());
         }
         Ok(stored)
     }
@@ -138,10 +141,16 @@ impl Settings {
     /// Decrypts the secrets if possible. Settings without secrets apply in any case.
     async fn open(&self, mut stored: Stored) -> Result<Stored> {
         if stored.has_sealed() {
-            match self.identities.keys().await {
-                Ok(keys) => stored.open(&*keys),
+            let error = match self.identities.existing_keys().await {
+                Ok(keys) => {
+                    stored.open(&*keys);
+                    stored.has_sealed().then_some(identity::Error::Sealed)
+                }
                 Err(identity::Error::Store(error)) => return Err(error.into()),
-                Err(error) => tracing::warn!("settings are applied without their secrets: {error}"),
+                Err(error) => Some(error),
+            };
+            if let Some(error) = error {
+                tracing::warn!("settings are applied without their secrets: {error}");
             }
         }
         Ok(stored)
@@ -209,7 +218,8 @@ impl Settings {
             let text = match &past.sealed {
                 None => Secret::new(past.text.as_str()),
                 Some(sealed) => {
-                    let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
+                    let opened =
+                        self.identities.existing_keys().await?.open(&name_of(&past), sealed);
                     let lost = "the key that encrypted the secrets of this history entry no longer exists: set \
                  them again";
                     opened.ok_or_else(|| Error::Refused(lost.to_owned()))?

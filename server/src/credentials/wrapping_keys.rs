@@ -15,6 +15,8 @@ use super::Credentials;
 
 const KEY: &str = "KMS_SECRET_KEY";
 const FORMER_KEY: &str = "KMS_SECRET_KEY_OLD";
+/// The value of [`FORMER_KEY`] that declares the previous master key lost.
+const LOST: &str = "lost";
 /// The name stands in the records of objects and buckets.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -23,6 +25,7 @@ pub struct WrappingKeyConfig {
     /// The operator's own, by its name.
     key: Option<(String, [u8; 32])>,
     former_key: Option<(String, [u8; 32])>,
+    is_former_key_lost: bool,
     /// User and secret.
     former: Option<(String, String)>,
     /// Every object is to be encrypted.
@@ -51,7 +54,9 @@ impl WrappingKeyConfig {
             })
         });
         let key = key.transpose()?;
-        let former_key = environment.get(FORMER_KEY).and_then(|variable| {
+        let former_key = environment.get(FORMER_KEY);
+        let is_former_key_lost = former_key.as_ref().is_some_and(|it| it.value.trim() == LOST);
+        let former_key = former_key.filter(|_| !is_former_key_lost).and_then(|variable| {
             let key = parse(variable.value);
             if key.is_none() {
                 warnings.push(format!(
@@ -75,7 +80,7 @@ impl WrappingKeyConfig {
         let has_service =
             environment.first_of(&["KMS_KES_ENDPOINT", "KMS_VAULT_ENDPOINT"]).is_some();
         let encrypts_all = encrypts_all(environment, key.is_some() || has_service)?;
-        Ok(Self { key, former_key, former, encrypts_all })
+        Ok(Self { key, former_key, is_former_key_lost, former, encrypts_all })
     }
 
     /// The current master key and the former one, each with its name.
@@ -97,7 +102,7 @@ impl WrappingKeyConfig {
                 WrappingKeys::new(*key, others).named(name)
             }
         };
-        keys.encrypting_all(self.encrypts_all)
+        keys.encrypting_all(self.encrypts_all).with_lost_master_key(self.is_former_key_lost)
     }
 }
 

@@ -164,15 +164,19 @@ pub(super) fn serve_s3(
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
     let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen);
     let ending = shared.ending.clone();
-    let checked = store.clone();
+    let (checked, locked_secrets) = (store.clone(), Arc::clone(&shared.locked_secrets));
     // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.
     let health = move |question| {
         let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
         let is_open = gate.as_ref().is_none_or(|gate| gate.is_ready());
+        let locked = locked_secrets.load(std::sync::atomic::Ordering::Relaxed);
         let answer = async move {
             let mut answer = overview.health(&store, question).await;
             answer.is_good &= question == health::Health::Live
                 || (is_open && ending.ended() != ExitAction::ToStart);
+            if locked > 0 && question != health::Health::Live {
+                answer.headers.push(("x-basalt-locked-secrets", locked.to_string()));
+            }
             answer
         };
         answer.boxed_local()
@@ -202,6 +206,8 @@ pub(super) fn serve_s3(
     if runtime.core() == CoreId(0) {
         runtime.spawn(store.keyring().rewrap_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());
+        let locked_secrets = Arc::clone(&shared.locked_secrets);
+        runtime.spawn(server.identities().clone().report_locked_secrets(locked_secrets));
     }
     server
 }

@@ -8,6 +8,7 @@
 
 mod cache;
 mod key_encryption_key;
+mod lost_keys;
 mod rewrap;
 mod wrapped;
 
@@ -30,7 +31,7 @@ use crate::sets::{ErasureSets, Feature};
 use crate::value::{SystemValues, ValuesState};
 use crate::wrapping::{KEY_BYTES, WrappingKeys};
 use cache::{KekCache, Purpose};
-use wrapped::{KekName, ServiceWrapped};
+use wrapped::{KekName, WrappedKek};
 
 pub use rewrap::KeyTest;
 
@@ -52,6 +53,8 @@ pub struct KeyringState {
     cache: RefCell<KekCache>,
     /// Whether the task runs that removes expired keys from `cache`.
     is_expiring: Cell<bool>,
+    /// Whether the log has said that a replaced key is still lost.
+    has_reported_loss: Cell<bool>,
     /// Names in bucket defaults that belong to no named key, and when that was read.
     former_names: RefCell<BTreeMap<String, Moment>>,
 }
@@ -66,6 +69,7 @@ impl KeyringState {
             services: RefCell::default(),
             cache: RefCell::default(),
             is_expiring: Cell::default(),
+            has_reported_loss: Cell::default(),
             former_names: RefCell::default(),
         })
     }
@@ -220,11 +224,11 @@ impl Keyring {
             _ => Box::pin(self.kek(&kek, Purpose::Write)).await?,
         };
         Ok(Some(match kek {
-            KekName::Deployment => ObjectKey::new(&encryption, &wrapping),
             KekName::Named(_) => {
                 self.require_upgraded_peers()?;
                 ObjectKey::wrap_under_named_key(crate::wrapping::random(), &encryption, &wrapping)
             }
+            _ => ObjectKey::new(&encryption, &wrapping),
         }))
     }
 
@@ -234,8 +238,8 @@ impl Keyring {
         if former_names.borrow().get(name).is_some_and(|read| now.since(*read) < ABSENCE_LASTS) {
             return Ok(());
         }
-        let stored = self.values().get(&KekName::Named(name.to_owned()).value()).await?;
-        if let Some(wrapped) = stored.and_then(|stored| ServiceWrapped::decode(&stored)) {
+        let mut keks = self.stored_keks(&KekName::Named(name.to_owned())).await?;
+        if let Some(WrappedKek::Service(wrapped)) = keks.pop() {
             return Err(EncryptionError::NeedsService { service: wrapped.service }.into());
         }
         former_names.borrow_mut().insert(name.to_owned(), now);
@@ -281,6 +285,9 @@ impl Keyring {
             _ => KekName::Deployment,
         };
         let wrapping = Box::pin(self.kek(&kek, Purpose::Read)).await?;
-        envelope.open(&wrapping).ok_or(EncryptionError::Altered.into())
+        match envelope.open(&wrapping) {
+            None if kek == KekName::Deployment => Box::pin(self.open_with_any_key(envelope)).await,
+            opened => opened.ok_or(EncryptionError::Altered.into()),
+        }
     }
 }

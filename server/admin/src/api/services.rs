@@ -7,7 +7,7 @@ use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
 use basalt_s3::error::S3Error;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use serde_json::{Value, json};
 
 use super::AdminApi;
@@ -17,9 +17,14 @@ use crate::status::StatusQuery;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl AdminApi {
-    pub(super) async fn info(&self) -> Result<String, S3Error> {
-        let (info, ldap, webhooks) =
-            join3((self.admin)(StatusQuery::Info), self.ldap(), self.webhooks()).await;
+    pub(super) async fn info(&self, may_list_users: bool) -> Result<String, S3Error> {
+        let locked = async {
+            let has_locked_keys = self.identities.has_locked_keys();
+            self.store.runtime().timeout(TIMEOUT, has_locked_keys).await?.ok()?.then_some(())?;
+            self.identities.locked_secrets().await.ok()
+        };
+        let (info, ldap, webhooks, locked) =
+            join4((self.admin)(StatusQuery::Info), self.ldap(), self.webhooks(), locked).await;
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
         let region = self.auth.region().unwrap_or_default();
         let statuses = |prefix, called: fn(&str) -> &str| -> Vec<Value> {
@@ -48,6 +53,12 @@ impl AdminApi {
             info["sqsARN"] = names.map(|name| events::arn(&region, name)).collect();
         }
         info["services"] = services;
+        if let Some(mut locked) = locked
+            && locked.count > 0
+        {
+            locked.secrets.retain(|_| may_list_users);
+            info["lockedSecrets"] = json!(locked);
+        }
         Ok(info.to_string())
     }
 

@@ -61,6 +61,8 @@ impl Feature {
     pub const COMPRESSION: Self = Self::new(Compression, "compression");
     pub const KEY_SERVICES: Self = Self::new(Compression, "a key service");
 
+    pub const KEY_REPLACEMENT: Self = Self::new(Compression, "replacing a lost key");
+
     const fn new(level: FeatureLevel, name: &'static str) -> Self {
         Self { level, name, needs_all_sets: false }
     }

@@ -87,7 +87,7 @@ impl ConsoleRequest {
             return Ok(false);
         }
         let began_ms = session.ends_ms.saturating_sub(SESSION_LIFETIME_SECONDS * 1000);
-        let user = server.identities().read::<User>(&session.access_key).await?;
+        let user = server.identities().read_even_if_locked::<User>(&session.access_key).await?;
         Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
 

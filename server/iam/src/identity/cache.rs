@@ -24,7 +24,7 @@ use super::keyring::Keys;
 use super::records::IamRecord;
 use super::sites::Site;
 use super::subject::{Rights, Subject};
-use super::{Identities, Result, name_of};
+use super::{Identities, Result, decode, name_of};
 use crate::policy::Policy;
 use crate::providers::Providers;
 
@@ -55,6 +55,7 @@ pub(super) struct IamCache {
     /// One lease covers all users, so one timer does.
     timer: RenewalTimers,
     keys: RefCell<Option<Rc<Keys>>>,
+    has_no_locked_secrets: Cell<bool>,
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` caches an unknown key.
     subjects: ByName<Rc<Subject>>,
@@ -96,6 +97,7 @@ impl IamCache {
             renewal: Rc::default(),
             timer: RenewalTimers::new(1),
             keys: RefCell::default(),
+            has_no_locked_secrets: Cell::default(),
             providers: RefCell::default(),
             subjects: RefCell::new(Lru::charged(pool, Purpose::IdentityCaches)),
             policies: RefCell::new(Lru::charged(pool, Purpose::IdentityCaches).pinning(is_in_use)),
@@ -116,6 +118,14 @@ impl IamCache {
         if generation == self.generation.get() {
             *self.keys.borrow_mut() = Some(Rc::clone(keys));
         }
+    }
+
+    pub(super) fn has_no_locked_secrets(&self) -> bool {
+        self.has_no_locked_secrets.get()
+    }
+
+    pub(super) fn keep_no_locked_secrets(&self, generation: u64) {
+        self.has_no_locked_secrets.set(generation == self.generation.get());
     }
 
     pub(super) fn providers(&self) -> Option<Rc<Providers>> {
@@ -166,6 +176,7 @@ impl IamCache {
         self.generation.set(self.generation.get() + 1);
         self.read_at.set(None);
         *self.keys.borrow_mut() = None;
+        self.has_no_locked_secrets.set(false);
         *self.providers.borrow_mut() = None;
         *self.site_ids.borrow_mut() = None;
         self.subjects.borrow_mut().clear();
@@ -226,30 +237,42 @@ impl Identities {
 
     /// As [`Self::read`], but it may miss changes that are not published.
     pub(super) async fn cached<T: IamRecord>(&self, name: &str) -> Result<Option<T>> {
-        self.cached_if(name, |_| true).await
+        self.open_if_present(name, self.cached_bytes::<T>(name, |_| true).await?).await
     }
 
-    /// As [`Self::cached`], but it reads the record again unless the cached one `suffices`.
-    pub(super) fn cached_if<'a, T: IamRecord>(
+    /// As [`Self::cached`], but it reads the record again unless the cached one `suffices`. The
+    /// secret is left empty.
+    pub(super) async fn cached_if<T: IamRecord>(
+        &self,
+        name: &str,
+        suffices: impl FnOnce(&Option<T>) -> bool,
+    ) -> Result<Option<T>> {
+        self.without_secret(name, self.cached_bytes(name, suffices).await?.as_ref())
+    }
+
+    fn cached_bytes<'a, T: IamRecord>(
         &'a self,
         name: &'a str,
         suffices: impl FnOnce(&Option<T>) -> bool + 'a,
-    ) -> LocalBoxFuture<'a, Result<Option<T>>> {
+    ) -> LocalBoxFuture<'a, Result<Option<Bytes>>> {
         Box::pin(async move {
             self.revalidate_cache().await?;
             let stored_name = name_of::<T>(name);
             let cached = self.known.records.borrow_mut().get(&stored_name).cloned();
             if let Some(bytes) = cached
-                && let Ok(record) = self.open_if_present(name, bytes).await
-                && suffices(&record)
+                && self.without_secret(name, bytes.as_ref()).is_ok_and(|record| suffices(&record))
             {
-                return Ok(record);
+                return Ok(bytes);
             }
             let generation = self.known.generation();
             let bytes = self.restricted_bytes::<T>(name).await?;
             self.known.keep_record(generation, stored_name, bytes.as_deref());
-            self.open_if_present(name, bytes).await
+            Ok(bytes)
         })
+    }
+
+    fn without_secret<T: IamRecord>(&self, name: &str, bytes: Option<&Bytes>) -> Result<Option<T>> {
+        bytes.map(|bytes| Ok(decode(name, bytes, &self.root)?.0)).transpose()
     }
 
     /// The IDs of the peer sites, reflecting all published changes.

@@ -40,11 +40,15 @@ impl Identities {
                     }
                 })?;
             if stored.has_sealed() {
-                let keys = self.keys().await?;
-                stored.open(&*keys);
+                match self.existing_keys().await {
+                    Err(Error::Sealed) => {}
+                    keys => stored.open(&*keys?),
+                }
             }
-            let providers =
-                Rc::new(Providers::usable(&self.environment.over(stored.as_variables())));
+            let environment = self.environment.over(stored.as_variables());
+            let mut providers = Providers::usable(&environment);
+            providers.leave_out_locked(&stored);
+            let providers = Rc::new(providers);
             self.known.keep_providers(generation, &providers);
             Ok(providers)
         })

@@ -1,20 +1,22 @@
 //! The keyring that encrypts secrets at rest. It is stored too, wrapped with a key that is on no
 //! drive: one derived from the root credentials, or the operator's `MINIO_KMS_SECRET_KEY`.
 //!
-//! When a node starts with new credentials and is given the previous ones, it creates a new key,
-//! re-encrypts every secret and later retires the old key ([`Identities::renew_keys_at_start`]). The
-//! previous credentials then decrypt neither current records nor remnants on a drive: superseded
-//! secrets remain there, but the previously wrapped keys are erased (`basalt_engine::drive_key`).
+//! A key that a node cannot unwrap is *locked*, and costs only the secrets under it. If all keys are
+//! locked, the node adds one. [`super::key_renewal`] rotates the keys after a change of credentials.
+//!
+//! Invariants: a locked key that protects a secret is never changed or removed, so it works again if
+//! its credentials are found. A node adds only a key that its peers can unwrap, unless the operator
+//! has declared the master key lost: nodes prove their root credentials to each other, but not their
+//! master keys.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
 use basalt_config::stored::SecretCipher;
 use basalt_engine::drive_key::KEYS_OF_SECRETS as KEYS;
-use basalt_engine::seam::Clock;
+use basalt_store::Feature;
 use basalt_store::wrapping::{KEY_BYTES, cipher, open, random, seal};
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -23,37 +25,51 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::records::{AccessKey, IamRecord, User};
-use super::tiers::OWN_KEY;
-use super::{Error, Identities, IdentityUpdateError, Result, stored_settings};
+use super::{Error, Identities, Result};
 
-/// Between two attempts at a start, while drives are missing or another node is at it.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long an old key stays in the keyring, where nodes of earlier releases look for it.
-const SLOWEST_WRITE: Duration = Duration::from_secs(600);
-/// So many keys fit a record. There are more than two only where credentials change again within minutes.
-const KEYS_MAX: usize = 16;
+/// So many keys fit a record. There are more than two only where credentials change again within
+/// minutes, or were lost.
+pub(super) const KEYS_MAX: usize = 16;
 
 /// The keyring in stored form, newest key first.
 #[derive(Default, Serialize, Deserialize)]
-struct WrappedKeyring {
-    keys: Vec<WrappedKey>,
+pub(super) struct WrappedKeyring {
+    pub keys: Vec<WrappedKey>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-struct WrappedKey {
-    id: u32,
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WrappedKey {
+    pub id: u32,
     wrapped: String,
     /// Whether drive keys were in use when this key was made. Drives may retain any other key in
     /// its old wrapping, so it is rotated once they have drive keys.
     #[serde(default)]
-    is_veiled: bool,
+    pub is_veiled: bool,
+    /// Earlier releases do not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub under_master_key: bool,
 }
 
-/// The unwrapped keyring. The newest key encrypts; older keys only decrypt.
+impl WrappedKeyring {
+    pub(super) fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("texts and numbers").into()
+    }
+
+    pub(super) fn decode(bytes: Option<&Bytes>) -> Result<Self> {
+        let Some(bytes) = bytes else { return Ok(Self::default()) };
+        let unclear = |reason| Error::Unclear { what: KEYS.to_owned(), reason };
+        match serde_json::from_slice::<Self>(bytes) {
+            Ok(stored) if stored.keys.is_empty() => Err(unclear("the keyring is empty".to_owned())),
+            decoded => decoded.map_err(|error| unclear(error.to_string())),
+        }
+    }
+}
+
+/// The keys that this node can unwrap, of which there is at least one. The newest key encrypts; older keys only decrypt.
 pub struct Keys {
     ring: Vec<UnwrappedKey>,
     retired: BTreeMap<u32, LessSafeKey>,
+    has_locked: bool,
 }
 
 struct UnwrappedKey {
@@ -67,8 +83,13 @@ impl Keys {
         self.ring[0].id
     }
 
-    pub(super) fn oldest(&self) -> u32 {
-        self.ring[self.ring.len() - 1].id
+    /// Whether the keyring also has keys that this node cannot unwrap.
+    pub(super) fn has_locked(&self) -> bool {
+        self.has_locked
+    }
+
+    pub(super) fn is_in_ring(&self, id: u32) -> bool {
+        self.ring.iter().any(|one| one.id == id)
     }
 
     pub(super) fn add_retired(&mut self, id: u32, key: &[u8; KEY_BYTES]) {
@@ -133,8 +154,18 @@ impl Identities {
         })
     }
 
-    /// This deployment's keyring, created on first use.
+    /// The keys, for encrypting and signing. Creates one if this node has none.
     pub async fn keys(&self) -> Result<Rc<Keys>> {
+        loop {
+            match self.existing_keys().await {
+                Err(Error::Sealed) => self.add_key().await?,
+                keys => return keys,
+            }
+        }
+    }
+
+    /// The keys, for decrypting. Writes nothing, and fails with [`Error::Sealed`] if this node has none.
+    pub async fn existing_keys(&self) -> Result<Rc<Keys>> {
         // A secret that is sealed with a key that others have forgotten is lost.
         self.revalidate_cache().await?;
         if let Some(keys) = self.known.keys() {
@@ -146,23 +177,8 @@ impl Identities {
     fn load_keys(&self) -> LocalBoxFuture<'_, Result<Rc<Keys>>> {
         Box::pin(async move {
             let generation = self.known.generation();
-            let mut has_waited = false;
-            let mut keys = loop {
-                let before = self.store.values().get_for_update(KEYS).await?;
-                if let Some(bytes) = &before.bytes {
-                    break self.unwrap(bytes)?.0;
-                }
-                if !self.store.values().uses_drive_keys() && !has_waited {
-                    self.store.values().await_drive_keys().await;
-                    has_waited = true;
-                    continue;
-                }
-                let first = WrappedKeyring { keys: vec![self.make(0)] };
-                match self.store.values().update(before, Some(encode(&first))).await {
-                    Ok(()) | Err(basalt_store::Error::Conflict) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            };
+            let stored = WrappedKeyring::decode(self.store.values().get(KEYS).await?.as_ref())?;
+            let mut keys = self.unwrap(&stored).ok_or(Error::Sealed)?;
             self.add_retired_keys(&mut keys).await?;
             let keys = Rc::new(keys);
             self.known.keep_keys(generation, &keys);
@@ -170,213 +186,82 @@ impl Identities {
         })
     }
 
-    /// Rotates the keyring once the drives are online; a keyring not yet protected by drive keys is
-    /// rotated when the upgrade ends. Returns when only the newest key remains, and logs any action
-    /// required of the operator.
-    pub async fn renew_keys_at_start(self) {
-        let mut reminder = self.wrapping.reminder();
-        loop {
-            let is_upgraded = self.store.values().uses_drive_keys();
-            let renewal = async {
-                let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
-                self.store.runtime().sleep(SLOWEST_WRITE).await;
-                self.retire_keys_before(newest).await.map(|()| false)
-            };
-            match renewal.await {
-                Ok(true) => return,
-                Err(Error::Store(error)) if reminder.is_due(&error) => {
-                    tracing::warn!(%error, "user secrets cannot be checked or re-encrypted yet; if the root credentials or the master key changed, keep the _OLD variables until the log says that the secrets were re-encrypted");
-                }
-                Ok(false) | Err(Error::Store(_)) => {
-                    self.store.runtime().sleep(RENEWAL_INTERVAL).await
-                }
-                Err(error) => return tracing::error!("users cannot sign in: {error}"),
-            }
-        }
-    }
-
-    /// Whether the newest key predates drive keys, which are now in use.
-    fn has_outlived(&self, kept: &WrappedKeyring) -> bool {
-        self.store.values().uses_drive_keys()
-            && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
-    }
-
-    /// Re-encrypts all secrets if the keyring is wrapped with previous credentials or was not
-    /// protected by drive keys. Returns the newest key if older ones exist. Those are kept, because
-    /// a slow writer may still store a secret encrypted with one.
-    pub fn renew_keys(&self) -> LocalBoxFuture<'_, Result<Option<u32>>> {
+    /// Adds the first key, or one in place of locked keys, unless another core does so first.
+    fn add_key(&self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let before = self.store.values().get_for_update(KEYS).await?;
-            let Some(bytes) = &before.bytes else { return Ok(None) };
-            self.rewrap_tiers().await?;
-            let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
-            let is_due = is_former || self.has_outlived(&kept);
-            if !is_due && keys.ring.len() == 1 {
-                return Ok(None);
+            let values = self.store.values();
+            if !values.uses_drive_keys() && values.get(KEYS).await?.is_none() {
+                values.await_drive_keys().await;
             }
-            if is_due {
-                // A full keyring is only rewrapped: no key may be dropped before all secrets use
-                // the newest.
-                let has_room = kept.keys.len() < KEYS_MAX;
-                if !has_room {
-                    tracing::warn!(
-                        "credentials changed {KEYS_MAX} times in quick succession, so the key for \
-                     secrets was not rotated; leave the nodes running for ten minutes, then \
-                     change the credentials again"
-                    );
+            let before = values.get_for_update(KEYS).await?;
+            let mut stored = WrappedKeyring::decode(before.bytes.as_ref())?;
+            if self.unwrap(&stored).is_some() {
+                return Ok(());
+            }
+            if let Some(locked) = stored.keys.first() {
+                let involves_master_key = locked.under_master_key || self.master_key().is_some();
+                if involves_master_key && !self.wrapping.has_lost_master_key() {
+                    return Err(Error::Sealed);
                 }
-                let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
-                let mut renewed = Vec::from_iter(new);
-                for old in kept.keys {
-                    let (key, _) =
-                        self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
-                    renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
+                // Nodes of earlier releases must be able to unwrap every key.
+                self.store.sets().require(Feature::KEY_REPLACEMENT).await?;
+            }
+            if !self.push_new_key(&mut stored).await? {
+                return Err(Error::KeyringFull);
+            }
+            match values.update(before, Some(stored.encode())).await {
+                Err(basalt_store::Error::Conflict) => {}
+                Ok(()) if stored.keys.len() > 1 => {
+                    tracing::info!("a new key for secrets was added; the locked keys are kept");
+                    self.publish().await?;
                 }
-                self.store
-                    .values()
-                    .update(before, Some(encode(&WrappedKeyring { keys: renewed })))
-                    .await?;
+                written => written?,
             }
-            // Makes every core encrypt with the new key. Its writer may have failed before
-            // publishing it.
-            self.publish().await?;
-            let newest = self.keys().await?.newest();
-            let sealed = self.reencrypt_all().await?;
-            if is_due || sealed > 0 {
-                tracing::info!(
-                    sealed,
-                    "user secrets were re-encrypted with a key that only the current credentials can \
-                 unlock"
-                );
-            }
-            Ok(Some(newest))
+            Ok(())
         })
     }
 
-    /// Retires older keys that have long been out of use. They stay if a secret that needs them is
-    /// found.
-    async fn retire_keys_before(&self, newest: u32) -> Result<()> {
-        let sealed = self.reencrypt_all().await?;
-        let before = self.store.values().get_for_update(KEYS).await?;
-        let bytes = before.bytes.as_ref().expect("nobody removes it");
-        let mut wrapped = decode(bytes)?;
-        // Another node may have done it, or begun a renewal.
-        if sealed > 0 || wrapped.keys.len() == 1 || wrapped.keys[0].id != newest {
-            return Ok(());
+    /// Returns whether there was room. A full keyring drops a locked key that protects no secret.
+    pub(super) async fn push_new_key(&self, stored: &mut WrappedKeyring) -> Result<bool> {
+        let id = stored.keys.first().map_or(0, |newest| newest.id.wrapping_add(1));
+        if stored.keys.len() >= KEYS_MAX {
+            let in_use = self.keys_in_use().await?;
+            let is_unused =
+                |key: &WrappedKey| self.unwrap_key(key).is_none() && !in_use.contains(&key.id);
+            let Some(unused) = stored.keys.iter().position(is_unused) else { return Ok(false) };
+            stored.keys.remove(unused);
         }
-        let (keys, _) = self.unwrap(bytes)?;
-        for old in wrapped.keys.split_off(1) {
-            let (key, _) = self.unwrap_key(old.id, &old.wrapped).ok_or(Error::Sealed)?;
-            self.retire_key(&keys, old.id, &key).await?;
-        }
-        self.store.values().update(before, Some(encode(&wrapped))).await?;
-        self.publish().await
+        stored.keys.insert(0, self.wrap_key(id, &random(), self.store.values().uses_drive_keys()));
+        Ok(true)
     }
 
-    fn reencrypt_all(&self) -> LocalBoxFuture<'_, Result<usize>> {
-        Box::pin(async move {
-            Ok(self.reencrypt::<User>().await?
-                + self.reencrypt::<AccessKey>().await?
-                + self.reencrypt::<super::records::RemoteTarget>().await?
-                + self.reencrypt::<super::records::Tier>().await?
-                + self.reencrypt::<super::sites::Site>().await?
-                + self.reencrypt::<super::sites::EncryptedSiteEntry>().await?
-                + self.reencrypt::<super::site_tokens::SiteTokenKey>().await?
-                + self.seal_settings_anew().await?)
-        })
-    }
-
-    /// Seals what an older key has sealed, and says how many secrets that were.
-    async fn reencrypt<T: IamRecord>(&self) -> Result<usize> {
-        let keys = self.keys().await?;
-        let mut count = 0;
-        for (name, bytes) in self.store.values().list(T::FOLDER).await? {
-            let is_current =
-                |sealed: String| keys.is_of_newest(&sealed) || sealed.starts_with(OWN_KEY);
-            if super::records::decode::<T>(&bytes)
-                .is_ok_and(|(_, sealed)| sealed.is_none_or(is_current))
-            {
-                continue;
-            }
-            if let Err(error @ Error::Unclear { .. }) = self.open::<T>(&name, &bytes).await {
-                tracing::warn!(%error, "a stored secret was not re-encrypted; set it again or remove its record");
-                continue;
-            }
-            count += 1;
-            match self.change::<T, std::convert::Infallible>(&name, Ok).await {
-                Ok(()) => {}
-                Err(IdentityUpdateError::Failed(error)) => return Err(error),
-                Err(IdentityUpdateError::Refused(never)) => match never {},
-            }
-        }
-        Ok(count)
-    }
-
-    async fn seal_settings_anew(&self) -> Result<usize> {
-        let keys = self.keys().await?;
-        let sealed = stored_settings::reencrypt_settings(&self.store, &keys).await;
-        sealed.map_err(|error| match error {
-            stored_settings::Error::Store(error) => error.into(),
-            other => {
-                Error::Unclear { what: "the settings".to_owned(), reason: format!("{other:?}") }
-            }
-        })
-    }
-
-    /// The keys, and whether any of them is wrapped with former credentials.
-    fn unwrap(&self, bytes: &Bytes) -> Result<(Keys, bool)> {
-        let wrapped: WrappedKeyring = decode(bytes)?;
-        let (mut keys, mut is_former) = (Vec::new(), false);
-        for WrappedKey { id, wrapped, .. } in &wrapped.keys {
-            let Some((key, is_by_former)) = self.unwrap_key(*id, wrapped) else {
-                return Err(Error::Sealed);
-            };
-            is_former |= is_by_former;
+    /// `None` if all keys are locked.
+    pub(super) fn unwrap(&self, stored: &WrappedKeyring) -> Option<Keys> {
+        let unwrap = |wrapped: &WrappedKey| {
+            let (key, _) = self.unwrap_key(wrapped)?;
             // A derivation separates the two uses of one key.
             let signing = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &key), b"tokens");
             let signs = hmac::Key::new(hmac::HMAC_SHA512, signing.as_ref());
-            keys.push(UnwrappedKey { id: *id, seals: cipher(&key), signs });
-        }
-        match keys.is_empty() {
-            true => Err(Error::Unclear {
-                what: KEYS.to_owned(),
-                reason: "the keyring is empty".to_owned(),
-            }),
-            false => Ok((Keys { ring: keys, retired: BTreeMap::new() }, is_former)),
-        }
+            Some(UnwrappedKey { id: wrapped.id, seals: cipher(&key), signs })
+        };
+        let ring: Vec<_> = stored.keys.iter().filter_map(unwrap).collect();
+        let has_locked = ring.len() < stored.keys.len();
+        (!ring.is_empty()).then(|| Keys { ring, retired: BTreeMap::new(), has_locked })
     }
 
-    fn make(&self, id: u32) -> WrappedKey {
-        WrappedKey {
-            id,
-            wrapped: self.wrap(id, &random()),
-            is_veiled: self.store.values().uses_drive_keys(),
-        }
+    pub(super) fn wrap_key(&self, id: u32, key: &[u8; KEY_BYTES], is_veiled: bool) -> WrappedKey {
+        let wrapped = self.wrapping.wrap(&format!("{KEYS} {id}"), key);
+        WrappedKey { id, wrapped, is_veiled, under_master_key: self.master_key().is_some() }
     }
 
-    fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> String {
-        self.wrapping.wrap(&format!("{KEYS} {id}"), key)
-    }
-
-    fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {
-        self.wrapping.unwrap(&format!("{KEYS} {id}"), wrapped)
+    /// The key, and whether it is wrapped with former credentials.
+    pub(super) fn unwrap_key(&self, key: &WrappedKey) -> Option<([u8; KEY_BYTES], bool)> {
+        self.wrapping.unwrap(&format!("{KEYS} {}", key.id), &key.wrapped)
     }
 }
 
 /// The id of the key that encrypted a secret, and the rest of it.
-fn split_id(sealed: &str) -> Option<(u32, &str)> {
+pub(super) fn split_id(sealed: &str) -> Option<(u32, &str)> {
     let (id, rest) = sealed.split_at_checked(8)?;
     Some((u32::from_str_radix(id, 16).ok()?, rest))
-}
-
-fn encode(wrapped: &WrappedKeyring) -> Bytes {
-    serde_json::to_vec(wrapped).expect("texts and numbers").into()
-}
-
-fn decode(bytes: &Bytes) -> Result<WrappedKeyring> {
-    let unclear = |reason: serde_json::Error| Error::Unclear {
-        what: KEYS.to_owned(),
-        reason: reason.to_string(),
-    };
-    serde_json::from_slice(bytes).map_err(unclear)
 }

@@ -17,8 +17,6 @@ pub(super) const OF_ROOT: &str = "of_root";
 pub trait IamRecord: Serialize + DeserializeOwned + 'static {
     /// Where the names of its values begin.
     const FOLDER: &'static str;
-    /// Whether the record can be changed and removed after its secret is lost.
-    const OUTLIVES_SECRET: bool = false;
     fn secret(&self) -> Option<&Secret> {
         None
     }
@@ -101,7 +99,6 @@ pub struct RemoteTarget {
 
 impl IamRecord for RemoteTarget {
     const FOLDER: &'static str = "remote-target/";
-    const OUTLIVES_SECRET: bool = true;
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
     }
@@ -199,7 +196,6 @@ impl IamRecord for DirectoryEntry {
 
 impl IamRecord for User {
     const FOLDER: &'static str = "user/";
-    const OUTLIVES_SECRET: bool = true;
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
     }
@@ -218,7 +214,6 @@ impl IamRecord for NamedPolicy {
 
 impl IamRecord for AccessKey {
     const FOLDER: &'static str = "access-key/";
-    const OUTLIVES_SECRET: bool = true;
     fn name_root(&mut self, root: &str) {
         if self.of_root {
             root.clone_into(&mut self.parent);

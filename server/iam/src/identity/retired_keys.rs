@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use super::keyring::Keys;
 use super::{Identities, Result};
 
-const RETIRED: &str = "identity/retired-key/";
+pub(super) const RETIRED: &str = "identity/retired-key/";
 
 impl Identities {
     pub(super) async fn retire_key(
@@ -29,10 +29,13 @@ impl Identities {
 
     /// A retired key that cannot be decrypted is left out, which affects only its own secrets.
     pub(super) async fn add_retired_keys(&self, keys: &mut Keys) -> Result<()> {
-        for id in (0..keys.oldest()).rev() {
+        for id in (0..keys.newest()).rev() {
+            if keys.is_in_ring(id) {
+                continue;
+            }
             let name = format!("{RETIRED}{id}");
-            // Earlier releases discarded their old keys.
-            let Some(sealed) = self.store.values().get(&name).await? else { break };
+            // The key may be locked, and earlier releases discarded their old keys.
+            let Some(sealed) = self.store.values().get(&name).await? else { continue };
             let text = keys.open(&name, &String::from_utf8_lossy(&sealed));
             if let Some(key) =
                 text.and_then(|text| BASE64.decode(text.reveal()).ok()?.try_into().ok())

@@ -41,7 +41,10 @@ impl<T: IamRecord> Records<'_, T> {
     pub async fn next_decrypted(&mut self) -> Result<Option<(String, Result<T>)>> {
         let Some((name, bytes)) = self.next_stored().await? else { return Ok(None) };
         let record = self.identities.open(&name, &bytes).await;
-        let is_of_record = |error: &Error| matches!(error, Error::Unclear { what, .. } if *what == name_of::<T>(&name));
+        let is_of_record = |error: &Error| match error {
+            Error::Unclear { what, .. } => *what == name_of::<T>(&name),
+            other => *other == Error::Sealed,
+        };
         match record {
             Err(error) if !is_of_record(&error) => Err(error),
             record => Ok(Some((name, record))),
@@ -98,12 +101,10 @@ impl Identities {
         self.records().await?.containing(texts).collect().await
     }
 
-    /// As [`Self::list`], with their secrets.
+    /// As [`Self::list`], with their secrets. A locked secret is left empty.
     pub async fn list_decrypted<T: IamRecord>(&self) -> Result<Vec<(String, T)>> {
-        let (mut found, mut records) = (Vec::new(), self.records().await?);
-        while let Some((name, record)) = records.next_decrypted().await? {
-            found.push((name, record?));
-        }
+        let mut found = Vec::new();
+        self.for_each_decrypted("", |name, record| found.push((name, record))).await?;
         Ok(found)
     }
 }

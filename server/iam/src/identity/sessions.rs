@@ -189,7 +189,7 @@ impl Identities {
                 users.extend(Some(user).filter(|(name, _)| names.contains(name.as_str())));
             }
         } else if let Some(&name) = names.first() {
-            users.extend(self.read_to_change(name).await?.map(|user| (name.to_owned(), user)));
+            users.extend(self.read_even_if_locked(name).await?.map(|user| (name.to_owned(), user)));
         }
         Ok(users)
     }

@@ -153,9 +153,9 @@ impl Identities {
         runtime.wall().0 << 20 | runtime.random_u64() >> 44
     }
 
-    /// Reads a user, and gives it a birth if it has none.
+    /// Reads a user, and gives it a birth if it has none. A locked secret is left empty.
     pub async fn user_with_birth(&self, name: &str) -> Result<Option<User>> {
-        let mut user = self.read::<User>(name).await?;
+        let mut user = self.read_even_if_locked::<User>(name).await?;
         if user.as_ref().is_some_and(|user| user.birth.is_none()) {
             let birth = self.new_birth();
             let give = |held: Option<User>| {

@@ -145,6 +145,13 @@ pub struct EncryptedSiteEntry {
     pub text: Secret,
 }
 
+impl EncryptedSiteEntry {
+    /// Whether it could not be decrypted.
+    pub fn is_locked(&self) -> bool {
+        self.text.reveal().is_empty()
+    }
+}
+
 impl IamRecord for EncryptedSiteEntry {
     const FOLDER: &'static str = "site-ledger/";
     fn secret(&self) -> Option<&Secret> {
@@ -167,7 +174,7 @@ impl Identities {
     }
 
     /// Visits the records of a kind whose names have a prefix, one at a time, with secrets
-    /// decrypted.
+    /// decrypted. A locked secret is left empty.
     pub async fn for_each_decrypted<T: IamRecord>(
         &self,
         beginning: &str,
@@ -176,7 +183,7 @@ impl Identities {
         let mut values = self.store.values().scan(&super::name_of::<T>(beginning));
         while let Some((rest, bytes)) = values.next(&self.store.values()).await? {
             let name = format!("{beginning}{rest}");
-            let one = self.open(&name, &bytes).await?;
+            let (one, _) = self.open_to_change(&name, &bytes).await?;
             show(name, one);
         }
         Ok(())

@@ -120,9 +120,11 @@ impl Identities {
                 Some(federated_user) => self.federated_owner(&federated_user).await?,
                 None if of_root => Some(self.root_as_owner()),
                 // Where root has taken the name of a user, that one's keys do not become root's.
-                None if self.is_root(&parent) => {
-                    self.read::<User>(&parent).await?.is_none().then(|| self.root_as_owner())
-                }
+                None if self.is_root(&parent) => self
+                    .read_even_if_locked::<User>(&parent)
+                    .await?
+                    .is_none()
+                    .then(|| self.root_as_owner()),
                 None => self.parent(&parent, u64::MAX).await?,
             };
             let Some(owner) = owner else { return Ok(None) };

@@ -1,17 +1,14 @@
 //! Stores tiers so that their credentials can always be replaced. A tier holds the only copy of its
-//! objects, so access to it must not depend on a keyring whose password may be lost.
+//! objects, so replacing it never decrypts its previous secret.
 //!
-//! Replacing a tier never decrypts its previous secret. If the keyring cannot be unlocked, the new
-//! secret gets a key of its own, wrapped with the current credentials. The keyring stays unchanged,
-//! in case its password is found again.
+//! Earlier releases could not add a key to a locked keyring. They gave a tier's new secret a key of
+//! its own, wrapped with the current credentials, and such secrets are still read.
 
-use basalt_store::wrapping::{cipher, open, random, seal};
+use basalt_store::wrapping::{cipher, open};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 
-use super::{
-    Error, IamRecord, Identities, NAME_BYTES_MAX, RACES_MAX, Result, Tier, decode, name_of, records,
-};
+use super::{IamRecord, Identities, NAME_BYTES_MAX, RACES_MAX, Result, Tier, decode, name_of};
 
 /// Starts an encrypted secret that has its own key.
 pub(super) const OWN_KEY: &str = "wrapped:";
@@ -35,15 +32,7 @@ impl Identities {
     }
 
     pub async fn encrypt_tier(&self, name: &str, tier: Tier) -> Result<StoredTier> {
-        let bytes = match self.close(name, tier.clone()).await {
-            Err(Error::Sealed) => {
-                let (context, key) = (name_of::<Tier>(name), random());
-                let wrapped = self.wrapping.wrap(&context, &key);
-                let secret = seal(&cipher(&key), &context, tier.secret.reveal().as_bytes());
-                records::encode(&tier, Some(format!("{OWN_KEY}{wrapped}:{secret}")))
-            }
-            bytes => bytes?,
-        };
+        let bytes = self.close(name, tier.clone()).await?;
         Ok(StoredTier { settings: Tier { secret: Secret::default(), ..tier }, bytes })
     }
 

@@ -41,7 +41,7 @@ use session::{LdapSession, Scope, SearchEntry};
 pub use dn::Dn;
 pub use memory::counted;
 
-const SUBSYSTEM: &str = "identity_ldap";
+pub(super) const SUBSYSTEM: &str = "identity_ldap";
 const PORT: u16 = 636;
 /// So many people sign in at the same moment; each has a connection to the directory.
 const TRYING_MAX: usize = 256;
@@ -76,6 +76,10 @@ pub enum Entry {
 }
 
 impl Directory {
+    pub(super) fn has_password(&self) -> bool {
+        !self.account.1.reveal().is_empty()
+    }
+
     /// Reads the LDAP settings; `None` if LDAP is not enabled.
     pub fn decide(environment: &Environment) -> Result<Option<Self>, CommandError> {
         let section = Section::of(SUBSYSTEM, "").expect("it is there");

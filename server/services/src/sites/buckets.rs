@@ -274,7 +274,9 @@ impl SiteGroup<'_> {
                 bandwidth: Some(site.link.bytes_per_second).filter(|limit| *limit > 0),
                 ..target
             };
-            if self.server.identities.read(&name_of(id)).await?.as_ref() != Some(&target) {
+            if self.server.identities.read_even_if_locked(&name_of(id)).await?.as_ref()
+                != Some(&target)
+            {
                 self.server.update_record(&name_of(id), |_| Ok(Some(target.clone()))).await?;
             }
             let is_free = |priority: &u32| rules.iter().all(|rule| rule.priority != *priority);

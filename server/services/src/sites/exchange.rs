@@ -47,7 +47,7 @@ pub(super) struct SyncResponse {
     #[serde(default)]
     pub(super) addresses: Addresses,
     pub(super) summary: Summary,
-    states: Vec<(Item, State)>,
+    pub(super) states: Vec<(Item, State)>,
     /// With this key the caller verifies the responding site's session tokens.
     pub(super) token_key: Option<String>,
     #[serde(default)]

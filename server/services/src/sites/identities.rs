@@ -125,10 +125,12 @@ impl SiteGroup<'_> {
             Kind::Group => kept.read(name).await?.as_ref().and_then(of_group),
             Kind::User => kept.user_with_birth(name).await?.as_ref().and_then(of_user),
             Kind::AccessKey => {
-                let Some(key) = kept.read::<AccessKey>(name).await? else { return Ok(None) };
+                let Some(key) = kept.read_even_if_locked::<AccessKey>(name).await? else {
+                    return Ok(None);
+                };
                 let birth = kept.user_with_birth(&key.parent).await?.and_then(|user| user.birth);
                 // It may have gone with its user meanwhile, and this be the next of that name.
-                if kept.read(name).await?.as_ref() != Some(&key) {
+                if kept.read_even_if_locked(name).await?.as_ref() != Some(&key) {
                     return Err(Error::Conflict.into());
                 }
                 of_key(&key, birth)
@@ -184,6 +186,9 @@ impl SiteGroup<'_> {
         entry: &Entry,
         wanted: Option<&LocalItem>,
     ) -> Result<(), S3Error> {
+        if wanted.is_some_and(|wanted| wanted.lacks_secret(entry.item.kind)) {
+            return Err(S3Error::new(Code::InvalidRequest, "It has no secret key; set one."));
+        }
         if let Some(wanted) = wanted.filter(|wanted| wanted.values.contains_key(ENABLED)) {
             self.check_references(entry, wanted).await?;
         }
@@ -220,7 +225,7 @@ impl SiteGroup<'_> {
         let (name, before) = (&entry.item.name, entry.found());
         if wanted.is_some()
             && (self.server.auth.authenticator.is_reserved(name)
-                || self.server.identities.read::<AccessKey>(name).await?.is_some())
+                || self.server.identities.read_even_if_locked::<AccessKey>(name).await?.is_some())
         {
             return Err(name_is_taken());
         }
@@ -277,10 +282,13 @@ impl SiteGroup<'_> {
         let (name, parent, kept) =
             (&entry.item.name, text(values, PARENT), &self.server.identities);
         let is_reserved = |name| self.server.auth.authenticator.is_reserved(name);
-        if is_reserved(name) || is_reserved(&parent) || kept.read::<User>(name).await?.is_some() {
+        if is_reserved(name)
+            || is_reserved(&parent)
+            || kept.read_even_if_locked::<User>(name).await?.is_some()
+        {
             return Err(name_is_taken());
         }
-        let check_parent = async || match kept.read::<User>(&parent).await? {
+        let check_parent = async || match kept.read_even_if_locked::<User>(&parent).await? {
             Some(user) if user.birth.is_some() && user.birth == birth(wanted) => Ok(()),
             _ => Err(S3Error::new(
                 Code::InvalidRequest,
@@ -302,7 +310,9 @@ impl SiteGroup<'_> {
         };
         self.replace(entry, of, Some(key.clone())).await?;
         // A concurrent removal of its user may have missed it.
-        if kept.read::<User>(&parent).await?.and_then(|user| user.birth) != birth(wanted) {
+        if kept.read_even_if_locked::<User>(&parent).await?.and_then(|user| user.birth)
+            != birth(wanted)
+        {
             self.server
                 .update_record::<AccessKey>(name, |held| Ok(held.filter(|held| *held != key)))
                 .await?;

@@ -156,6 +156,13 @@ pub struct LocalItem {
     pub values: Values,
 }
 
+impl LocalItem {
+    /// Whether this is an identity whose secret is locked.
+    pub fn lacks_secret(&self, kind: Kind) -> bool {
+        matches!(kind, Kind::User | Kind::AccessKey) && !self.values.contains_key(SECRET)
+    }
+}
+
 /// The site metadata entry of an item.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -170,6 +177,15 @@ pub struct Entry {
 impl Entry {
     pub fn blank(item: Item) -> Self {
         Self { item, state: None, mark: 0, expected: None }
+    }
+
+    /// An entry that expects the local item, and takes it for one of generation `life`.
+    pub fn assumed(item: Item, found: Option<&LocalItem>, life: ItemGeneration) -> Self {
+        let Some(found) = found else { return Self::blank(item) };
+        let mut state =
+            State { life: ItemGeneration { is_over: false, ..life }, fields: BTreeMap::new() };
+        state.change_to(&found.values, Stamp(0, 0));
+        Self { item, state: Some(state), mark: found.mark, expected: None }
     }
 
     /// The expected local item, if it has not changed since this entry was written.

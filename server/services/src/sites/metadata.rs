@@ -28,11 +28,11 @@ fn read(sealed: &EncryptedSiteEntry) -> Result<Entry, S3Error> {
 }
 
 impl SiteGroup<'_> {
-    fn name_of(&self, item: &Item) -> String {
+    pub(super) fn name_of(&self, item: &Item) -> String {
         format!("{}/{:02x}/{}/{}", self.own.ticket, item.page(), item.kind as u8, item.name)
     }
 
-    /// Visits the entries of one page, or all entries.
+    /// Visits the entries of one page, or all entries, except locked ones.
     pub(super) async fn each_entry(
         &self,
         page: Option<u8>,
@@ -40,8 +40,9 @@ impl SiteGroup<'_> {
     ) -> Result<(), S3Error> {
         let page = page.map(|page| format!("{page:02x}/")).unwrap_or_default();
         let (beginning, mut outcome) = (format!("{}/{page}", self.own.ticket), Ok(()));
-        let each = |_, sealed| match read(&sealed) {
+        let each = |_, sealed: EncryptedSiteEntry| match read(&sealed) {
             Ok(entry) => show(entry),
+            Err(_) if sealed.is_locked() => {}
             Err(failure) => outcome = Err(failure),
         };
         self.server.identities.for_each_decrypted(&beginning, each).await?;
@@ -52,6 +53,7 @@ impl SiteGroup<'_> {
         if *before != entry {
             let text = Secret::new(serde_json::to_string(&entry).expect("texts and numbers"));
             let change = |held: Option<EncryptedSiteEntry>| {
+                let held = held.filter(|held| !held.is_locked());
                 let held = held.as_ref().map(read).transpose()?;
                 match held.unwrap_or_else(|| Entry::blank(entry.item.clone())) == *before {
                     true => Ok(Some(EncryptedSiteEntry { text: text.clone() })),
@@ -70,15 +72,28 @@ impl SiteGroup<'_> {
 
     /// Records any local change to the item and returns its entry.
     pub(super) async fn notice(&self, item: &Item) -> Result<Entry, S3Error> {
+        Ok(self.notice_unless_locked(item).await?.0)
+    }
+
+    pub(super) async fn find(&self, item: &Item) -> Result<Option<LocalItem>, S3Error> {
+        match item.kind {
+            Kind::Bucket => self.find_bucket(&item.name).await,
+            _ => self.find_identity(item).await,
+        }
+    }
+
+    /// Also returns whether the item's secret is locked. Other sites must not take that for a change.
+    async fn notice_unless_locked(&self, item: &Item) -> Result<(Entry, bool), S3Error> {
         let before = self.entry(item).await?;
-        let found: Option<LocalItem> = match item.kind {
-            Kind::Bucket => self.find_bucket(&item.name).await?,
-            _ => self.find_identity(item).await?,
-        };
+        let found = self.find(item).await?;
+        if found.as_ref().is_some_and(|found| found.lacks_secret(item.kind)) {
+            return Ok((before, true));
+        }
         let runtime = self.server.store.runtime();
         let stamp = Stamp(runtime.wall().0, runtime.random_u64() as u32);
         let joined_ms = self.own.is_newcomer.then_some(self.own.address.joined_ms);
-        self.write(&before, before.with_local_changes(found.as_ref(), joined_ms, stamp)).await
+        let entry = before.with_local_changes(found.as_ref(), joined_ms, stamp);
+        Ok((self.write(&before, entry).await?, false))
     }
 
     /// Merges `theirs` with the local state and applies the result to the item.
@@ -94,8 +109,11 @@ impl SiteGroup<'_> {
     }
 
     async fn take_once(&self, item: &Item, theirs: &State) -> Result<(), S3Error> {
-        let mut entry = self.notice(item).await?;
+        let (mut entry, is_locked) = self.notice_unless_locked(item).await?;
         let mut state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
+        if is_locked {
+            return Box::pin(self.overwrite(&entry, state)).await;
+        }
         if item.kind == Kind::Bucket {
             entry = Box::pin(self.retire_bucket(entry, &mut state)).await?;
         }
@@ -103,20 +121,32 @@ impl SiteGroup<'_> {
             entry =
                 self.write(&entry, Entry { expected: Some(state.life), ..entry.clone() }).await?;
         }
-        let (found, values) = (entry.found(), state.values());
+        self.apply(&entry, &entry, state).await
+    }
+
+    /// Gives the item this state, whatever its local changes. `stored` is its entry.
+    pub(super) async fn overwrite(&self, stored: &Entry, state: State) -> Result<(), S3Error> {
+        let found = self.find(&stored.item).await?;
+        self.apply(stored, &Entry::assumed(stored.item.clone(), found.as_ref(), state.life), state)
+            .await
+    }
+
+    /// Changes the item from what `entry` describes to `state`, and then replaces its `stored` entry.
+    async fn apply(&self, stored: &Entry, entry: &Entry, state: State) -> Result<(), S3Error> {
+        let (item, found, values) = (&entry.item, entry.found(), state.values());
         let mark = match item.kind {
             Kind::Bucket => self.make_bucket(&item.name, found.as_ref(), values.as_ref()).await?,
             _ => {
                 let wanted = values.map(|values| LocalItem { mark: state.life.birth, values });
                 if wanted != found {
-                    self.make_identity(&entry, wanted.as_ref()).await?;
+                    self.make_identity(entry, wanted.as_ref()).await?;
                 }
                 state.life.birth
             }
         };
         let life = state.life;
         let taken = Entry { item: item.clone(), state: Some(state), mark, expected: None };
-        self.write(&entry, taken).await?;
+        self.write(stored, taken).await?;
         // Its versions wait for that.
         if item.kind == Kind::Bucket && !life.is_over {
             self.wire(&self.same_bucket(&item.name, mark).await?, Some(life)).await?;

@@ -49,6 +49,7 @@ struct SiteSync {
     sites: (String, BTreeMap<String, Site>),
     /// The revision at which identities were compared last, and when.
     compared: Option<(Option<Bytes>, Moment)>,
+    has_no_locked_entries: bool,
     summary: Summary,
     /// The site metadata may have changed since its summary was computed.
     is_stale: bool,
@@ -198,8 +199,14 @@ impl SiteSync {
         if site_group.others.is_empty() {
             return Ok(Next::Interval);
         }
+        site_group.require_shared_secrets()?;
+        let mut rebuilt = Ok(());
+        if !self.has_no_locked_entries {
+            rebuilt = Box::pin(site_group.rebuild_locked_entries()).await?;
+            self.has_no_locked_entries = rebuilt.is_ok();
+        }
         // Whatever fails here, what the others have taken away is heard.
-        let noticed = self.notice(&mut site_group).await;
+        let noticed = rebuilt.and(self.notice(&mut site_group).await);
         let now = server.store.runtime().now();
         for ticket in site_group.others.keys() {
             let silent_since = self.links.get(ticket).and_then(|link| link.silent_since);

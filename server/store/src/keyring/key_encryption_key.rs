@@ -2,21 +2,21 @@
 //! is a system value, wrapped with the master key or by a key service, so a rotation rewraps one
 //! value and no objects.
 //!
-//! Invariant: the first write that needs such a key creates it, and it is never replaced or removed.
-//! By then drives store the deployment's key under their drive keys, so they retain no copy that a
-//! previous master key can decrypt.
+//! Invariant: the first write that needs such a key creates it, and it is never overwritten or
+//! removed. By then drives store the deployment's key under their drive keys, so they retain no copy
+//! that a previous master key can decrypt.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::drive_key::KEY_OF_OBJECTS;
 use basalt_engine::seam::{Clock, Spawn};
-use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::Keyring;
 use super::cache::{Load, Lookup, Purpose};
-use super::wrapped::{KekName, ServiceWrapped};
+use super::lost_keys::is_lost;
+use super::wrapped::{self, KekName, ServiceWrapped, WrappedKek};
 use crate::error::{EncryptionError, Error, Result};
 use crate::key_service::KeyService;
 use crate::sets::Feature;
@@ -84,14 +84,19 @@ impl Keyring {
     async fn load(&self, name: &KekName, purpose: Purpose) -> Result<[u8; KEY_BYTES]> {
         loop {
             let before = self.values().get_for_update(&name.value()).await?;
-            if let Some(stored) = &before.bytes {
-                return Ok(self.unwrap_kek(name, stored).await?.0);
+            let keks = wrapped::decode(before.bytes.as_deref());
+            if let KekName::DeploymentAt(position) = name {
+                let kek = keks.get(*position).ok_or(EncryptionError::Altered)?;
+                return Ok(self.unwrap_kek(name, kek).await?.0);
+            }
+            if !keks.is_empty() {
+                return self.unwrap_newest(name, &keks).await;
             }
             if purpose == Purpose::Read {
                 return Err(EncryptionError::Altered.into());
             }
             self.sets().require(Feature::ENCRYPTION).await?;
-            let stored = self.wrap_kek(name, &random()).await?;
+            let stored = wrapped::encode(vec![self.wrap_kek(name, &random()).await?]);
             match self.values().update(before, Some(stored)).await {
                 Ok(()) | Err(Error::Conflict) => {}
                 Err(error) => return Err(error),
@@ -99,26 +104,47 @@ impl Keyring {
         }
     }
 
+    /// The key for new objects: the newest one that is not lost.
+    pub(super) async fn unwrap_newest(
+        &self,
+        name: &KekName,
+        keks: &[WrappedKek],
+    ) -> Result<[u8; KEY_BYTES]> {
+        let mut newest_error = None;
+        for kek in keks.iter().rev() {
+            match self.unwrap_kek(name, kek).await {
+                Err(error) if is_lost(&error) => newest_error = newest_error.or(Some(error)),
+                Err(error) => return Err(error),
+                Ok((key, _)) => {
+                    // A key that is about to move to a service must not outlast the cache time.
+                    if matches!(kek, WrappedKek::Master(_)) && self.protector_of(name).is_none() {
+                        self.state.under_master_key.set(Some(key));
+                    }
+                    return Ok(key);
+                }
+            }
+        }
+        Err(newest_error.unwrap_or(EncryptionError::Altered.into()))
+    }
+
     /// The key, and whether it is wrapped with a former master key.
     pub(super) async fn unwrap_kek(
         &self,
         name: &KekName,
-        stored: &[u8],
+        kek: &WrappedKek,
     ) -> Result<([u8; KEY_BYTES], bool)> {
-        if let Some(wrapped) = ServiceWrapped::decode(stored) {
-            return Ok((wrapped.unwrap(&*self.service_of(&wrapped)?, name).await?, false));
+        match (kek, name) {
+            (WrappedKek::Service(wrapped), _) => {
+                Ok((wrapped.unwrap(&*self.service_of(wrapped)?, name).await?, false))
+            }
+            (WrappedKek::Master(_), KekName::Named(_)) => Err(EncryptionError::Altered.into()),
+            (WrappedKek::Master(wrapped), _) => {
+                let wrapping = self.wrapping().ok_or(EncryptionError::NoMasterKey)?;
+                Ok(wrapping
+                    .unwrap(KEY_OF_OBJECTS, wrapped)
+                    .ok_or(EncryptionError::WrappedOtherwise)?)
+            }
         }
-        if *name != KekName::Deployment {
-            return Err(EncryptionError::Altered.into());
-        }
-        let wrapping = self.wrapping().ok_or(EncryptionError::NoMasterKey)?;
-        let opened = wrapping.unwrap(KEY_OF_OBJECTS, &String::from_utf8_lossy(stored));
-        let (key, is_former) = opened.ok_or(EncryptionError::WrappedOtherwise)?;
-        // A key that is about to move to a service must not outlast the cache time.
-        if self.protector_of(name).is_none() {
-            self.state.under_master_key.set(Some(key));
-        }
-        Ok((key, is_former))
     }
 
     pub(super) fn service_of(&self, wrapped: &ServiceWrapped) -> Result<Rc<dyn KeyService>> {
@@ -129,15 +155,22 @@ impl Keyring {
     }
 
     /// The stored form of a key, under the master key or service that should protect it now.
-    pub(super) async fn wrap_kek(&self, name: &KekName, kek: &[u8; KEY_BYTES]) -> Result<Bytes> {
+    pub(super) async fn wrap_kek(
+        &self,
+        name: &KekName,
+        kek: &[u8; KEY_BYTES],
+    ) -> Result<WrappedKek> {
         if let Some((service, key)) = self.protector_of(name) {
             self.require_upgraded_peers()?;
             let data_key = service.generate(&key, &name.context()).await?;
-            return ServiceWrapped::wrap((&*service, &key), data_key, (name, kek)).await;
+            let wrapped = ServiceWrapped::wrap((&*service, &key), data_key, (name, kek)).await?;
+            return Ok(WrappedKek::Service(wrapped));
         }
         let has_master_key = *name == KekName::Deployment && self.master_key().is_some();
         let wrapping = self.wrapping().filter(|_| has_master_key);
-        Ok(wrapping.ok_or(EncryptionError::NoMasterKey)?.wrap(KEY_OF_OBJECTS, kek).into())
+        Ok(WrappedKek::Master(
+            wrapping.ok_or(EncryptionError::NoMasterKey)?.wrap(KEY_OF_OBJECTS, kek),
+        ))
     }
 
     /// The service and its key that should protect a key-encryption key, unless the master key should.
@@ -145,8 +178,8 @@ impl Keyring {
         let service = self.service()?;
         let key = match name {
             KekName::Named(name) => name.clone(),
-            KekName::Deployment if self.master_key().is_some() => return None,
-            KekName::Deployment => service.default_key().to_owned(),
+            _ if self.master_key().is_some() => return None,
+            _ => service.default_key().to_owned(),
         };
         Some((service, key))
     }

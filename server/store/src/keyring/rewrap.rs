@@ -14,7 +14,7 @@ use futures_util::future::join;
 
 use super::Keyring;
 use super::cache::Purpose;
-use super::wrapped::{KekName, NAMED_KEYS, ServiceWrapped};
+use super::wrapped::{self, KekName, NAMED_KEYS, ServiceWrapped, WrappedKek};
 use crate::error::{EncryptionError, Error, Result};
 use crate::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
 
@@ -58,7 +58,7 @@ impl Keyring {
         let mut reminder = self.wrapping().map(|keys| keys.reminder()).unwrap_or_default();
         loop {
             let rewrap = async {
-                self.move_key(&KekName::Deployment).await?;
+                self.move_keys(&KekName::Deployment).await?;
                 self.create_key_for_auto_encryption().await
             };
             match rewrap.await {
@@ -109,12 +109,12 @@ impl Keyring {
         let mut are_all_moved = prepared.is_ok();
         pause = pause.min(passes.report(None, prepared));
         for name in &names {
-            let moved = self.move_key(name).await;
+            let moved = self.move_keys(name).await;
             are_all_moved &= moved.is_ok();
             pause = pause.min(match moved {
                 Err(error) => passes.report(Some(name), Err(error)),
                 // A key may stay disabled for good, so a refusal is not retried early.
-                Ok(()) => match passes.report(Some(name), self.follow_rotation(name).await) {
+                Ok(()) => match passes.report(Some(name), self.follow_rotations(name).await) {
                     REFUSED_INTERVAL => ROTATION_INTERVAL,
                     pause => pause,
                 },
@@ -151,24 +151,38 @@ impl Keyring {
             data_key = service.generate(key, TEST_CONTEXT).await;
         }
         service.decrypt(key, &data_key?.ciphertext, TEST_CONTEXT).await?;
+        self.replace_lost_key().await?;
         self.create_key_for_auto_encryption().await
     }
 
-    /// Rewraps a key whose master key, service or default key is marked as old.
-    async fn move_key(&self, name: &KekName) -> Result<()> {
+    /// Rewraps the keys whose master key, service or default key is marked as old, or replaces them
+    /// if it is lost.
+    async fn move_keys(&self, name: &KekName) -> Result<()> {
+        if *name == KekName::Deployment {
+            self.replace_lost_key().await?;
+        }
+        for position in self.positions_in_use(name).await? {
+            self.move_key(name, position).await?;
+        }
+        Ok(())
+    }
+
+    async fn move_key(&self, name: &KekName, position: usize) -> Result<()> {
         let before = self.values().get_for_update(&name.value()).await?;
-        let Some(stored) = before.bytes.clone() else { return Ok(()) };
-        let (wrapped, protector) = (ServiceWrapped::decode(&stored), self.protector_of(name));
-        if let Some(wrapped) = &wrapped
+        let (mut keks, protector) =
+            (wrapped::decode(before.bytes.as_deref()), self.protector_of(name));
+        let Some(stored) = keks.get_mut(position) else { return Ok(()) };
+        if let WrappedKek::Service(wrapped) = stored
             && !self.must_leave(wrapped, protector.as_ref())?
         {
             return Ok(());
         }
-        let (kek, is_former) = self.unwrap_kek(name, &stored).await?;
+        let (kek, is_former) = self.unwrap_kek(name, stored).await?;
         if !is_former && protector.is_none() {
             return Ok(());
         }
-        self.values().update(before, Some(self.wrap_kek(name, &kek).await?)).await?;
+        *stored = self.wrap_kek(name, &kek).await?;
+        self.values().update(before, Some(wrapped::encode(keks))).await?;
         match protector {
             None => tracing::info!(
                 "key-encryption key rewrapped; objects no longer need the previous master key"
@@ -204,26 +218,42 @@ impl Keyring {
         Ok(wrapped.key != *key)
     }
 
-    /// Rewraps a key if the service's key has a newer version.
-    async fn follow_rotation(&self, name: &KekName) -> Result<()> {
-        let before = self.values().get_for_update(&name.value()).await?;
-        let wrapped = before.bytes.as_deref().and_then(ServiceWrapped::decode);
-        let Some(wrapped) = wrapped.filter(|it| it.version.is_some()) else { return Ok(()) };
-        let (service, key) = (self.service_of(&wrapped)?, wrapped.key.as_str());
-        let data_key = service.generate(key, &name.context()).await?;
-        let version = data_key.version;
-        if version <= wrapped.version {
-            return Ok(());
+    async fn follow_rotations(&self, name: &KekName) -> Result<()> {
+        for position in self.positions_in_use(name).await? {
+            self.follow_rotation(name, position).await?;
         }
-        let kek = wrapped.unwrap(&*service, name).await?;
-        let rewrapped = ServiceWrapped::wrap((&*service, key), data_key, (name, &kek)).await?;
-        self.values().update(before, Some(rewrapped)).await?;
-        tracing::info!(
-            service = service.name(),
-            key,
-            version,
-            "key-encryption key rewrapped after a rotation"
-        );
+        Ok(())
+    }
+
+    /// Wraps a key under a new version of the service's key, and drops its wraps under retired ones.
+    async fn follow_rotation(&self, name: &KekName, position: usize) -> Result<()> {
+        let before = self.values().get_for_update(&name.value()).await?;
+        let mut keks = wrapped::decode(before.bytes.as_deref());
+        let stored = match keks.get_mut(position) {
+            Some(WrappedKek::Service(stored)) if stored.current.version.is_some() => stored,
+            _ => return Ok(()),
+        };
+        let service = self.service_of(stored)?;
+        let Some(refreshed) = stored.refreshed(&*service, name).await? else { return Ok(()) };
+        let (service, key, version) =
+            (service.name(), stored.key.clone(), refreshed.current.version);
+        let is_rotated = version > stored.current.version;
+        *stored = refreshed;
+        self.values().update(before, Some(wrapped::encode(keks))).await?;
+        match is_rotated {
+            true => tracing::info!(
+                service,
+                key,
+                version,
+                "key-encryption key rewrapped after a rotation"
+            ),
+            false => tracing::info!(
+                service,
+                key,
+                version,
+                "key-encryption key updated after the service retired or lost key versions"
+            ),
+        }
         Ok(())
     }
 
@@ -243,10 +273,11 @@ impl Keyring {
             service.decrypt(key, &data_key.ciphertext, TEST_CONTEXT).await?;
             let default = (key == service.default_key()).then_some(KekName::Deployment);
             for name in default.into_iter().chain([KekName::Named(key.to_owned())]) {
-                self.move_key(&name).await?;
-                self.follow_rotation(&name).await?;
-                if let Some(stored) = self.values().get(&name.value()).await? {
-                    self.unwrap_kek(&name, &stored).await?;
+                self.move_keys(&name).await?;
+                self.follow_rotations(&name).await?;
+                let keks = self.stored_keks(&name).await?;
+                if !keks.is_empty() {
+                    self.unwrap_newest(&name, &keks).await?;
                 }
             }
             Ok(())

@@ -182,7 +182,7 @@ async fn make(
     federated_user: Option<&FederatedUser>,
 ) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
-    let own = identities.read::<AccessKey>(asking.access_key).await?;
+    let own = identities.read_even_if_locked::<AccessKey>(asking.access_key).await?;
     let own_end = own.as_ref().and_then(|key| key.expires_ms).filter(|_| parent == asking.user);
     let wanted_end = expires(wanted.expiration.as_deref(), context.now_ms)?;
     let expires_ms = wanted_end.into_iter().chain(own_end).min();
@@ -200,7 +200,7 @@ async fn make(
         _ => check_no_escalation(asking, parent, is_roots)?,
     }
     let is_user = !is_roots && federated_user.is_none();
-    if is_user && identities.read::<User>(parent).await?.is_none() {
+    if is_user && identities.read_even_if_locked::<User>(parent).await?.is_none() {
         return Err(no_such_parent(parent).into());
     }
     let description = match wanted.description.as_str() {
@@ -212,7 +212,7 @@ async fn make(
     if (context.is_reserved)(&access_key) {
         return Err(Reason::Reserved.into());
     }
-    if identities.read::<User>(&access_key).await?.is_some() {
+    if identities.read_even_if_locked::<User>(&access_key).await?.is_some() {
         return Err(Reason::AccessKeyTaken.into());
     }
     let key = AccessKey {
@@ -233,7 +233,7 @@ async fn make(
     };
     context.change(&access_key, put).await?;
     // A user who was removed concurrently must leave no key to the next user of that name.
-    if is_user && identities.read::<User>(parent).await?.is_none() {
+    if is_user && identities.read_even_if_locked::<User>(parent).await?.is_none() {
         context.change::<AccessKey>(&access_key, |_| Ok(None)).await?;
         return Err(no_such_parent(parent).into());
     }
@@ -272,7 +272,8 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
     if enabled == Some(true) {
         ldap::refresh_ldap_user(context, context.asking.federated_user).await?;
     }
-    let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
+    let own =
+        context.identities.read_even_if_locked::<AccessKey>(context.asking.access_key).await?;
     let own_end = own.and_then(|key| key.expires_ms);
     let gives_time = expires_ms.is_some() || !changes.new_secret_key.is_empty();
     let put = |before: Option<AccessKey>| {

@@ -66,7 +66,9 @@ pub(super) fn put(
 /// Fails if a service account has this name. Any user can choose such a name, so the error explains
 /// how to reclaim it.
 pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Result<()> {
-    let Some(key) = context.identities.read::<AccessKey>(name).await? else { return Ok(()) };
+    let Some(key) = context.identities.read_even_if_locked::<AccessKey>(name).await? else {
+        return Ok(());
+    };
     let message = format!(
         "The name {name} is in use by an access key of {}. Remove that key (mc admin accesskey \
          rm), or choose another name.",
@@ -152,9 +154,9 @@ pub(super) async fn list(context: &Context<'_>) -> Result<String> {
 
 /// The user of that name.
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<User> {
-    match context.identities.read_to_change::<User>(name).await? {
+    match context.identities.read_even_if_locked::<User>(name).await? {
         Some(user) => Ok(user),
-        None if context.identities.read::<AccessKey>(name).await?.is_some() => {
+        None if context.identities.read_even_if_locked::<AccessKey>(name).await?.is_some() => {
             Err(Reason::NotAllowed.into())
         }
         None => Err(no_such_user().into()),

@@ -169,7 +169,7 @@ impl ReplicationConfig {
             .get(RECREATIONS)
             .filter(|_| self.store.sets().supports(Feature::RECREATION_COUNTS));
         let sent = sent.and_then(|count| count.to_str().ok()?.parse().ok());
-        let site = self.identities.read::<Site>(site).await?;
+        let site = self.identities.read_even_if_locked::<Site>(site).await?;
         let id = site.map(|site| format!("{SITE_RULE_PREFIX}{}", site.address.deployment));
         let is_ready = |rule: &Rule| Some(&rule.id) == id.as_ref() && rule.recreations >= sent;
         let text =

@@ -326,14 +326,15 @@ async fn put_key(
     check_no_escalation(context.asking, &parent, is_roots)?;
     check_access_key(name)?;
     check_secret(&entry.secret_key)?;
-    if (context.is_reserved)(name) || identities.read::<User>(name).await?.is_some() {
+    if (context.is_reserved)(name) || identities.read_even_if_locked::<User>(name).await?.is_some()
+    {
         return Err(Reason::AccessKeyTaken.into());
     }
     let has_parent = async || {
         Ok::<_, Error>(
             is_roots
                 || federated_user.is_some()
-                || identities.read::<User>(&entry.parent).await?.is_some(),
+                || identities.read_even_if_locked::<User>(&entry.parent).await?.is_some(),
         )
     };
     if !has_parent().await? {

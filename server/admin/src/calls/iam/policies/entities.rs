@@ -58,7 +58,7 @@ pub(crate) async fn report(context: &Context<'_>) -> Result<String> {
             .collect(),
     };
     for name in asked.all("user") {
-        let user = identities.read::<User>(name).await?;
+        let user = identities.read_even_if_locked::<User>(name).await?;
         users.extend(user.map(|user| (name.to_owned(), user)));
     }
     let users: Vec<(String, User)> = users.into_iter().collect();

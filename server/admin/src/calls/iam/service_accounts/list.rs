@@ -19,7 +19,8 @@ const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
 /// `mc admin accesskey info`, under the call's older name.
 pub(crate) async fn service_account(context: &Context<'_>) -> Result<String> {
     let name = context.parameters.one("accessKey");
-    let key = context.identities.read::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
+    let key =
+        context.identities.read_even_if_locked::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
     context.asking.check_about(&key.parent, Action::ListServiceAccounts)?;
     Ok(whole(context, &key).await?.to_string())
 }
@@ -30,7 +31,7 @@ pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
         "" => asking.access_key,
         name => name,
     };
-    let (key, kind) = match context.identities.read::<AccessKey>(name).await? {
+    let (key, kind) = match context.identities.read_even_if_locked::<AccessKey>(name).await? {
         Some(key) => (Some(key), "Service Account"),
         None => (temporary::find(context, name).await?, "STS"),
     };
@@ -104,7 +105,7 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
                 let is_itself = asking.federated_user.is_some() && user == asking.user;
                 if is_itself
                     || identities.is_root(user)
-                    || identities.read::<User>(user).await?.is_some()
+                    || identities.read_even_if_locked::<User>(user).await?.is_some()
                 {
                     listed_users.insert(user.to_owned());
                 }
