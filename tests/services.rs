@@ -9,6 +9,7 @@ mod iceberg;
 mod initial_buckets;
 mod keys;
 mod ldap;
+mod lost_keys;
 mod objects;
 mod outside;
 mod sites;
@@ -80,6 +81,10 @@ fn with_added_set(setting: Setting) -> Setting {
 
 pub(crate) fn run_keys(seed: u64) -> Ran {
     simulate(seed, keys::run)
+}
+
+pub(crate) fn run_lost_keys(seed: u64) -> Ran {
+    simulate(seed, lost_keys::run)
 }
 
 pub(crate) fn run_sites(seed: u64) -> Ran {

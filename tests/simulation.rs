@@ -578,6 +578,11 @@ fn keys_move_between_services_and_rotate_under_load() {
 }
 
 #[test]
+fn a_lost_key_costs_only_what_it_protected() {
+    hold("a_lost_key_costs_only_what_it_protected", SLOW_SERVICES, services::run_lost_keys);
+}
+
+#[test]
 fn sites_synchronise_without_one_node() {
     hold("sites_synchronise_without_one_node", SLOW_SERVICES, services::run_sites);
 }

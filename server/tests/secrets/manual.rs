@@ -12,16 +12,16 @@ use basalt_harness::{Cluster, Variables, text};
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// An administrator's shell, prepared as for the runbooks.
-pub struct Shell {
+pub(crate) struct Shell {
     path: String,
     variables: Vec<(String, String)>,
 }
 
 /// The blocks that have not run yet. A test must run all of them.
-pub struct Procedure(VecDeque<String>);
+pub(crate) struct Procedure(VecDeque<String>);
 
 impl Procedure {
-    pub fn of(page: &str, heading: &str) -> Self {
+    pub(crate) fn of(page: &str, heading: &str) -> Self {
         let page = fs::read_to_string(format!("{REPOSITORY}/docs/operating/{page}")).unwrap();
         let (_, section) = page.split_once(&format!("# {heading}\n")).expect("the heading");
         let section = section.split("\n##").next().unwrap();
@@ -29,7 +29,7 @@ impl Procedure {
         Self(blocks.map(|block| block.split("```").next().unwrap().to_owned()).collect())
     }
 
-    pub fn next_block(&mut self) -> String {
+    pub(crate) fn next_block(&mut self) -> String {
         self.0.pop_front().expect("the section has another block")
     }
 }
@@ -42,7 +42,7 @@ impl Drop for Procedure {
 
 impl Shell {
     /// `None` without `mc`. `programs` is a further directory for the search path.
-    pub fn new(programs: Option<&Path>) -> Option<Self> {
+    pub(crate) fn new(programs: Option<&Path>) -> Option<Self> {
         let installed = fs::read_dir(format!("{REPOSITORY}/target/clients")).into_iter().flatten();
         let Some(mc) = installed.map(|it| it.unwrap().path()).find(|it| it.join("mc").is_file())
         else {
@@ -56,14 +56,14 @@ impl Shell {
         Some(Self { path: path.into_string().unwrap(), variables: Vec::new() })
     }
 
-    pub fn set(&mut self, variables: &Variables) {
+    pub(crate) fn set(&mut self, variables: &Variables) {
         self.variables
             .extend(variables.iter().map(|(name, value)| ((*name).into(), (*value).into())));
     }
 
     /// Returns the output. The server's variables that `script` exports apply from the next start.
     #[track_caller]
-    pub fn run(&self, cluster: &mut Cluster, script: &str) -> String {
+    pub(crate) fn run(&self, cluster: &mut Cluster, script: &str) -> String {
         let whole = format!(
             "ACCESS_KEY=$BASALT_ROOT_USER SECRET_KEY=$BASALT_ROOT_PASSWORD
              source {REPOSITORY}/docs/runbooks/functions.sh
@@ -87,7 +87,7 @@ impl Shell {
 
     /// Runs the next block, and restarts the nodes with the variables that it has set.
     #[track_caller]
-    pub fn restart_with(&self, cluster: &mut Cluster, procedure: &mut Procedure) {
+    pub(crate) fn restart_with(&self, cluster: &mut Cluster, procedure: &mut Procedure) {
         self.run(cluster, &procedure.next_block());
         cluster.stop_all();
         cluster.start(&[]);

@@ -93,6 +93,12 @@ fn every_kind_of_secret_is_set_again_after_the_root_password_is_lost() {
     }
     assert_eq!(status(&cluster, ("alice", FIRST_SECRET)), 500);
     root(&cluster).put("/lake/written-meanwhile", b"data");
+    let as_monitoring = r#"mc admin cluster iam export basalt >&2
+        mc admin config export basalt >&2 && exit 1
+        mc admin user add basalt monitoring "$SECRET" >&2
+        mc admin policy attach basalt diagnostics --user monitoring >&2
+        ACCESS_KEY=monitoring SECRET_KEY=$SECRET basalt_admin info | jq --compact-output .lockedSecrets"#;
+    assert_eq!(shell.run(&mut cluster, as_monitoring), "{\"count\":7,\"secrets\":[]}\n");
 
     shell.run(&mut cluster, &lost.next_block());
     let listed = shell.run(&mut cluster, &list);

@@ -1,5 +1,7 @@
 //! Tests encryption under the keys of a key service: its cache, its outages and its named keys.
 
+mod losses;
+
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -4,6 +4,7 @@ mod admission;
 mod convergence;
 mod faults;
 mod idle;
+mod lost_password;
 mod operations;
 mod recreation;
 mod sharing;
@@ -61,6 +62,8 @@ struct Sites {
     holds: Cell<Option<Choice>>,
     /// Whether the keeper of each is not in charge.
     is_stopped: Rc<[Cell<bool>; 3]>,
+    /// How often each was started. Only its latest server is in charge.
+    starts: Rc<[Cell<u32>; 3]>,
     /// Bodies of all requests and their answers.
     heard: RefCell<Vec<(Vec<u8>, Vec<u8>)>>,
     /// What is answered in the place of every site.
@@ -90,7 +93,11 @@ impl Sites {
     fn start(&self, from: usize, seed: u64) -> World {
         let store = TestStore::apart(seed, NOW_MS as i64).upgraded();
         let root = Credentials::new(ROOTS[from].0, ROOTS[from].1);
-        let world = World::over(store, false, |settings| settings.credentials = root);
+        self.connect(from, World::over(store, false, |settings| settings.credentials = root))
+    }
+
+    /// Connects a server to the other sites, and starts its workers.
+    fn connect(&self, from: usize, world: World) -> World {
         let sent = Rc::clone(&self.sent);
         world.connect_to_slow(move |errand| {
             let methods = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -110,7 +117,10 @@ impl Sites {
         let runner = Runner::new(world.runtime.clone());
         world.server().replicator().start(&runner, Ownership::Local);
         let is_stopped = Rc::clone(&self.is_stopped);
-        let is_in_charge = async move || !is_stopped[from].get();
+        let starts = Rc::clone(&self.starts);
+        starts[from].update(|count| count + 1);
+        let start = starts[from].get();
+        let is_in_charge = async move || !is_stopped[from].get() && starts[from].get() == start;
         world.server().site_replicator().start(&runner, Ownership::when(is_in_charge));
         world
     }

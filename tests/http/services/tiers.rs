@@ -250,6 +250,7 @@ fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
 fn credentials_can_be_replaced_after_the_root_password_is_lost() {
     for is_added_again in [false, true] {
         let ((world, other), body) = (with_other(), bytes(100_000));
+        let world = world.at_newest_level();
         add(&world, AS_IT_IS).is_done();
         assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
         assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
@@ -262,7 +263,10 @@ fn credentials_can_be_replaced_after_the_root_password_is_lost() {
                 (world.beside_with(|settings| settings.wrapping = keys), other.clone());
             world.connect_to(move |request| other.answer(request));
             let identities = world.server().identities().clone();
-            let renewal = async move { identities.renew_keys().await.is_ok() };
+            let renewal = async move {
+                identities.renew_keys().await.is_ok()
+                    && identities.has_locked_keys().await == Ok(false)
+            };
             let is_unlocked = world.simulation.block_on(&world.runtime, renewal);
             (world, is_unlocked)
         };

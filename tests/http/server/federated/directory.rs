@@ -510,3 +510,20 @@ fn access_keys_and_sessions_survive_a_new_address_of_the_directory() {
     assert!(session.is_over(&world), "she has left the directory");
     assert_eq!(read_by_key(&world), "InvalidAccessKeyId");
 }
+
+#[test]
+fn a_directory_whose_password_is_locked_is_not_used_until_it_is_set_again() {
+    let world = begin().0.at_newest_level();
+    with_directory(&world);
+    attach(&world, ("user", "ann"), "readonly").is_done();
+    let wrapping = basalt_store::wrapping::WrappingKeys::new([8; 32], Vec::new());
+    let locked = world.beside_with(|settings| settings.wrapping = wrapping);
+    let identities = locked.server().identities().clone();
+    let is_left_out = async move { identities.providers().await.unwrap().checked_ldap().is_err() };
+    assert!(locked.simulation.block_on(&locked.runtime, is_left_out));
+    locked.directory.set(people());
+    let (_, word) = basalt_iam::providers::ldap::testing::ACCOUNT;
+    let line = format!("identity_ldap lookup_bind_password=\"{word}\"");
+    put_text(&locked, ("PUT", "set-config-kv"), &line).is_done();
+    assert_eq!(sign_in_by(&locked, "ann", "ann's word").status, 200);
+}

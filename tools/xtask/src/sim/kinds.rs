@@ -62,6 +62,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("tiers", 1, "transitions_and_restores_continue_without_one_node"),
     store("tier-moves", 1, "tier_references_follow_their_versions_between_pools"),
     store("key-services", 1, "keys_move_between_services_and_rotate_under_load"),
+    store("lost-keys", 1, "a_lost_key_costs_only_what_it_protected"),
     store("site-sync", 1, "sites_synchronise_without_one_node"),
     store("ldap-sync", 1, "ldap_sync_continues_without_one_node"),
     store("initial-buckets", 1, "initial_buckets_are_created_without_one_node"),
