@@ -447,7 +447,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));
         let (looks, cores) = (shared.looks.clone(), shared.config.cores);
-        runtime.spawn(overview.clone().watch(store.clone(), looks, cores));
+        runtime.spawn(overview.clone().watch(store.clone(), minio.clone(), looks, cores));
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());

@@ -42,6 +42,7 @@ impl Monitors {
             let publish = move |sets| drop(snapshot.replace(sets));
             node.cores[0].spawn(health::poll_forever(
                 store,
+                None,
                 inventory,
                 Connectivity::default(),
                 publish,

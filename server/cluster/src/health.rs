@@ -7,6 +7,7 @@ mod backlog;
 mod capacity;
 pub mod local_changes;
 mod maintenance;
+mod minio_files;
 mod probe;
 pub mod progress;
 mod readiness;
@@ -30,14 +31,17 @@ use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 use crate::connectivity::Connectivity;
 use crate::layout::DeploymentInventory;
 use crate::peers::nodes::Nodes;
+use crate::takeover::router::Router;
 use backlog::Backlog;
 use capacity::LastReported;
 use maintenance::MaintenanceBlocker;
+use minio_files::MinioFiles;
 use progress::SetProgress;
 use readiness::Readiness;
 use state_log::Redundancy;
 
 pub use capacity::Capacity;
+pub use minio_files::MinioRedundancy;
 pub use state::{DriveState, SetState, State};
 
 const REFRESH: Duration = Duration::from_secs(1);
@@ -88,14 +92,20 @@ impl Overview {
     }
 
     /// Probes the sets while the core runs, logs changes of state, and sends each snapshot to every core.
-    pub async fn watch(self, store: Store, looks: Outbox<SetsSnapshot>, cores: u16) {
+    pub async fn watch(
+        self,
+        store: Store,
+        takeover: Option<Rc<Router>>,
+        looks: Outbox<SetsSnapshot>,
+        cores: u16,
+    ) {
         let publish = |sets: SetsSnapshot| {
             for core in 0..cores {
                 // A core that is so far behind hears the next one.
                 let _ = looks.post(CoreId(core), Arc::clone(&sets));
             }
         };
-        poll_forever(store, self.places, self.nodes.connectivity(), publish).await;
+        poll_forever(store, takeover, self.places, self.nodes.connectivity(), publish).await;
     }
 
     /// Only the maintenance check asks drives; the other answers come from the last look.
@@ -115,8 +125,9 @@ impl Overview {
         let running = self.check.borrow().as_ref().and_then(WeakShared::upgrade);
         let check = running.unwrap_or_else(|| {
             let (store, places, slot) = (store.clone(), self.places.clone(), self.check.clone());
+            let last = Arc::clone(&self.sets.borrow());
             let check = async move {
-                let verdict = maintenance::check(&store, &places).await;
+                let verdict = maintenance::check(&store, &places, &last).await;
                 slot.take();
                 verdict
             };
@@ -136,11 +147,13 @@ impl Overview {
 /// Polls all drives every second, except while they are healthy and no node announces a change.
 pub async fn poll_forever(
     store: Store,
+    takeover: Option<Rc<Router>>,
     places: Rc<DeploymentInventory>,
     connectivity: Connectivity,
     publish: impl Fn(SetsSnapshot),
 ) {
     let runtime = store.runtime();
+    let minio_files = MinioFiles::watch(&store, takeover).await;
     let mut redundancy = Redundancy::new(places.clone());
     let mut readiness = Readiness::new(connectivity);
     let mut backlogs: Vec<Backlog> = (0..store.sets().count()).map(|_| Backlog::new()).collect();
@@ -156,6 +169,7 @@ pub async fn poll_forever(
         readiness.update(&places, &mut fresh).await;
         let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
         for set in &mut fresh {
+            minio_files.add_to(set);
             let works = &mut works[usize::from(set.set.0)];
             *works = progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
             set.works.clone_from(works);
@@ -166,7 +180,7 @@ pub async fn poll_forever(
         redundancy.see(&fresh);
         publish(Arc::clone(&fresh));
         runtime.sleep(REFRESH).await;
-        if fresh.iter().all(SetState::is_at_rest) {
+        if fresh.iter().all(SetState::is_at_rest) && !minio_files.is_active() {
             store.sets().await_change_since(began).await;
         }
     }

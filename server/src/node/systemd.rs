@@ -118,5 +118,7 @@ fn status(sets: &[SetState]) -> String {
         State::ReadOnly => "; too few to write: read-only",
         State::Unavailable => "; too few to read all objects: unavailable",
     };
-    format!("serving: {online} of {drives} drives online{trouble}")
+    let advice = sets.iter().find_map(SetState::minio_advice);
+    let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+    format!("serving: {online} of {drives} drives online{trouble}{advice}")
 }

@@ -290,7 +290,7 @@ fn only_a_new_folder_becomes_a_bucket() {
     assert!(cluster.path("data/d1/unused").is_dir(), "a revert needs it");
 }
 
-struct Mount(PathBuf);
+pub(crate) struct Mount(PathBuf);
 
 impl Drop for Mount {
     fn drop(&mut self) {
@@ -299,7 +299,7 @@ impl Drop for Mount {
 }
 
 /// A plain-file drive of 1000 MiB with `count` objects of `bytes` each. `None` unless the test is root.
-fn full_drive(cluster: &mut Cluster, count: u32, bytes: usize) -> Option<Mount> {
+pub(crate) fn full_drive(cluster: &mut Cluster, count: u32, bytes: usize) -> Option<Mount> {
     fs::create_dir(cluster.path("data")).unwrap();
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=1000m", "tmpfs"]).arg(cluster.path("data"));

@@ -13,6 +13,7 @@ mod kes;
 mod kes_server;
 mod refusals;
 mod repaired;
+mod status;
 mod steps;
 mod stored_state;
 

@@ -121,6 +121,17 @@ fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     })
 }
 
+/// Why MinIO's unconverted objects lack redundancy, if they do.
+fn unconverted(places: &DeploymentInventory, set: &SetState) -> Option<Value> {
+    let minio = set.minio?;
+    let drives = minio.without_files.iter().map(|position| &places.drive(set.set, position).name);
+    Some(json!({
+        "advice": minio.advice()?,
+        "missingOn": drives.collect::<Vec<_>>(),
+        "degradedKeys": minio.degraded_keys,
+    }))
+}
+
 /// By pool, then by set, numbers as text.
 fn pools(
     places: &DeploymentInventory,
@@ -133,7 +144,7 @@ fn pools(
         let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
             known.map_or(0, |set| set.drives.iter().map(|(_, drive)| figure(drive)).sum())
         };
-        json!({
+        let mut set = json!({
             "id": id,
             // As in metrics and logs, which count the sets of removed pools too.
             "number": number,
@@ -147,7 +158,11 @@ fn pools(
             "objectsCount": usage.objects,
             "versionsCount": usage.versions + usage.markers,
             "deleteMarkersCount": usage.markers,
-        })
+        });
+        if let Some(unconverted) = known.and_then(|set| unconverted(places, set)) {
+            set["unconverted"] = unconverted;
+        }
+        set
     };
     let pools = places.pools.iter().enumerate().map(|(index, pool)| {
         let sets = (0..pool.sets).map(|id| (id.to_string(), set(pool.first_set + id, id)));

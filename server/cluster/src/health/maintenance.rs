@@ -3,6 +3,7 @@
 //! Every set has to keep its read and write quorum without this node's drives. That covers settled objects of class
 //! STANDARD, which have all their shards. Any other acknowledged version is unsettled on one of the voting drives
 //! that remain, because a read quorum meets every write quorum. The shards of these versions are counted one by one.
+//! MinIO's unconverted objects need a read quorum of the drives that have their files.
 //! The work is bounded by [`UNSETTLED_MAX`] keys for each set and by [`DEADLINE`]; beyond either, the node has to stay.
 
 use std::time::Duration;
@@ -16,8 +17,8 @@ use basalt_store::Store;
 use basalt_store::set_name;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::probe;
 use super::state::{DriveState, SetState};
+use super::{probe, state_of};
 use crate::layout::DeploymentInventory;
 
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -37,6 +38,8 @@ pub(crate) enum MaintenanceBlocker {
     Quorum(SetIndex),
     #[error("objects of {} are pending heal and need this node's drives", set_name::of(*.0))]
     Shards(SetIndex),
+    #[error("unconverted objects from MinIO in {} need this node's drives", set_name::of(*.0))]
+    MinioFiles(SetIndex),
     #[error("{} has more than {} objects pending heal, too many to check", set_name::of(*.0), UNSETTLED_MAX)]
     TooMany(SetIndex),
     #[error("the drives of {} did not answer the check", set_name::of(*.0))]
@@ -48,22 +51,26 @@ pub(crate) enum MaintenanceBlocker {
 pub(super) async fn check(
     store: &Store,
     places: &DeploymentInventory,
+    last: &[SetState],
 ) -> Result<(), MaintenanceBlocker> {
     if places.nodes.len() == 1 {
         return Err(MaintenanceBlocker::OnlyNode);
     }
     let sets = stream::iter(store.sets().indexes()).map(Ok);
-    let checks = sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, set));
+    let checks =
+        sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, last, set));
     store.runtime().timeout(DEADLINE, checks).await.unwrap_or(Err(MaintenanceBlocker::Timeout))
 }
 
 async fn check_set(
     store: &Store,
     places: &DeploymentInventory,
+    last: &[SetState],
     set: SetIndex,
 ) -> Result<(), MaintenanceBlocker> {
     // The last look may be older than the stop of the previous node.
-    let state = probe::drives(store, places, set).await;
+    let mut state = probe::drives(store, places, set).await;
+    state.minio = state_of(last, set).and_then(|last| last.minio);
     let remaining = drives_to_check(&state, drives_here(places, set))?;
     let unsettled = async || match store.inspector().unsettled(set, remaining).await {
         Unsettled::Keys(keys) => Ok(keys),
@@ -87,6 +94,12 @@ fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Mai
     // A drive with unreadable index pages may lack any key.
     if !state.state_without(stopping | state.with(DriveState::PartlyDamaged)).can_write() {
         return Err(MaintenanceBlocker::Quorum(state.set));
+    }
+    if let Some(minio) = state.minio
+        && !stopping.is_subset(minio.without_files)
+        && !state.state_without(stopping | minio.without_files).can_read()
+    {
+        return Err(MaintenanceBlocker::MinioFiles(state.set));
     }
     match stopping.is_subset(state.with(DriveState::Offline)) {
         true => Ok(DriveSet::EMPTY),

@@ -6,13 +6,13 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
 
-use super::Capacity;
 use super::progress::SetProgress;
+use super::{Capacity, MinioRedundancy};
 
 /// What an erasure set can do, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum State {
-    /// Every drive votes, and no object is pending heal.
+    /// Every drive votes, and no object is pending heal or lacks one of MinIO's files.
     Healthy,
     /// Reads and writes work, with less than full redundancy.
     Degraded,
@@ -108,10 +108,13 @@ pub struct SetState {
     states: Vec<DriveState>,
     /// Damaged drives that count towards the read quorum.
     read_only: DriveSet,
-    /// The drives that reported their status, whatever their state.
+    /// The drives that reported their status, whatever their state. During a takeover, their
+    /// capacity includes the space that MinIO's files use.
     pub drives: Vec<(DriveIndex, DriveStatus)>,
     /// Objects are pending heal, not counting writes in flight.
     pub(crate) has_backlog: bool,
+    /// `None` unless the set has keys of MinIO to convert.
+    pub minio: Option<MinioRedundancy>,
     /// This node cannot write to the set, and clients should use another node.
     pub(crate) is_cut_off: bool,
     pub works: SetProgress,
@@ -151,6 +154,7 @@ impl SetState {
             read_only,
             drives: statuses,
             has_backlog: false,
+            minio: None,
             is_cut_off: false,
             works: SetProgress::new(),
             capacity: None,
@@ -159,6 +163,11 @@ impl SetState {
 
     pub fn state(&self) -> State {
         self.state_without(DriveSet::EMPTY)
+    }
+
+    /// What an operator should do, if MinIO's unconverted keys lack redundancy.
+    pub fn minio_advice(&self) -> Option<&'static str> {
+        self.minio?.advice()
     }
 
     /// The most keys that any drive has not settled, including writes in flight.
@@ -180,7 +189,10 @@ impl SetState {
             State::Unavailable
         } else if online < self.write_quorum() {
             State::ReadOnly
-        } else if sound < self.quorums.drives || self.has_backlog {
+        } else if sound < self.quorums.drives
+            || self.has_backlog
+            || self.minio.is_some_and(|minio| !minio.is_full())
+        {
             State::Degraded
         } else {
             State::Healthy

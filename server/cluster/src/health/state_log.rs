@@ -64,10 +64,15 @@ fn message(set: &SetState) -> String {
     }
     match set.state() {
         State::Healthy => healthy(set.quorums.drives),
-        State::Degraded if set.with(DriveState::Voting).len() == set.quorums.drives => format!(
-            "erasure set degraded: {drives}, objects are pending heal; reads and writes continue"
-        ),
-        State::Degraded => format!("erasure set degraded: {drives}; reads and writes continue"),
+        State::Degraded => match set.minio_advice() {
+            Some(advice) => {
+                format!("erasure set degraded: {drives}; reads and writes continue, but {advice}")
+            }
+            None if set.with(DriveState::Voting).len() == set.quorums.drives => format!(
+                "erasure set degraded: {drives}, objects are pending heal; reads and writes continue"
+            ),
+            None => format!("erasure set degraded: {drives}; reads and writes continue"),
+        },
         State::ReadOnly => format!(
             "erasure set is read-only: write quorum lost ({drives}, {} needed)",
             set.write_quorum()

@@ -36,6 +36,8 @@ pub enum Call {
     StopWrites,
     /// Measures the node's formatted drives.
     Space,
+    /// Reports on MinIO's files on each drive that responds.
+    Files,
     /// Names the files that a check has passed, and that conversion could not read or remove.
     Audit,
 }
@@ -53,8 +55,17 @@ pub enum Answer {
     Done,
     Survey(NodeSurvey),
     Space(Vec<(Slot, DriveSpace)>),
+    Files(Vec<(Slot, DriveFiles)>),
     /// Paths, and what is wrong with them.
     Audit(Vec<(String, String)>),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DriveFiles {
+    /// It is one of MinIO's drives, and not a replacement.
+    pub has_files: bool,
+    /// See [`DriveSpace::other_bytes`].
+    pub other_bytes: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]

@@ -14,10 +14,11 @@ use basalt_engine::runtime::thread_pool::ThreadPool;
 use basalt_minio::{Reply, Request};
 
 use super::audit::AuditedFiles;
-use super::calls::Failure;
+use super::calls::{DriveFiles, Failure};
 use super::description::Slot;
 use super::fence::{self, FORMAT_FILE};
 use super::marker::{MARKER_FILE, Marker, Stage};
+use super::space;
 use super::survey::MinioDrive;
 use crate::drives::{self, Drive, device};
 
@@ -76,6 +77,13 @@ impl LocalDrive {
 
     pub(super) fn read(&self, takeover: &Marker, request: Request) -> Result<Reply, Failure> {
         self.with_files(takeover, || Ok(self.files.serve(request)?))
+    }
+
+    pub(super) fn measure(&self, takeover: &Marker) -> Result<DriveFiles, Failure> {
+        Ok(DriveFiles {
+            has_files: self.identify(takeover).is_ok_and(|found| found.has_minio_files),
+            other_bytes: space::other_bytes(&self.location).map_err(Failure::of)?,
+        })
     }
 
     pub(super) fn remove(

@@ -18,7 +18,7 @@ use basalt_net::wire::message::{self, CallAnswer, MinioMessage, RequestBatch};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
-use super::calls::{self, Answer, Call, Conclusion, Failure, Outcome};
+use super::calls::{self, Answer, Call, Conclusion, DriveFiles, Failure, Outcome};
 use super::description::{KeyFingerprint, Slot};
 use super::drive::LocalDrive;
 use super::gate::{Admission, Gate};
@@ -116,6 +116,9 @@ impl LocalService {
             (Call::Space, Mode::Running) => {
                 return Ok((Answer::Space(self.space().await?), Bytes::new()));
             }
+            (Call::Files, Mode::Running) => {
+                return Ok((Answer::Files(self.files().await?), Bytes::new()));
+            }
             (Call::Audit, Mode::Checking) => {
                 let found = self.node.drives.values().flat_map(|it| it.files.files().obstacles());
                 return Ok((Answer::Audit(found.collect()), Bytes::new()));
@@ -191,6 +194,15 @@ impl LocalService {
             self.run(*slot, Access::Read, measure).await.map(|space| (*slot, space))
         });
         join_all(drives).await.into_iter().collect()
+    }
+
+    async fn files(&self) -> Result<Vec<(Slot, DriveFiles)>, Failure> {
+        let takeover = self.takeover()?;
+        let measure = move |drive: &LocalDrive| drive.measure(&takeover);
+        let drives = self.node.drives.keys().map(async |slot| {
+            self.run(*slot, Access::Read, measure.clone()).await.map(|files| (*slot, files))
+        });
+        Ok(join_all(drives).await.into_iter().flatten().collect())
     }
 
     async fn stop_writes(&self) -> Result<(), Failure> {

@@ -1,5 +1,5 @@
-//! Measures the file system and the data file of a drive, for the estimate of conversion's space.
-//! All calls block.
+//! Measures the file system and the data file of a drive, for the estimate of conversion's space
+//! and for the used space that is reported meanwhile. All calls block.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -36,17 +36,21 @@ pub struct DriveSpace {
 }
 
 impl DriveSpace {
-    pub(super) fn of(Drive { path, sharing, .. }: &Drive) -> io::Result<Self> {
-        let copies = Copies::in_region(&drives::label::read_superblocks(path)?);
+    pub(super) fn of(drive: &Drive) -> io::Result<Self> {
+        let copies = Copies::in_region(&drives::label::read_superblocks(&drive.path)?);
         let superblock = copies.chosen().ok_or_else(|| io::Error::other("it is not formatted"))?;
         let segment_blocks = superblock.regions.segment_length.0;
-        if device::is_device_path(path) {
-            return Ok(Self { segment_blocks, other_bytes: 0 });
-        }
-        let (first, share) = (drives::storage_of(path), FileSystemShare::of(path, *sharing)?);
-        let files = further_files(&first)?.into_iter().map(|(_, path)| path).chain([first]);
-        let held: u64 = files.flat_map(fs::metadata).map(|file| file.blocks() * 512).sum();
-        let other_bytes = share.total_bytes.saturating_sub(share.free_bytes + held);
-        Ok(Self { segment_blocks, other_bytes })
+        Ok(Self { segment_blocks, other_bytes: other_bytes(drive)? })
     }
+}
+
+/// See [`DriveSpace::other_bytes`].
+pub(super) fn other_bytes(Drive { path, sharing, .. }: &Drive) -> io::Result<u64> {
+    if device::is_device_path(path) {
+        return Ok(0);
+    }
+    let (first, share) = (drives::storage_of(path), FileSystemShare::of(path, *sharing)?);
+    let files = further_files(&first)?.into_iter().map(|(_, path)| path).chain([first]);
+    let held: u64 = files.flat_map(fs::metadata).map(|file| file.blocks() * 512).sum();
+    Ok(share.total_bytes.saturating_sub(share.free_bytes + held))
 }

@@ -48,13 +48,16 @@ async function describe(state: string) {
   const drives = sets.flatMap((set) => set.drives);
   const [online, healing] = [drives.filter(isOnline), drives.filter((drive) => drive.healing)];
   const facts = [`${online.length} of ${count(drives.length, "drive")} online`];
+  const needsConversion = sets.some((set) => set.needsConversion);
+  const isHealing = online.length === drives.length && (healing.length > 0 || !needsConversion);
   if (healing.length > 0) facts.push(`${healing.length} healing`);
-  else if (online.length === drives.length) facts.push("objects are pending heal");
+  else if (isHealing) facts.push("objects are pending heal");
   const subject = sets.length === 1 ? `${sets[0].title} is` : `${sets.length} erasure sets are`;
   return {
     summary: `${subject} ${state}: ${facts.join(", ")}.`,
     others: countByState(all.filter((set) => set.state !== state)),
-    areDrivesOnline: online.length === drives.length,
+    isHealing,
+    needsConversion,
   };
 }
 
@@ -72,10 +75,12 @@ function Outage({ state }: { state: string }) {
     <Note tone={tone}>
       <p>
         <strong>{details?.summary ?? `An erasure set is ${state}.`}</strong> {effect}
+        {details?.needsConversion &&
+          " Unconverted objects from MinIO lack redundancy: bring back their original drives, or convert them."}
         {details?.others && ` Other sets: ${details.others}.`}
       </p>
       <span class="row">
-        {details?.areDrivesOnline ? (
+        {details?.isHealing ? (
           <a href={href("healing")}>Show healing</a>
         ) : (
           may("ServerInfo") && <a href={href("drives")}>Show the drives</a>

@@ -43,7 +43,10 @@ interface Info {
   backend: { totalSets: number[] };
   pools: Record<
     number,
-    Record<number, { number?: number; state: string; capacity?: Capacity | null }>
+    Record<
+      number,
+      { number?: number; state: string; capacity?: Capacity | null; unconverted?: object }
+    >
   >;
   servers: {
     endpoint: string;
@@ -74,6 +77,8 @@ export interface ErasureSet {
   drives: Drive[];
   online: number;
   capacity?: Capacity;
+  /** Objects that are still in MinIO's files lack redundancy. */
+  needsConversion: boolean;
   writeQuorum?: number;
   readQuorum?: number;
 }
@@ -106,12 +111,13 @@ export async function loadLayout() {
   );
   const sets = places.map(([pool, set], index): ErasureSet => {
     const own = drives.filter((drive) => drive.pool_index === pool && drive.set_index === set);
-    const { number = index, state, capacity } = info.pools[pool][set];
+    const { number = index, state, capacity, unconverted } = info.pools[pool][set];
     return {
       number,
       title: `Erasure set ${set + 1} (pool ${pool + 1})`,
       state,
       capacity: capacity ?? undefined,
+      needsConversion: unconverted !== undefined,
       drives: own,
       online: own.filter(isOnline).length,
     };

@@ -62,6 +62,10 @@ pub(super) struct Progress {
     pub surveyed: Amount,
     pub bucket_usage: [u64; 4],
     pub degraded: u64,
+    /// The degraded keys that an earlier pass has left: during a survey, those of the last one, and
+    /// later those whose conversion was deferred.
+    #[serde(default)]
+    pub degraded_before: u64,
     /// The result of the last whole survey.
     pub total: Option<Amount>,
     /// The space for the keys that the survey has counted so far, and for those of the last whole
@@ -92,6 +96,11 @@ pub(super) struct Removing {
 
 impl Progress {
     pub(super) fn begin(&mut self, pass: Pass, now_ms: u64) {
+        self.degraded_before = match (self.pass, pass) {
+            (_, Pass::Surveyed | Pass::Done) => 0,
+            (Pass::Degraded, Pass::All) => self.deferred,
+            _ => self.degraded_keys(),
+        };
         (self.pass, self.pass_started_ms) = (pass, now_ms);
         (self.bucket, self.after, self.deferred) = Default::default();
         let counted = self.surveyed_demand.take();
@@ -102,6 +111,16 @@ impl Progress {
             }
             Pass::Surveyed => self.demand = counted,
             Pass::Degraded | Pass::All | Pass::Done => self.demand = None,
+        }
+    }
+
+    /// The keys that are known to lack a drive's files, and are not converted yet.
+    pub(super) fn degraded_keys(&self) -> u64 {
+        match self.pass {
+            Pass::Survey | Pass::Surveyed | Pass::Degraded => {
+                self.degraded.max(self.degraded_before)
+            }
+            Pass::All | Pass::Done => self.degraded_before,
         }
     }
 

@@ -37,7 +37,24 @@ pub struct ConversionStatus {
     pub obstacles: Vec<String>,
 }
 
+/// The keys of one erasure set that are still in MinIO's files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Unconverted {
+    /// Those that the survey found on too few drives.
+    pub degraded_keys: u64,
+}
+
 impl Converter {
+    /// `None` if one of MinIO's erasure sets has no key left to convert, or never had one.
+    pub fn unconverted(&self, set: SetIndex) -> LocalBoxFuture<'_, Result<Option<Unconverted>>> {
+        Box::pin(async move {
+            let progress = self.progress(set).await?;
+            let is_empty = progress.total.is_some_and(|total| total.keys == 0);
+            let has_keys = progress.pass != Pass::Done && !is_empty;
+            Ok(has_keys.then(|| Unconverted { degraded_keys: progress.degraded_keys() }))
+        })
+    }
+
     pub fn status(&self) -> LocalBoxFuture<'_, Result<ConversionStatus>> {
         Box::pin(async move {
             let takeover = self.store.minio().takeover("report the conversion").await?;

@@ -38,7 +38,8 @@ impl Converter {
         Box::pin(async move {
             for found in keys.iter().filter_map(|(_, found)| found.as_ref().ok()) {
                 progress.surveyed.add(Amount::of(found));
-                progress.degraded += u64::from(found.is_degraded);
+                // A drive that is offline at the moment may well have the key.
+                progress.degraded += u64::from(found.is_degraded && found.is_complete);
             }
             let Some(bucket) = &source.now else { return Ok(()) };
             let rules = match self.store.buckets().rules(&bucket.name).await {

@@ -5,14 +5,15 @@ use std::time::Duration;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Spawn, Storage};
 use basalt_engine::units::DriveIndex;
-use basalt_minio::testing::{Encryption, Put};
+use basalt_minio::DriveId;
+use basalt_minio::testing::{Encryption, Health, Put};
 use basalt_store::Error;
 use basalt_store::minio::Phase;
 use basalt_store::testing::drop_bucket_record;
 use basalt_store::testing::minio::{list_all, object_files, put, read};
 use futures_util::future::join;
 
-use super::{PLAIN, VERSIONED, content, run, run_on};
+use super::{PLAIN, TakenOver, VERSIONED, content, run, run_on};
 use crate::{Jobs, SetConversion};
 
 #[test]
@@ -107,6 +108,43 @@ fn degraded_keys_go_first_and_a_pause_stops_the_others() {
         assert!(matches!(test.store.minio().revert().await, Err(Error::Takeover(_))));
         test.convert().await;
     });
+}
+
+#[test]
+fn a_key_counts_as_degraded_from_the_survey_until_it_is_converted() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "healthy", &Put::new("a"));
+        let stale = Put { positions: Some(vec![0, 1, 3]), ..Put::new("b") };
+        test.minio.put(VERSIONED, "degraded", &stale);
+        test.work(20, |status| !status.is_counting).await;
+        test.store.runtime().sleep(Duration::from_secs(13 * 3600)).await;
+        test.work(1, |_| true).await;
+        let status = test.store.converter().status().await.unwrap();
+        assert_eq!(status.degraded_keys, 0, "the second survey has not reached the key");
+        assert_eq!(degraded_keys(&test).await, Some(1));
+        test.store.minio().start_conversion(None).await.unwrap();
+        while degraded_keys(&test).await == Some(1) {
+            test.work(1, |_| true).await;
+        }
+        assert_eq!((test.files(PLAIN), test.files(VERSIONED)), (4, 0));
+        test.convert().await;
+        assert_eq!(degraded_keys(&test).await, None);
+    });
+}
+
+#[test]
+fn a_drive_that_is_offline_during_the_survey_degrades_no_key() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new("a"));
+        test.readers.set_health(DriveId { set: 0, position: 1 }, Health::Offline);
+        assert_eq!(test.work(20, |status| !status.is_counting).await.total_keys, 1);
+        assert_eq!(degraded_keys(&test).await, Some(0));
+    });
+}
+
+async fn degraded_keys(test: &TakenOver) -> Option<u64> {
+    let keys = test.store.converter().unconverted(basalt_engine::units::SetIndex(0)).await;
+    keys.unwrap().map(|keys| keys.degraded_keys)
 }
 
 #[test]
