@@ -39,7 +39,7 @@ fn take_offline(store: &SimStore, drives: &[u8]) {
 async fn may_stop(store: &SimStore, node: u16) -> Result<(), MaintenanceBlocker> {
     let mut places = places(4);
     places.this = NodeIndex(node);
-    maintenance::check(store, &places).await
+    maintenance::check(store, &places, &[]).await
 }
 
 /// Keeps writes in flight for as long as the simulation runs; counts those that ended.
@@ -182,9 +182,12 @@ fn an_unrecoverable_object_does_not_block_maintenance() {
 #[test]
 fn a_node_stays_when_the_check_cannot_tell() {
     simulate(async |store| {
-        assert_eq!(maintenance::check(&store, &places(1)).await, Err(MaintenanceBlocker::OnlyNode));
         assert_eq!(
-            maintenance::check(&store, &places(2)).await,
+            maintenance::check(&store, &places(1), &[]).await,
+            Err(MaintenanceBlocker::OnlyNode)
+        );
+        assert_eq!(
+            maintenance::check(&store, &places(2), &[]).await,
             Err(MaintenanceBlocker::Quorum(SET))
         );
         take_offline(&store, &[3]);
