@@ -17,6 +17,7 @@ pub(crate) mod proxies;
 mod rclone;
 mod report;
 mod restic;
+pub(crate) mod runbooks;
 mod s3cmd;
 mod s5cmd;
 mod tree;

@@ -63,6 +63,8 @@ enum Task {
     Clients(clients::Options),
     /// Run the manual's nginx and HAProxy configurations in front of a cluster
     Proxies(clients::proxies::Options),
+    /// Run the manual's recovery procedures as written, and check that each has a test
+    Runbooks(clients::runbooks::Options),
     /// Compare a takeover, and replication in both directions, with real releases of MinIO
     Minio(clients::minio::Options),
     /// Build the container images, and run MinIO set-ups and the chart on them; needs root
@@ -104,6 +106,7 @@ fn main() -> ExitCode {
         Task::Lint => lint::run(),
         Task::Clients(options) => clients::run(&options),
         Task::Proxies(options) => clients::proxies::run(&options),
+        Task::Runbooks(options) => clients::runbooks::run(&options),
         Task::Minio(options) => clients::minio::run(&options),
         Task::Containers(options) => clients::containers::run(&options),
         Task::Console(options) => console::run(&options),

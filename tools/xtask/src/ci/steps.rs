@@ -98,6 +98,7 @@ pub(super) fn all(is_full: bool) -> Result<Vec<Step>> {
         Step::new("build", Compile, build_tests(Development)),
         Step::new("fmt", Background, Development.cargo("fmt --all --check")),
         Step::new("lint", Background, task(Build::current(), "lint")),
+        Step::new("runbook-inventory", Background, task(Build::current(), "runbooks --inventory")),
         Step::new(
             "clippy",
             Background,
@@ -179,6 +180,10 @@ fn full_tasks() -> Vec<Step> {
         waiting("clients", "clients --short").after("install-clients"),
         waiting("proxies", "proxies").unless(clients::proxies::missing_program()),
         waiting("minio", "minio --seed 1").unless(clients::minio::missing(false)),
+        waiting("runbooks", "runbooks")
+            .after("install-clients")
+            .after(&format!("build-{}", clients::runbooks::OLD_RELEASE))
+            .unless(clients::runbooks::hindrance()),
         waiting("containers", "containers").unless(clients::containers::hindrance()),
         waiting("package", "package --test").unless(package::hindrance()),
         Step::new("aarch64", Background, aarch64::tests()).unless(aarch64::missing()),

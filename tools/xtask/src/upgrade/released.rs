@@ -39,7 +39,7 @@ pub(crate) fn program(commit: &str) -> PathBuf {
     Build::Optimised.folder().join(format!("basalt-{commit}"))
 }
 
-pub(super) fn build(commit: &str) -> Result<PathBuf> {
+pub(crate) fn build(commit: &str) -> Result<PathBuf> {
     if let Some(hindrance) = hindrance(commit) {
         anyhow::bail!(hindrance);
     }

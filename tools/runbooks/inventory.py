@@ -1,0 +1,28 @@
+"""Checks that each section with instructions has a test, or an entry in untested.txt."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from pages import Section
+
+UNTESTED = Path(__file__).with_name("untested.txt")
+
+
+def untested() -> dict[str, int]:
+    entries = (line.partition(" #")[0].split() for line in UNTESTED.read_text().splitlines() if line[:1] != "#")
+    return {name: int(count) for name, count in filter(None, entries)}
+
+
+def problems(sections: Mapping[str, Section], tested: set[str], listed: Mapping[str, int]) -> Iterator[str]:
+    for name in sorted((tested | listed.keys()) - sections.keys()):
+        yield f"{name} is not in the manual. Rename or remove its test or its entry in {UNTESTED.name}"
+    for name, section in sections.items():
+        count = section.instructions()
+        if name in tested:
+            if name in listed:
+                yield f"{name} has a test. Remove it from {UNTESTED.name}"
+        elif count != listed.get(name, 0) or (name.startswith("runbooks/") and name not in listed):
+            yield (
+                f"no test runs {name}. If it is a recovery procedure, add one to tools/runbooks/procedures. "
+                f"Otherwise its entry in {UNTESTED.name} should be: {name} {count}"
+            )

@@ -1,0 +1,100 @@
+"""Backups of objects, drives and Iceberg tables, and their restoration."""
+
+import json
+
+from lab import Lab, Node, await_log, await_state, on_all
+from procedure import Text, procedure
+
+PAGE = "runbooks/backup-and-restore.md"
+
+
+def copy_drives(nodes: list[Node], page: Text) -> None:
+    on_all(nodes, page("DRIVES=(") + '\nmkdir -p "$BACKUP"')
+    on_all(nodes, page("basalt_wait"))
+    on_all(nodes, page("systemctl stop"))
+    assert all(output.count(" copied") == 4 for output in on_all(nodes, page("tar --create")))
+    on_all(nodes, page("systemctl start"))
+
+
+def restore_drives(nodes: list[Node], page: Text) -> None:
+    on_all(nodes, page("systemctl stop"))
+    assert all(output.count(" restored") == 4 for output in on_all(nodes, page("tar --extract")))
+    on_all(nodes, page("systemctl start"))
+    assert set(on_all(nodes, page("basalt_degraded"))) == {"healthy"}
+
+
+@procedure(f"{PAGE}#copy-objects", skips=["mc mirror", "mc diff"])
+def copy_and_restore_objects(lab: Lab, page: Text) -> None:
+    node = lab.server()
+    node.alias("backup", lab.server(1))
+    node.upload("store/photos")
+    node.run(page("--ignore-existing backup/photos"))
+    for accident in ["mc rb --force store/photos", "echo wrong | mc pipe store/photos/2024/700"]:
+        node.run(accident)
+        node.run(page("--ignore-existing store/photos"))
+        assert node.run("mc diff backup/photos store/photos") == ""
+        node.verify("store/photos")
+
+
+@procedure(f"{PAGE}#copy-drives", f"{PAGE}#restore-drives")
+def copy_and_restore_drives(lab: Lab, copy: Text, restore: Text) -> None:
+    nodes = lab.cluster(4)
+    first = nodes[0]
+    first.upload("store/photos")
+    first.run("mc admin user add store alice alice-secret")
+    copy_drives(nodes, copy)
+    first.run("basalt_wait; mc rm --recursive --force store/photos; mc admin user remove store alice")
+    first.run("echo later | mc pipe store/photos/later")
+    restore_drives(nodes, restore)
+    first.verify("store/photos")
+    first.run("mc admin user info store alice")
+
+
+@procedure(f"{PAGE}#if-only-some-drives-are-restored")
+def restore_only_some_drives(lab: Lab, page: Text) -> None:
+    node = lab.server()
+    node.upload("store/photos")
+    copy_drives([node], Text(f"{PAGE}#copy-drives"))
+    node.run("basalt_wait")
+    node.upload("store/photos", "later")
+
+    def restore(*drives: int) -> None:
+        paths = " ".join(f"/mnt/drive{drive}" for drive in drives)
+        node.run(f"basalt_wait; systemctl stop basalt; DRIVES=({paths})")
+        node.run(Text(f"{PAGE}#restore-drives")("tar --extract"))
+        node.run("systemctl start basalt >/dev/null 2>&1 &")
+
+    restore(1, 2)
+    await_log(node, "drive is out of date: it was restored from a snapshot or lost writes", 2)
+    await_log(node, "drive healed", 2)
+    node.verify("store/photos")
+
+    restore(1, 2, 3)
+    await_log(node, "drive is out of date", 5)
+    await_state(node, "unavailable")
+    node.run("systemctl stop basalt; rm /mnt/drive4/*")
+    node.run(f"runuser -u basalt -- {page('basalt replace')} /mnt/drive4")
+    node.run("systemctl start basalt; basalt_wait; rm -r /home/objects/later")
+    node.verify("store/photos")
+
+
+@procedure("operating/iceberg.md#restore-from-a-replica-or-backup")
+def restore_iceberg_tables(lab: Lab, page: Text) -> None:
+    node, copy = lab.server(1), lab.server(1)
+    node.alias("backup", copy)
+    node.run(f"SOURCE={node.url} TARGET={copy.url}; mc mb store/lake backup/lake")
+
+    def catalog(server: str, path: str, body: object = None) -> str:
+        signed = '--aws-sigv4 aws:amz:us-east-1:s3 --user "$ACCESS_KEY:$SECRET_KEY"'
+        data = f"--json '{json.dumps(body)}'" if body else ""
+        return node.run(f"curl --silent --fail-with-body {signed} {data} ${server}/_iceberg/v1/lake/{path}")
+
+    schema = {"type": "struct", "fields": [{"id": 1, "name": "id", "type": "long", "required": True}]}
+    catalog("SOURCE", "namespaces", {"namespace": ["shop"]})
+    table = json.loads(catalog("SOURCE", "namespaces/shop/tables", {"name": "orders", "schema": schema}))
+    node.run(page("/export"))
+    node.run(f"{page.inline('mc mirror')} store/lake backup/lake")
+    for _ in range(2):
+        node.run(page("/import"))
+        restored = json.loads(catalog("TARGET", "namespaces/shop/tables/orders"))
+        assert restored["metadata"]["table-uuid"] == table["metadata"]["table-uuid"]
