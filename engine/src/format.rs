@@ -25,7 +25,7 @@ pub use frame::{
 pub const FORMAT: u16 = 3;
 /// The format that differs only in having several data files.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
-/// The format that adds redundant metadata, on a drive without peers.
+/// The oldest format in which a drive without peers may have redundant metadata, whatever its level.
 pub const REDUNDANT_METADATA_FORMAT: u16 = 8;
 /// The format that differs only in having no drive key.
 pub const FORMAT_WITHOUT_DRIVE_KEY: u16 = 2;

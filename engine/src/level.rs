@@ -17,7 +17,10 @@ pub enum FeatureLevel {
     /// Pools may be removed, and records may refer to MinIO's files. Release 0.2.0 ends here.
     Migrations,
     /// Payloads may be compressed, keys wrapped by a key service, and events sent to brokers.
+    /// Release 0.3.0 ends here.
     Compression,
+    /// A key that is lost stays stored beside the one that replaces it.
+    KeyReplacement,
 }
 
 /// One row per level, in order: its message version, drive format and format code.
@@ -27,6 +30,7 @@ const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
     (FeatureLevel::ClusterRecords, 9, Some(5), None),
     (FeatureLevel::Migrations, 10, Some(6), Some(1)),
     (FeatureLevel::Compression, 12, Some(7), Some(2)),
+    (FeatureLevel::KeyReplacement, 13, Some(8), Some(3)),
 ];
 
 /// The generation of a new deployment's maps. A later one means that keys may have been purged, and that
@@ -34,7 +38,7 @@ const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
 pub const FIRST_GENERATION: u32 = 1;
 
 /// The newest drive format that this build opens.
-pub const NEWEST_FORMAT: u16 = crate::format::REDUNDANT_METADATA_FORMAT;
+pub const NEWEST_FORMAT: u16 = FeatureLevel::NEWEST.drive_format().expect("drives store it");
 
 impl FeatureLevel {
     pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
@@ -72,6 +76,5 @@ mod tests {
         assert!(LEVELS.is_sorted_by(|a, b| a.2.is_none() || a.2 < b.2));
         assert!(LEVELS.is_sorted_by(|a, b| a.3.is_none() || a.3 < b.3));
         assert!(FeatureLevel::NEWEST.format_code().is_some());
-        assert!(FeatureLevel::NEWEST.drive_format() <= Some(NEWEST_FORMAT));
     }
 }

@@ -486,7 +486,11 @@ mod tests {
 
     #[test]
     fn format_8_keeps_the_format_that_it_extends() {
-        for (level, plain) in [(FeatureLevel::Initial, 4), (FeatureLevel::Compression, 7)] {
+        for (level, plain) in [
+            (FeatureLevel::Initial, 4),
+            (FeatureLevel::Compression, 7),
+            (FeatureLevel::KeyReplacement, 8),
+        ] {
             let files =
                 Files { level, has_redundant_metadata: true, was_closed: true, ..sample(1).files };
             let superblock = Superblock { files, ..sample(1) };

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::Duration;
 
-use basalt_engine::level::FeatureLevel;
+use basalt_engine::level::NEWEST_FORMAT;
 use basalt_harness::{Client, Cluster, expect_ok, server_program, text};
 use serde_json::Value;
 
@@ -35,11 +35,7 @@ fn start_and_set_up(mut cluster: Cluster, arguments: &[&str]) {
         let data = File::open(cluster.path(&format!("d{drive}/basalt.data"))).expect("a drive");
         let mut format = [0; 2];
         data.read_exact_at(&mut format, 8).expect("a superblock");
-        assert_eq!(
-            Some(u16::from_le_bytes(format)),
-            FeatureLevel::NEWEST.drive_format(),
-            "drive {drive}"
-        );
+        assert_eq!(u16::from_le_bytes(format), NEWEST_FORMAT, "drive {drive}");
     }
     let nodes = cluster.addresses.len();
     thread::scope(|scope| {

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
-const FORMAT: u16 = 7;
+const FORMAT: u16 = 8;
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
 /// Uploads that nobody finishes are given up after a while, which has passed.
 const VARIABLES: [(&str, &str); 2] = [

@@ -445,7 +445,7 @@ fn a_single_drive_of_format_7_is_upgraded() {
     check_single_drive(&mut cluster);
 }
 
-/// The first server with format 8 wrote the image.
+/// The first server with redundant metadata wrote the image.
 #[test]
 fn a_single_drive_of_format_8_opens_from_its_redundant_copies() {
     let mut cluster = single_drive();

@@ -194,7 +194,7 @@ impl Story<'_> {
             fleet.await_whole(LIMIT)?;
             self.await_round()?;
         }
-        self.await_that("all drives have format 7", || all_have_format(fleet, 7))?;
+        self.await_that("all drives have format 8", || all_have_format(fleet, 8))?;
         self.await_round()?;
         fleet.ensure_alive()
     }

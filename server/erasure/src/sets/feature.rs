@@ -1,7 +1,7 @@
 //! The features that nodes of earlier releases would misread or ignore, and the level of each.
 
 use basalt_engine::level::FeatureLevel::{
-    self, ClusterRecords, Compression, Generations, Migrations,
+    self, ClusterRecords, Compression, Generations, KeyReplacement, Migrations,
 };
 
 /// A feature that is available from a [`FeatureLevel`] on.
@@ -61,7 +61,7 @@ impl Feature {
     pub const COMPRESSION: Self = Self::new(Compression, "compression");
     pub const KEY_SERVICES: Self = Self::new(Compression, "a key service");
 
-    pub const KEY_REPLACEMENT: Self = Self::new(Compression, "replacing a lost key");
+    pub const KEY_REPLACEMENT: Self = Self::new(KeyReplacement, "replacing a lost key");
 
     const fn new(level: FeatureLevel, name: &'static str) -> Self {
         Self { level, name, needs_all_sets: false }
