@@ -36,6 +36,23 @@ def copy_and_restore_objects(lab: Lab, page: Text) -> None:
         node.verify("store/photos")
 
 
+@procedure(f"{PAGE}#back-up-one-node", f"{PAGE}#restore-one-node", skips=["basalt backup"])
+def back_up_and_restore_one_node(lab: Lab, backup: Text, restore: Text) -> None:
+    node = lab.server()
+    node.upload("store/photos")
+    node.run("mc admin user add store alice alice-secret")
+    node.run(backup("--to /backup/monday"))
+    node.run(backup("--to -"))
+    for is_archive in [False, True]:
+        node.run("mc rm --recursive --force store/photos; mc admin user remove store alice")
+        node.run("echo later | mc pipe store/photos/later")
+        node.run("rm -r /backup/monday; " + restore("tar --extract") if is_archive else "systemctl stop basalt")
+        node.run(restore("cp --sparse"))
+        assert node.run(restore("basalt_wait")).endswith("healthy")
+        node.verify("store/photos")
+        node.run("mc admin user info store alice")
+
+
 @procedure(f"{PAGE}#copy-drives", f"{PAGE}#restore-drives")
 def copy_and_restore_drives(lab: Lab, copy: Text, restore: Text) -> None:
     nodes = lab.cluster(4)
