@@ -56,7 +56,7 @@ pub fn run(seed: u64) -> Ran {
     let fault = faults[prng.index(if parity > 0 { 4 } else { 3 })];
     let (first_level, segments) = (FeatureLevel::NEWEST, SEGMENTS);
     let setting =
-        Setting { nodes: 1, drives, parity, sets, first_level, segments, ..Setting::default() };
+        Setting { cores: 2, drives, parity, sets, first_level, segments, ..Setting::default() };
     tell(seed, setting, async move |cluster| {
         if fault == Fault::OfflineDrive {
             cluster.machine.places[0][prng.index(drives)].unplug();
@@ -100,6 +100,7 @@ pub fn run(seed: u64) -> Ran {
                 place.disk().expect("it was formatted").swap(&copy);
             }
         }
+        cluster.shared.observer.forget_history();
         cluster.start(&cluster.machine).await;
         for (number, allowed) in allowed.iter().enumerate() {
             let found = read_keys(cluster, number).await;
