@@ -23,6 +23,6 @@ def problems(sections: Mapping[str, Section], tested: set[str], listed: Mapping[
                 yield f"{name} has a test. Remove it from {UNTESTED.name}"
         elif count != listed.get(name, 0) or (name.startswith("runbooks/") and name not in listed):
             yield (
-                f"no test runs {name}. If it is a recovery procedure, add one to tools/runbooks/procedures. "
+                f"no test runs {name}. If it is a recovery procedure, add one to tools/runbooks/tests. "
                 f"Otherwise its entry in {UNTESTED.name} should be: {name} {count}"
             )

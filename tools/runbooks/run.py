@@ -70,8 +70,8 @@ def main() -> bool:
     for program in PROGRAMS:
         parser.add_argument(f"--{program}", type=Path, required="--inventory" not in sys.argv)
     options = parser.parse_args()
-    for file in sorted(HERE.glob("procedures/*.py")):
-        importlib.import_module(f"procedures.{file.stem}")
+    for file in sorted(HERE.glob("tests/*.py")):
+        importlib.import_module(f"tests.{file.stem}")
     if options.inventory:
         return check_inventory()
     if options.inside:

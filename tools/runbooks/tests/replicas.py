@@ -5,7 +5,7 @@ import re
 
 from lab import Lab, Node, wait_until
 from procedure import Text, procedure
-from procedures.backups import copy_drives, restore_drives
+from tests.backups import copy_drives, restore_drives
 
 PAGE = "runbooks/failover.md"
 

@@ -81,9 +81,8 @@ def replace_a_block_device(lab: Lab, _: Text, devices: Text) -> None:
     node.configure("")
     credentials = {"USER=…": 'USER="$ACCESS_KEY"', "PASSWORD=…": 'PASSWORD="$SECRET_KEY"'}
     start = devices("basalt server", credentials)
-    node.run(
-        f"set -a; . /etc/default/basalt; set +a; unset BASALT_VOLUMES\n{start} $BASALT_OPTS >/var/log/basalt.journal 2>&1 &"
-    )
+    node.run("set -a; . /etc/default/basalt; set +a; unset BASALT_VOLUMES")
+    node.run(f"{start} $BASALT_OPTS >/var/log/basalt.journal 2>&1 &")
     await_state(node, "healthy")
     node.upload("store/photos")
     node.attach(f"{name}2", GIB // 2)
