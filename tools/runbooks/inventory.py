@@ -1,11 +1,21 @@
 """Checks that each section with instructions has a test, or an entry in untested.txt."""
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from pages import Section
+from pages import REPOSITORY, Section, section_name
 
 UNTESTED = Path(__file__).with_name("untested.txt")
+
+
+def tested_in_rust() -> Iterator[str]:
+    """The sections whose blocks a process test runs, through `Procedure::of` of server/tests/secrets/manual.rs."""
+    for file in (REPOSITORY / "server/tests").rglob("*.rs"):
+        source = file.read_text()
+        constants = dict(re.findall(r'const (\w+): &str = ("[^"]*");', source))
+        for page, heading in re.findall(r'Procedure::of\(\s*([^,]+),\s*"([^"]+)"', source):
+            yield section_name("operating/" + constants.get(page, page).strip('"'), heading)
 
 
 def untested() -> dict[str, int]:

@@ -31,6 +31,10 @@ class Section:
         return len(self.blocks) + len(self.inline_commands) + self.steps
 
 
+def section_name(page: str, heading: str) -> str:
+    return page + "#" + re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def take_while(lines: list[str], indent: int) -> list[str]:
     taken = []
     while lines and (not lines[0].strip() or lines[0].startswith(" " * indent)):
@@ -55,8 +59,7 @@ def parse(page: str, text: str) -> Iterator[Section]:
             continue
         elif line.startswith("##"):
             yield section
-            anchor = re.sub(r"[^\w -]", "", line.lstrip("# ").lower()).replace(" ", "-")
-            section, margin = Section(f"{page}#{anchor}"), 0
+            section, margin = Section(section_name(page, line.lstrip("# "))), 0
         elif line.strip():
             if item := LIST_ITEM.match(line):
                 margin = item.end()

@@ -29,6 +29,7 @@ LOG_LINES = 25
 
 def check_inventory() -> bool:
     tested = {name for procedure in PROCEDURES.values() for name in procedure.sections}
+    tested.update(inventory.tested_in_rust())
     problems = list(inventory.problems(sections(), tested, inventory.untested()))
     print(*(f"FAIL {problem}" for problem in problems), sep="\n", end="\n" if problems else "")
     own_tests = unittest.TextTestRunner(sys.stdout, verbosity=0).run(unittest.defaultTestLoader.discover(str(HERE)))

@@ -1,21 +1,10 @@
-"""Access that is locked out, and keys that have leaked."""
+"""Keys that have leaked. The process tests `secrets` and `vault` run the procedures for lost ones."""
 
 import base64
 import os
 
-from lab import Lab, await_log, wait_until
+from lab import Lab, await_log
 from procedure import Text, procedure
-
-
-@procedure("operating/authorisation.md#disabling-root")
-def enable_root_again(lab: Lab, page: Text) -> None:
-    node = lab.server(1)
-    node.upload("store/photos")
-    node.run(page("root_access=off", {"ALIAS": "store"}))
-    wait_until("root to be refused", lambda: not node.attempt("mc ls store")[0])
-    node.configure("/mnt/drive1", MINIO_API_ROOT_ACCESS="on")
-    node.run("systemctl restart basalt")
-    node.verify("store/photos")
 
 
 @procedure("operating/encryption.md#changing-the-master-key")
