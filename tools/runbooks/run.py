@@ -29,6 +29,7 @@ LOG_LINES = 25
 
 def check_inventory() -> bool:
     tested = {name for procedure in PROCEDURES.values() for name in procedure.sections}
+    tested.update(inventory.tested_in_rust())
     problems = list(inventory.problems(sections(), tested, inventory.untested()))
     print(*(f"FAIL {problem}" for problem in problems), sep="\n", end="\n" if problems else "")
     own_tests = unittest.TextTestRunner(sys.stdout, verbosity=0).run(unittest.defaultTestLoader.discover(str(HERE)))
@@ -70,8 +71,8 @@ def main() -> bool:
     for program in PROGRAMS:
         parser.add_argument(f"--{program}", type=Path, required="--inventory" not in sys.argv)
     options = parser.parse_args()
-    for file in sorted(HERE.glob("procedures/*.py")):
-        importlib.import_module(f"procedures.{file.stem}")
+    for file in sorted(HERE.glob("tests/*.py")):
+        importlib.import_module(f"tests.{file.stem}")
     if options.inventory:
         return check_inventory()
     if options.inside:
