@@ -38,6 +38,7 @@ mod read_copies;
 mod read_leases;
 mod read_only;
 mod rebuild;
+pub mod rescue;
 mod salvage;
 mod scan;
 mod scrub;

@@ -18,7 +18,7 @@ pub use entry::{
 };
 pub use frame::{
     FRAME_BLOCKS_MAX, FRAME_HEADER_BYTES, FrameHeader, FrameKind, FrameOwner, add_block, body_crc,
-    decode_frame_header, encode_batch, encode_frame, frame_blocks, frame_body,
+    claimed_owner, decode_frame_header, encode_batch, encode_frame, frame_blocks, frame_body,
 };
 
 /// The format of the journal and the index. Formats from 5 on add a [level](crate::level) to it.

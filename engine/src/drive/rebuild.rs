@@ -56,6 +56,29 @@ pub struct KeyRange {
     pub last: Option<Key>,
 }
 
+impl KeyRange {
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let starts_within =
+            |one: &Self, other: &Self| other.last.is_none() || one.after < other.last;
+        starts_within(self, other) && starts_within(other, self)
+    }
+
+    /// Sorts the ranges, and joins those that touch or overlap.
+    pub fn joined(ranges: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut ranges = Vec::from_iter(ranges);
+        ranges.sort();
+        ranges.dedup_by(|next, kept| {
+            let touches = kept.last.is_none() || next.after <= kept.last;
+            if touches {
+                kept.last =
+                    kept.last.take().zip(next.last.take()).map(|(one, other)| one.max(other));
+            }
+            touches
+        });
+        ranges
+    }
+}
+
 /// What the lost pages of an index may have held, beyond what can be recomputed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LostRanges {

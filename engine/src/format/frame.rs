@@ -158,6 +158,15 @@ pub fn decode_frame_header(
     (header.length_blocks() <= FRAME_BLOCKS_MAX).then_some(header)
 }
 
+/// The kind of frame that `block` seems to start, and the owner for which its checksum is right.
+/// A corrupt header yields a wrong owner.
+pub fn claimed_owner(block: &[u8]) -> Option<(FrameKind, FrameOwner)> {
+    let kinds = [FrameKind::Batch, FrameKind::Runs, FrameKind::RunPage, FrameKind::Manifest];
+    let kind = kinds.into_iter().find(|kind| *kind as u32 == read_u32(block, 0))?;
+    let salt = read_u64(block, HEADER_CRC_AT) ^ crc64(&block[..HEADER_CRC_AT]);
+    Some((kind, FrameOwner { drive: DriveId(read_u128(block, 8)), salt, has_parity: false }))
+}
+
 /// The body of the frame in `blocks`, if it is whole.
 pub fn frame_body<'a>(
     owner: FrameOwner,

@@ -199,7 +199,7 @@ impl<'a> ListPageBuilder<'a> {
 }
 
 /// The least name behind all that begin with `prefix`, which is a key.
-fn behind_all(prefix: &[u8]) -> Subject {
+pub fn behind_all(prefix: &[u8]) -> Subject {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX).expect("no keyspace is the last");
     let mut next = Subject::from(&prefix[..=last]);
     next[last] += 1;
@@ -207,7 +207,7 @@ fn behind_all(prefix: &[u8]) -> Subject {
 }
 
 /// Length of the common prefix that `key` belongs to, in stored bytes.
-fn group_bytes(key: &[u8], prefix_bytes: usize, delimiter: Option<&[u8]>) -> Option<usize> {
+pub fn group_bytes(key: &[u8], prefix_bytes: usize, delimiter: Option<&[u8]>) -> Option<usize> {
     let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty())?;
     let mut rest = &key[prefix_bytes..];
     if key[0] == Keyspace::Versions as u8 {

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use futures_util::future::{join_all, try_join_all};
 
+use super::storage::Access;
 use super::{CoreRuntime, DirectStorage};
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::{Error, Result};
@@ -149,13 +150,19 @@ impl DriveStorage {
     /// Opens the data file at `path` with its further files, or the block device there.
     pub async fn open(runtime: &CoreRuntime, path: &Path, growth: Growth) -> Result<Self> {
         let first = DirectStorage::open(runtime, path, BLOCKS_MAX).await?;
-        Self::with_first(runtime, path, first, growth).await
+        Self::with_first(runtime, path, first, growth, Access::Write).await
+    }
+
+    /// As [`Self::open`], with descriptors that cannot write. It works on a read-only file system.
+    pub async fn open_read_only(runtime: &CoreRuntime, path: &Path) -> Result<Self> {
+        let first = DirectStorage::open_read_only(runtime, path).await?;
+        Self::with_first(runtime, path, first, Growth::default(), Access::Read).await
     }
 
     /// Makes an empty data file at `path`, which must not exist.
     pub async fn create(runtime: &CoreRuntime, path: &Path, growth: Growth) -> Result<Self> {
         let first = DirectStorage::create(runtime, path, BLOCKS_MAX).await?;
-        Self::with_first(runtime, path, first, growth).await
+        Self::with_first(runtime, path, first, growth, Access::Write).await
     }
 
     async fn with_first(
@@ -163,6 +170,7 @@ impl DriveStorage {
         path: &Path,
         first: DirectStorage,
         growth: Growth,
+        access: Access,
     ) -> Result<Self> {
         let (length, file_max) = (first.geometry().length, first.file_max());
         let storage = Self {
@@ -176,13 +184,15 @@ impl DriveStorage {
             length_max: Cell::new(length),
         };
         if !storage.is_device() {
-            storage.open_further().await?;
-            storage.free().await?;
+            storage.open_further(access).await?;
+            if access == Access::Write {
+                storage.free().await?;
+            }
         }
         Ok(storage)
     }
 
-    async fn open_further(&self) -> Result<()> {
+    async fn open_further(&self, access: Access) -> Result<()> {
         let first = self.path.clone();
         let listed = self.runtime.spawn_blocking(move || further_files(&first)).await.flatten();
         let listed = listed.map_err(|error| Error::Refused {
@@ -198,7 +208,10 @@ impl DriveStorage {
                     remedy: "Restore all data files of the drive from the same backup".to_owned(),
                 });
             }
-            let file = DirectStorage::open(&self.runtime, &path, BLOCKS_MAX).await?;
+            let file = match access {
+                Access::Read => DirectStorage::open_read_only(&self.runtime, &path).await?,
+                Access::Write => DirectStorage::open(&self.runtime, &path, BLOCKS_MAX).await?,
+            };
             self.insert(DataFile::new(start, file));
         }
         Ok(())

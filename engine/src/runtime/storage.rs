@@ -67,6 +67,12 @@ struct FileProperties {
     is_direct: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 /// Which file it is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileIdentity {
@@ -78,6 +84,11 @@ impl DirectStorage {
     /// Opens the data file at `path`, which may grow to `length_max`; or the block device there.
     pub async fn open(runtime: &CoreRuntime, path: &Path, length_max: BlockCount) -> Result<Self> {
         Self::with_file(runtime, path, length_max, open_present).await
+    }
+
+    /// As [`Self::open`], with a descriptor that cannot write. It works on a read-only file system.
+    pub(super) async fn open_read_only(runtime: &CoreRuntime, path: &Path) -> Result<Self> {
+        Self::with_file(runtime, path, BlockCount(0), open_for_reading).await
     }
 
     /// Makes an empty data file at `path`, which must not exist.
@@ -362,12 +373,20 @@ fn thread_name(path: &Path) -> String {
 }
 
 fn open_present(path: &Path) -> Result<(File, FileProperties)> {
-    open_file(path, OpenOptions::new().read(true).write(true))
+    open_file(path, OpenOptions::new().read(true).write(true), Access::Write)
+}
+
+fn open_for_reading(path: &Path) -> Result<(File, FileProperties)> {
+    open_file(path, OpenOptions::new().read(true), Access::Read)
 }
 
 fn create_durably(path: &Path) -> Result<(File, FileProperties)> {
     let mut options = OpenOptions::new();
-    let opened = open_file(path, options.read(true).write(true).create_new(true).mode(0o600))?;
+    let opened = open_file(
+        path,
+        options.read(true).write(true).create_new(true).mode(0o600),
+        Access::Write,
+    )?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     sync_directory(directory.unwrap_or(Path::new("."))).map_err(|error| {
         let reason = format!("its directory cannot be made durable: {error}");
@@ -376,7 +395,11 @@ fn create_durably(path: &Path) -> Result<(File, FileProperties)> {
     Ok(opened)
 }
 
-fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProperties)> {
+fn open_file(
+    path: &Path,
+    options: &mut OpenOptions,
+    access: Access,
+) -> Result<(File, FileProperties)> {
     // Of what is there already, O_EXCL concerns block devices only.
     let file = options
         .custom_flags(libc::O_CLOEXEC | libc::O_EXCL)
@@ -388,8 +411,10 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProper
     let length_bytes = if is_device {
         device::length_bytes(&file).map_err(unknown)?
     } else if metadata.is_file() {
-        lock(&file, path)?;
-        btrfs::disable_copy_on_write(&file, path);
+        lock(&file, path, access)?;
+        if access == Access::Write {
+            btrfs::disable_copy_on_write(&file, path);
+        }
         metadata.len()
     } else {
         let reason = "is not a regular file, nor a block device".to_owned();
@@ -402,7 +427,7 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, FileProper
     let is_direct = page_cache::bypass(&file).map_err(unknown)?;
     if is_direct {
         check_direct_io(&file, path, length_bytes)?;
-    } else {
+    } else if access == Access::Write {
         page_cache::empty(&file).map_err(|error| {
             refused(path, format!("cannot be flushed: {error}"), "Check the file system")
         })?;
@@ -444,21 +469,28 @@ fn refused_open(path: &Path, error: &io::Error) -> Error {
     let remedy = match error.raw_os_error() {
         Some(libc::EBUSY) => return Error::InUse { path: path.to_path_buf() },
         Some(libc::EACCES | libc::EPERM) => "Give the user of this process read and write access",
-        Some(libc::EROFS) => "Mount the file system for writing",
+        Some(libc::EROFS) => {
+            "Mount the file system for writing, or read the drive with `basalt server --rescue`"
+        }
         _ => "Check the path and the drive",
     };
     refused(path, format!("cannot be opened: {error}"), remedy)
 }
 
-/// Takes the exclusive lock, which the kernel drops with the open file.
-fn lock(file: &File, path: &Path) -> Result<()> {
+/// Takes the lock, which the kernel drops with the open file. Readers share it, and do without it
+/// on a file system that has no locks.
+fn lock(file: &File, path: &Path, access: Access) -> Result<()> {
+    let kind = if access == Access::Write { libc::LOCK_EX } else { libc::LOCK_SH };
     // SAFETY: plain system call on an open descriptor.
-    if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } == 0 {
+    if unsafe { libc::flock(file.as_raw_fd(), kind | libc::LOCK_NB) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
     if error.kind() == io::ErrorKind::WouldBlock {
         return Err(Error::InUse { path: path.to_path_buf() });
+    }
+    if access == Access::Read {
+        return Ok(());
     }
     let reason = format!("cannot be locked against a second server: {error}");
     Err(refused(path, reason, "Mount its file system with support for flock"))
