@@ -2,7 +2,7 @@
 //! `docs/internals/object-format.md`. This module does no I/O.
 
 pub mod bucket;
-pub(crate) mod copy_state;
+pub mod copy_state;
 pub mod envelope;
 pub mod epoch;
 pub mod forwarding;

@@ -24,7 +24,7 @@ pub(crate) fn encode(state: &CopyState) -> Bytes {
     out.into()
 }
 
-pub(crate) fn decode(bytes: &[u8]) -> Option<CopyState> {
+pub fn decode(bytes: &[u8]) -> Option<CopyState> {
     let [version @ (VERSION | VERSION_WITH_ERAS), is_live @ (0 | 1), rest @ ..] = bytes else {
         return None;
     };

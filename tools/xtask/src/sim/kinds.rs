@@ -20,6 +20,10 @@ const fn drive(name: &'static str, weight: u32, test: &'static str) -> Kind {
     Kind { name, weight, program: ("basalt-engine", "drive"), test }
 }
 
+const fn rescue(name: &'static str, test: &'static str) -> Kind {
+    Kind { name, weight: 1, program: ("basalt-rescue", "damage"), test }
+}
+
 pub(super) const KINDS: &[Kind] = &[
     store("node", 6, "every_seed_holds_the_invariants"),
     store("clusters", 12, "every_seed_of_a_cluster_holds_the_invariants"),
@@ -84,6 +88,9 @@ pub(super) const KINDS: &[Kind] = &[
     drive("lent-segments", 1, "read_copies::data_takes_the_space_of_copies_under_load"),
     drive("power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything"),
     drive("single-power-cuts", 1, "crash::power_cuts_lose_nothing_of_anything_on_a_single_drive"),
+    rescue("rescue-1", "what_remains_on_one_drive_comes_back"),
+    rescue("rescue-4", "what_remains_on_four_drives_comes_back"),
+    rescue("rescue-4x4", "what_remains_on_four_sets_comes_back"),
     // One seed takes minutes. As the last kind, it cannot use up the time of others.
     store("32-nodes", 1, "thirty_two_nodes_hold_the_invariants"),
 ];
