@@ -13,7 +13,7 @@ use basalt_cluster::drives;
 use basalt_config::error::CommandError;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Digest;
-use basalt_engine::runtime::files::{DriveStorage, Growth};
+use basalt_engine::runtime::files::DriveStorage;
 use basalt_engine::runtime::{CoreRuntime, Options, start};
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Key, Keyspace};
@@ -62,7 +62,7 @@ pub fn run(inspect: &Inspect) -> Result<(), CommandError> {
         format!("inspection found problems on {}", inspect.drive.display()),
         answer.wrong.join("; "),
         "the drive was not modified. Start the server with it to heal the missing data from the \
-         other drives",
+         other drives. If they lack it too, `basalt server --rescue` serves what is left",
     ))
 }
 
@@ -101,6 +101,14 @@ fn ask(question: InspectRequest) -> Result<InspectResult, CommandError> {
         basalt_engine::Error::LaterFormat { .. } => {
             CommandError::machine(what.clone(), error.to_string(), "inspect it with that release")
         }
+        basalt_engine::Error::InUse { .. } => {
+            let fault = drives::device::in_use();
+            CommandError::machine(what.clone(), fault.cause, fault.remedy)
+        }
+        basalt_engine::Error::Corrupt { .. } => {
+            let remedy = "keep the drive; `basalt server --rescue` serves what is left on it";
+            CommandError::machine(what.clone(), error.to_string(), remedy)
+        }
         _ => refused(error.to_string()),
     })
 }
@@ -110,7 +118,7 @@ async fn read(
     question: &InspectRequest,
 ) -> basalt_engine::Result<InspectResult> {
     let file = drives::storage_of(&question.directory);
-    let storage = DriveStorage::open(runtime, &file, Growth::default()).await?;
+    let storage = DriveStorage::open_read_only(runtime, &file).await?;
     let inspection = Inspection::read(&storage).await?;
     let mut answer = InspectResult::default();
     if question.target.is_none() && storage.file_count() > 1 {

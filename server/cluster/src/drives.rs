@@ -367,7 +367,8 @@ pub fn check_stopped(path: &Path) -> Result<(), CommandError> {
     if device::is_device_path(path) {
         let device = Device::open(path).map_err(refused)?;
         return match device.contents().map_err(refused)? {
-            State::Ours => device.claim().map(drop).map_err(refused),
+            // The read-only opening that follows claims it, also if it is write-protected.
+            State::Ours => Ok(()),
             _ => Err(refused(Fault::new("it is empty", "name the device of a drive"))),
         };
     }

@@ -24,3 +24,6 @@ pub mod simulated;
 pub mod supervisor;
 pub mod takeover;
 pub mod workers;
+
+/// Accompanies a refusal to start or serve that leaves intact objects unreachable.
+pub const LAST_RESORT: &str = "`basalt server --rescue` or `basalt export` reads what is left on the drives; see docs/operating/rescue.md";

@@ -34,6 +34,9 @@ pub struct S3Error {
 }
 
 impl S3Error {
+    /// Ends the message of a read that fails for lack of drives or shards.
+    pub const RESCUE_ADVICE: &str = "If the drives cannot be brought back, `basalt server --rescue` serves what is left on them.";
+
     /// Logs that a thread for blocking work could not be started.
     pub fn no_thread(error: std::io::Error) -> Self {
         tracing::error!("cannot start a thread: {error}");
@@ -284,9 +287,13 @@ impl From<basalt_store::Error> for S3Error {
             }
             E::PreconditionFailed => S3Error::of(Code::PreconditionFailed),
             E::Conflict => S3Error::of(Code::OperationAborted),
-            E::Unavailable { .. } | E::Unreadable { .. } | E::Lost { .. } => {
-                with_text(Code::ServiceUnavailable)
+            E::Unavailable { action: "read" | "list" | "read buckets and users", .. }
+            | E::Unreadable { .. }
+            | E::Lost { .. } => {
+                let text = format!("{} {}", sentence(&error.to_string()), Self::RESCUE_ADVICE);
+                Self::new(Code::ServiceUnavailable, text)
             }
+            E::Unavailable { .. } => with_text(Code::ServiceUnavailable),
             E::NotUpgraded { .. } | E::NotLoaded { .. } => with_text(Code::ServiceUnavailable),
             // `mc` would retry a 503 for over a minute before it shows the message.
             E::RevocationPending => with_text(Code::RevocationPending),

@@ -105,6 +105,7 @@ fn log(state: &SetState, message: &str, missing: &str) {
             to_read,
             to_write,
             missing,
+            last_resort = (state.state() == State::Unavailable).then_some(crate::LAST_RESORT),
             "{message}. Bring the missing drives online; see docs/runbooks/read-only-set.md"
         ),
     }

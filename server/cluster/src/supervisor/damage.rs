@@ -42,6 +42,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 drive = name,
                 set,
                 %damage,
+                last_resort = crate::LAST_RESORT,
                 "drive is damaged: it cannot read an index page that it needs for writing. It \
                  serves reads of all other keys, and retries the page periodically. Check the \
                  health of its device. If this persists, copy the objects to another store"
@@ -51,6 +52,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 drive = name,
                 set,
                 %damage,
+                last_resort = crate::LAST_RESORT,
                 "drive is damaged: its journal or index lost acknowledged state. It serves only \
                  shard reads, and is reread periodically in case the error was transient. Lost \
                  index pages are rebuilt at once. A lost journal or manifest is repaired at the \

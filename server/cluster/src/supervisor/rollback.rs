@@ -309,6 +309,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                         set = self.set.0,
                         watermark = own,
                         expected = highest,
+                        last_resort = crate::LAST_RESORT,
                         "drive is out of date: it was restored from a snapshot or lost writes. It counts \
                          towards no quorum until it is healed"
                     );
@@ -341,6 +342,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                     tracing::warn!(
                         drive = self.location.name(),
                         set = self.set.0,
+                        last_resort = crate::LAST_RESORT,
                         "drive stays offline: other drives of its set are older than it, and \
                          too few are online to tell whether the set was restored without it. \
                          Bring the other drives online"
@@ -352,6 +354,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 tracing::error!(
                     drive = self.location.name(),
                     set = self.set.0,
+                    last_resort = crate::LAST_RESORT,
                     "drive stays offline: most drives of its set were restored from a snapshot, \
                      and it was not. Stop its node, and restore the drive from the same \
                      snapshot or put an empty drive in its place"

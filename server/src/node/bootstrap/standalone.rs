@@ -58,7 +58,7 @@ fn report_refused(config: &NodeConfig, found: &[Vec<LocationContents>]) {
     for (slots, found) in config.sets.iter().zip(found) {
         for (slot, found) in slots.iter().zip(found) {
             if let (DriveSlot::Here(drive), LocationContents::Unusable(reason)) = (slot, found) {
-                tracing::warn!(drive = %drive.path.display(), reason, "drive stays offline");
+                tracing::warn!(drive = %drive.path.display(), reason, last_resort = basalt_cluster::LAST_RESORT, "drive stays offline");
             }
         }
     }
