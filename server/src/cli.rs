@@ -69,6 +69,9 @@ pub enum Command {
     Backup(crate::backup::Backup),
     /// Show the contents of a drive that is not in use
     Inspect(Inspect),
+    /// Copy the objects on stopped or damaged drives into a directory
+    #[command(after_help = EXPORT_NOTES)]
+    Export(Export),
     /// Mark drives as lost and heal onto their empty replacements
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
@@ -139,6 +142,10 @@ pub struct Server {
     /// KIND/SUBJECT; can be repeated
     #[arg(long, value_name = "NAME")]
     pub accept: Vec<String>,
+    /// Serve what can be verified on damaged or incomplete drives: read-only, to root alone, and
+    /// without a quorum. DIR may be any drives of a deployment, in any order
+    #[arg(long)]
+    pub rescue: bool,
     /// The given flags that Basalt does not implement.
     #[arg(skip)]
     pub minio_flags: Vec<MinioFlag>,
@@ -168,6 +175,25 @@ pub struct Inspect {
 }
 
 #[derive(Args, Clone, Debug)]
+pub struct Export {
+    /// Any drives of one deployment, in any order. {1...4} expands to 1 to 4
+    #[arg(value_name = "DRIVE", required = true)]
+    pub drives: Vec<String>,
+    /// A new or empty directory, or that of an earlier export, which is then resumed
+    #[arg(long, value_name = "DIRECTORY")]
+    pub to: PathBuf,
+    /// Also copy noncurrent versions, into _basalt/versions
+    #[arg(long)]
+    pub versions: bool,
+    /// Write each object's headers, tags and retention to _basalt/metadata.jsonl
+    #[arg(long)]
+    pub metadata: bool,
+    /// File with the keys of SSE-C objects, one on each line, in base64 or hexadecimal
+    #[arg(long, value_name = "FILE")]
+    pub customer_keys: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
 pub struct Replace {
     /// Empty directories or block devices of the replacement drives on this machine
     #[arg(value_name = "DIR", required = true)]
@@ -184,9 +210,18 @@ pub struct GiveUpSet {
     pub confirm: Option<String>,
 }
 
+const EXPORT_NOTES: &str = "\
+Writes nothing to the drives, and needs no quorum. For encrypted objects, set the server's master
+key or key service in the environment. _basalt/report.txt names what is lost or may be out of date.
+See docs/operating/rescue.md.
+
+Exit codes: 0 everything is exported, 1 the report names problems or the export stopped, 2 invalid
+arguments.";
+
 const GIVE_UP_SET_NOTES: &str = "\
 Use this only if more than half of a set's drives are permanently lost; otherwise use `basalt
-replace`. Run it on every node of the set. It cannot be undone. See docs/operating/lost-set.md.";
+replace`. First save what is left with `basalt export` or `basalt server --rescue`. Run this on
+every node of the set. It cannot be undone. See docs/operating/lost-set.md.";
 
 const REPLACE_NOTES: &str = "\
 The server heals a swapped drive automatically. If several drives are missing, or the server has
@@ -211,7 +246,10 @@ impl Cli {
         let mut cli = Self::from_arg_matches(&matches)?;
         let server = match &mut cli.command {
             Command::Server(server) => server,
-            Command::Minio(Minio::Check(check)) => &mut check.server,
+            Command::Minio(Minio::Check(check)) => {
+                check.server.rescue = false;
+                &mut check.server
+            }
             _ => return Ok(cli),
         };
         let innermost =
@@ -238,7 +276,11 @@ pub(crate) fn command() -> clap::Command {
     let with_hidden = |command: clap::Command| command.args(MINIO_FLAGS.map(MinioFlag::argument));
     Cli::command()
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
-        .mut_subcommand("minio", |minio| minio.mut_subcommand("check", with_hidden))
+        .mut_subcommand("minio", |minio| {
+            minio.mut_subcommand("check", |check| {
+                with_hidden(check).mut_arg("rescue", |flag| flag.hide(true))
+            })
+        })
 }
 
 /// `basalt server`, including the global flags.

@@ -8,9 +8,10 @@ mod certificates;
 mod file;
 mod launch;
 pub(crate) mod node_loss;
+mod rescue;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use basalt_admin::minio_import::Accepted;
 use basalt_cluster::peers::config::Cluster;
@@ -42,7 +43,9 @@ pub use launch::{CertsDir, Launch};
 /// The configuration before any drive is examined.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// Empty in a rescue, whose drives say where they belong.
     pub topology: Topology,
+    pub rescued_drives: Vec<PathBuf>,
     /// What can be changed while the node runs.
     pub adjustable: DynamicConfig,
     pub environment: Environment,
@@ -161,7 +164,13 @@ impl Settings {
         let launch = Launch::decide(server, global, environment, working_directory, &mut warnings)?;
         let confirmed = environment::confirmed(&server.confirm, environment)?;
         let Addresses { listen, console, peers } = Addresses::decide(&launch, server, environment)?;
-        let topology = launch.topology(environment, working_directory, listen.port())?;
+        let (topology, rescued_drives) = match server.rescue {
+            true => (
+                Topology { pools: Vec::new(), nodes: Vec::new() },
+                rescue::drives(&launch.drive_words(), working_directory)?,
+            ),
+            false => (launch.topology(environment, working_directory, listen.port())?, Vec::new()),
+        };
         let set_drives: Vec<usize> = topology.sets().map(<[DriveEndpoint]>::len).collect();
         let adjustable = DynamicConfig::decide(&set_drives, environment)?;
         warn_of_parity(&topology, &adjustable.parity, &mut warnings);
@@ -192,6 +201,7 @@ impl Settings {
             confirmed,
             accepted: accepted(server, environment)?,
             topology,
+            rescued_drives,
             adjustable,
             environment: environment.clone(),
             listen,

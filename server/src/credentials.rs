@@ -10,6 +10,7 @@
 //! writable. There, each drive that is a volume holds a copy named `.basalt-root`. Elsewhere the
 //! file stays off the drives, because the credentials decrypt the secrets that are stored on them.
 
+pub(crate) mod existing;
 pub mod wrapping_keys;
 
 use std::fmt;

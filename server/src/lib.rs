@@ -19,5 +19,6 @@ pub mod node;
 mod progress;
 pub mod ready;
 pub mod replace;
+pub mod rescue;
 pub mod start;
 mod version;

@@ -12,7 +12,9 @@ use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
-use basalt_server::{bench, doctor, inspect, io_backend, manual, minio, ready, replace, start};
+use basalt_server::{
+    bench, doctor, inspect, io_backend, manual, minio, ready, replace, rescue, start,
+};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -37,7 +39,8 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
     let environment = Environment::load(std::env::vars_os());
     let filter = environment.as_ref().ok().and_then(|environment| environment.get("LOG"));
     logging::start(cli.global.json, filter)?;
-    if let (Command::Inspect(_) | Command::Minio(_), Ok(environment)) = (&cli.command, &environment)
+    if let (Command::Inspect(_) | Command::Export(_) | Command::Minio(_), Ok(environment)) =
+        (&cli.command, &environment)
     {
         io_backend::select(environment)?;
     }
@@ -56,6 +59,11 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
             basalt_server::backup::run(options, &cli.global, &environment?)?
         }
         Command::Inspect(inspect) => inspect::run(inspect)?,
+        Command::Export(export) => {
+            let server =
+                Server { drives: export.drives.clone(), rescue: true, ..Server::default() };
+            rescue::export(settings(&server, &cli.global, &environment?)?, export)?;
+        }
         Command::Replace(replace) => replace::run(replace)?,
         Command::GiveUpSet(command) => replace::give_up_set(command)?,
         Command::Minio(command) => minio::run(command, &cli.global, &environment?)?,
@@ -71,18 +79,29 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
     Ok(())
 }
 
+fn settings(
+    server: &Server,
+    global: &GlobalFlags,
+    environment: &Environment,
+) -> Result<Settings, CommandError> {
+    let working_directory = std::env::current_dir().map_err(|error| {
+        let remedy = "start it in a directory that exists";
+        CommandError::machine("the working directory cannot be found", error.to_string(), remedy)
+    })?;
+    Settings::decide(server, global, environment, &working_directory)
+        .map_err(|refusal| environment.locate(refusal))
+}
+
 fn serve(
     server: &Server,
     global: &GlobalFlags,
     environment: &Environment,
 ) -> Result<(), CommandError> {
-    let working_directory = std::env::current_dir().map_err(|error| {
-        let remedy = "start it in a directory that exists";
-        CommandError::machine("the working directory cannot be found", error.to_string(), remedy)
-    })?;
-    let settings = Settings::decide(server, global, environment, &working_directory)
-        .map_err(|refusal| environment.locate(refusal))?;
+    let settings = settings(server, global, environment)?;
     io_backend::select_for_server(environment)?;
+    if server.rescue {
+        return rescue::serve(settings);
+    }
     // Asked now: afterwards another release may stand there, which is then the one to start.
     let program = std::env::current_exe();
     match start::serve(start::prepare(settings)?)? {

@@ -15,6 +15,7 @@ mod memory;
 mod peer_service;
 mod pools;
 mod readiness;
+pub(crate) mod rescue;
 mod services;
 mod settings;
 mod shutdown;
@@ -191,6 +192,7 @@ pub fn run(
     for set in plan.sets_without_quorum() {
         tracing::warn!(
             set = set.0,
+            last_resort = basalt_cluster::LAST_RESORT,
             "starting without erasure {}: fewer than half of its drives were found. Requests for \
              its keys return 503 until you bring its nodes and drives online",
             basalt_store::set_name::of(set)

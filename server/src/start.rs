@@ -267,7 +267,14 @@ pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
         StartFailure::Formation(refusal) => CommandError::machine(
             "the drives do not match the formatted layout",
             cause,
-            formation_remedy(&refusal),
+            match leaves_data_unreachable(&refusal) {
+                true => format!(
+                    "{}. As a last resort, {}",
+                    formation_remedy(&refusal),
+                    basalt_cluster::LAST_RESORT
+                ),
+                false => formation_remedy(&refusal).to_owned(),
+            },
         ),
         StartFailure::Drive { drive, error: Error::Refused { reason, remedy, .. } } => {
             CommandError::machine(format!("{drive} cannot be formatted"), reason, remedy)
@@ -301,6 +308,16 @@ pub(crate) fn refusal_of(failure: StartFailure) -> CommandError {
             "check the limits of the process (ulimit -a)",
         ),
     }
+}
+
+/// Whether the drives may have objects that no command line can serve. A refused new pool has none.
+fn leaves_data_unreachable(refusal: &FormationRefusal) -> bool {
+    !matches!(
+        refusal,
+        FormationRefusal::NotAllBlank { occasion: FormatReason::NewPool, .. }
+            | FormationRefusal::WrongPosition { .. }
+            | FormationRefusal::TooFewToAdd { .. }
+    )
 }
 
 fn formation_remedy(refusal: &FormationRefusal) -> &'static str {

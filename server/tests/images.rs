@@ -228,3 +228,14 @@ fn old_drives_get_the_current_notice_and_format_1_logs_its_upgrade() {
         assert!(!image.cluster.logs().contains("basalt.data-"), "{folder:?}");
     }
 }
+
+#[test]
+fn drives_of_released_servers_are_rescued() {
+    for path in images() {
+        let mut image = Image::unpack(&path);
+        image.cluster.drives = DRIVES.iter().rev().map(|drive| drive.to_string()).collect();
+        image.cluster.begin(0, &["--rescue"]);
+        image.cluster.await_line(0, &["the report is complete", "nothing is lost"]);
+        image.check(&format!("rescuing {}", path.display()), &["/_iceberg"]);
+    }
+}

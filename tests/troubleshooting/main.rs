@@ -47,6 +47,7 @@ const INDIRECT_CALLS: &[IndirectCall] = &[
     // These pass on a `source::WARNING_LIST`, whose texts are found where they are added.
     ("server/src/config.rs:decide", &[]),
     ("server/src/minio/check.rs:configure", &[]),
+    ("server/src/rescue.rs:new", &[]),
     ("server/src/start.rs:prepare", &[]),
     ("server/src/start.rs:prepare", &[]),
     ("server/transport/src/http_transport.rs", &[]),

@@ -16,12 +16,13 @@ mod cors;
 mod freeze;
 mod initial_buckets;
 mod keep_alive;
+mod rescue;
 mod router;
 mod takeover;
 mod trace;
 mod wiring;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -94,6 +95,7 @@ struct Inner {
     freeze: freeze::FreezeGate,
     /// Set if the deployment was taken over from MinIO.
     takeover: OnceCell<Arc<Gate>>,
+    is_rescue: Cell<bool>,
     awaited_buckets: RefCell<Option<initial_buckets::Awaited>>,
 }
 

@@ -23,6 +23,10 @@ pub(super) fn decide(
     working_directory: &Path,
     warnings: &mut Vec<String>,
 ) -> Vec<String> {
+    // The drives of a rescue are often not where the node's environment has them.
+    if server.rescue && !server.drives.is_empty() {
+        return server.drives.clone();
+    }
     let Some(variable) = environment.first_of(&VARIABLES) else {
         let is_trial = server.drives.is_empty() && environment.get("CONFIG_ENV_FILE").is_none();
         return match environment.state_directory() {

@@ -77,6 +77,7 @@ impl Launch {
         ) {
             (Some(path), _) => Some(ConfigFile::read(path.as_ref(), warnings)?),
             (None, None) => None,
+            (None, Some(_)) if server.rescue && !server.drives.is_empty() => None,
             (None, Some(variable)) => {
                 let path = Path::new(variable.value);
                 let file = ConfigFile::read(path, warnings);

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};
 
-use crate::cluster::{CONFIRM, Cluster, succeed};
+use crate::cluster::{CONFIRM, Cluster, fail, succeed};
 use crate::generated::{cluster_of, generate};
 use crate::steps;
 
@@ -74,20 +74,48 @@ fn read_all(cluster: &Cluster) {
     }
 }
 
+fn unpack(archive: Option<PathBuf>) -> Cluster {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/takeover/half-converted.tar.gz");
+    let cluster = cluster_of(&generate(testing::layout(&[(1, 1)])));
+    std::fs::remove_dir_all(cluster.path("data")).unwrap();
+    let archive = archive.unwrap_or(stored);
+    succeed(Command::new("tar").arg("-C").arg(cluster.path("")).arg("-xzf").arg(archive));
+    cluster.chown();
+    cluster
+}
+
 #[test]
 fn a_half_converted_drive_of_format_6_is_read_and_finished() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/takeover/half-converted.tar.gz");
     let new = std::env::var_os("BASALT_NEW_IMAGE").map(PathBuf::from).inspect(|path| create(path));
-    let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 1)])));
-    std::fs::remove_dir_all(cluster.path("data")).unwrap();
-    succeed(
-        Command::new("tar").arg("-C").arg(cluster.path("")).arg("-xzf").arg(new.unwrap_or(stored)),
-    );
-    cluster.chown();
+    let cluster = &mut unpack(new);
     let has_files = BUCKETS.map(|bucket| cluster.path(&format!("data/d1/{bucket}/sse-c")).exists());
     assert_eq!(has_files, [false, true, true]);
     cluster.serve(&[]);
     read_all(cluster);
     steps::convert(cluster);
     read_all(cluster);
+}
+
+#[test]
+fn a_half_converted_drive_is_rescued_with_its_encrypted_objects() {
+    let cluster = &mut unpack(None);
+    let before = cluster.files();
+    cluster.begin_all(&["--rescue"]);
+    cluster.await_line(0, &["the report is complete", "nothing is lost"]);
+    read_all(cluster);
+    cluster.stop_all();
+
+    let export = ["export", "data/d1", "--to", "out", "--customer-keys", "keys"];
+    fail(&mut cluster.command(&export[..4]), "\"converted/sse-c\": it is encrypted with SSE-C");
+    let keys = [[1; 32], CUSTOMER_KEY].map(|key| BASE64.encode(key)).join("\n");
+    std::fs::write(cluster.path("keys"), keys).unwrap();
+    succeed(&mut cluster.command(&export));
+    for bucket in BUCKETS {
+        let directory = cluster.path("out").join(bucket);
+        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), KINDS.len());
+        for (key, ..) in KINDS {
+            assert_eq!(std::fs::read_to_string(directory.join(key)).unwrap(), key.repeat(100));
+        }
+    }
+    cluster.assert_unchanged(&before, &[]);
 }

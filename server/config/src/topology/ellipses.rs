@@ -33,7 +33,7 @@ pub enum Malformed {
 }
 
 /// Whether an argument is meant as a pattern, well formed or not.
-pub(crate) fn is_pattern(argument: &str) -> bool {
+pub fn is_pattern(argument: &str) -> bool {
     argument.contains("...") || (argument.contains('{') && argument.contains('}'))
 }
 

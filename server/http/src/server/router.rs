@@ -243,6 +243,9 @@ impl Server {
         {
             return self.inner.monitoring.serve(question, &headers, arrival).await;
         }
+        if self.inner.is_rescue.get() {
+            self.admit_to_rescue((method, uri, &headers), hosted.clone())?;
+        }
         if hosted.is_none()
             && let Some(answer) = self.redirect_to_console(method, uri, &headers)
         {
@@ -298,7 +301,11 @@ impl Server {
             .api
             .serve((method, target, headers), body_sha256, (id, arrival), body, watch)
             .await
-            .map_err(|failure| if is_pending { hide_absence(failure) } else { failure })
+            .map_err(
+                |failure| {
+                    if is_pending { hide_absence(failure) } else { self.explain_rescue(failure) }
+                },
+            )
     }
 
     /// Computes the body hash that a signature covers but does not state. The body is buffered; a long

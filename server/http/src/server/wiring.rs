@@ -165,6 +165,7 @@ impl Server {
             trace_subscribers: Rc::new(TraceSubscribers::new(part.node, &shared)),
             freeze: freeze::FreezeGate::default(),
             takeover: Default::default(),
+            is_rescue: Cell::new(false),
             awaited_buckets: Default::default(),
         };
         Self { inner: Rc::new(inner) }
