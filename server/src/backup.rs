@@ -72,9 +72,6 @@ pub fn run(
     };
     let (mut source, plan) = Source::begin(&cluster)?;
     let copied = copy(&mut source, &plan, &mut *target, !global.quiet)?;
-    for drive in plan.drives.iter().filter_map(|it| Some(&it.path).zip(it.missing.as_ref())) {
-        eprintln!("Drive {} is not in the backup ({}). The parity covers it.", drive.0, drive.1);
-    }
     if !global.quiet {
         let directory = if is_archive { PathBuf::new() } else { backup.to.clone() };
         let arguments = arguments(&plan)
@@ -86,16 +83,20 @@ pub fn run(
         );
         eprintln!("  basalt server {}", Vec::from_iter(arguments).join(" "));
     }
-    match source.unreadable() {
-        0 => Ok(()),
-        blocks => Err(CommandError::machine(
-            "the backup is complete, but lacks data",
-            format!(
-                "{blocks} blocks of the server's drives are unreadable, and are zeros in the copy"
-            ),
-            "keep the previous backup, and check the health of the devices",
-        )),
+    let missing = plan.drives.iter().filter_map(|it| Some(&it.path).zip(it.missing.as_ref()));
+    let mut gaps =
+        Vec::from_iter(missing.map(|(path, why)| format!("drive {path} is left out ({why})")));
+    if let blocks @ 1.. = source.unreadable() {
+        gaps.push(format!("{blocks} unreadable blocks are zeros in the copy"));
     }
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::machine(
+        "the backup is written, but lacks data that only parity can replace",
+        gaps.join("; "),
+        "keep the previous backup too, and check the drives",
+    ))
 }
 
 /// Returns the number of bytes.

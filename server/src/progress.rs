@@ -35,14 +35,10 @@ impl Progress {
             return;
         }
         self.due = Some(elapsed + if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL });
-        let rate = ((self.done_bytes as f64 / elapsed.as_secs_f64()) as u64).max(1);
-        let left = self.total_bytes.saturating_sub(self.done_bytes).div_ceil(rate);
-        let [done, total, rate] = [self.done_bytes, self.total_bytes, rate].map(capacity::text);
-        let (hours, minutes, seconds) = (left / 3600, left / 60 % 60, left % 60);
-        let line = format!(
-            "{}: {done} of {total}, {rate}/s, {hours}:{minutes:02}:{seconds:02} left",
-            self.title
-        );
+        let rate = (self.done_bytes as f64 / elapsed.as_secs_f64()) as u64;
+        let speed = speed(rate, self.total_bytes.saturating_sub(self.done_bytes));
+        let [done, total] = [self.done_bytes, self.total_bytes].map(capacity::text);
+        let line = format!("{}: {done} of {total}, {speed}", self.title);
         show(&if self.is_terminal { format!("{CLEAR_LINE}{line}") } else { line + "\n" });
     }
 }
@@ -53,6 +49,17 @@ impl Drop for Progress {
             show(CLEAR_LINE);
         }
     }
+}
+
+/// The `rate` in bytes per second, and the time that the rest takes at it.
+pub(crate) fn speed(rate: u64, left_bytes: u64) -> String {
+    let left = match left_bytes.checked_div(rate) {
+        None => "an unknown time".to_owned(),
+        Some(seconds @ ..120) => format!("{seconds} s"),
+        Some(seconds @ ..7200) => format!("{} min", seconds / 60),
+        Some(seconds) => format!("{} h", seconds / 3600),
+    };
+    format!("{}/s, {left} left", capacity::text(rate))
 }
 
 fn show(text: &str) {

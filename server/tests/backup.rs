@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use basalt_bench::s3::text_of;
 use basalt_harness::{Client, Cluster, ROOT, SECRET, server_program, text};
@@ -176,6 +177,15 @@ fn a_backup_needs_root_and_overwrites_nothing() {
     };
     let said = refusal("copy", &[("AWS_ACCESS_KEY_ID", APP.0), ("AWS_SECRET_ACCESS_KEY", APP.1)]);
     assert!(said.contains("use the root credentials"), "{said}");
+    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
+        { "Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::lake/*"] },
+    ] });
+    let key = serde_json::json!({ "accessKey": "limited", "secretKey": APP.1, "policy": policy });
+    let key = encrypt_admin_body_fast(SECRET, key.to_string().as_bytes());
+    cluster.client(0).put("/minio/admin/v3/add-service-account", &key);
+    let said =
+        refusal("copy", &[("AWS_ACCESS_KEY_ID", "limited"), ("AWS_SECRET_ACCESS_KEY", APP.1)]);
+    assert!(said.contains("use the root credentials"), "a limited key of root: {said}");
     succeed(&mut backup(&cluster, "copy"));
     for taken in ["copy", "d"] {
         let said = refusal(taken, &ROOT);
@@ -209,4 +219,26 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
         });
         cluster.stop(0);
     }
+}
+
+#[test]
+fn a_server_on_four_drives_that_were_copied_one_by_one_says_so_and_is_not_healthy() {
+    let mut cluster = start("d{1...4}");
+    fs::create_dir(cluster.path("torn")).unwrap();
+    for drive in ["d1", "d2", "d3", "d4"] {
+        succeed(Command::new("cp").arg("-r").arg(cluster.path(drive)).arg(cluster.path("torn")));
+        // Each drive takes four seconds to copy, and a client writes once a second.
+        for second in 0..4 {
+            cluster.client(0).put(&format!("/lake/after-{drive}-{second}"), b"");
+            thread::sleep(Duration::from_secs(1));
+        }
+    }
+    cluster.stop(0);
+    cluster.begin(0, &["torn/d{1...4}"]);
+    cluster.await_line(0, &["are a torn copy", "--rescue"]);
+    cluster.wait_until("the state unavailable", || {
+        let answer =
+            cluster.client(0).connect(Duration::from_secs(5)).probe("/minio/health/cluster");
+        answer.is_ok_and(|answer| answer.status == 503)
+    });
 }

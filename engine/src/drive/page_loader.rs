@@ -248,7 +248,10 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     pub(super) async fn read(&self, missing: &MissingPage) -> Result<Pages> {
         match self.read_copy(missing, 0).await {
             Err(error) if error.class() == Class::Drive && missing.piece.copies() > 1 => {
-                let pages = Box::pin(self.read_copy(missing, 1)).await?;
+                // A lost page is known by the error of its first copy.
+                let second = Box::pin(self.read_copy(missing, 1)).await;
+                let pages =
+                    second.map_err(|it| if it.class() == Class::Drive { error } else { it })?;
                 if !pages.is_empty() {
                     self.state.borrow_mut().index.tree.losses.rewrite_later(&missing.piece);
                 }

@@ -22,8 +22,18 @@ pub(super) async fn upgrade_layout(
     if superblock.format != FORMAT || loaded.state.borrow().damage.is_some() {
         return Ok(false);
     }
-    let Some(mut next) = with_far_copy(superblock, loaded.head) else { return Ok(false) };
-    if next.map.drive_count() == 1 && !next.files.has_redundant_metadata {
+    let lacks_redundancy =
+        superblock.map.drive_count() == 1 && !superblock.files.has_redundant_metadata;
+    let Some(mut next) = with_far_copy(superblock, loaded.head) else {
+        if lacks_redundancy {
+            tracing::warn!(
+                "the drive was not stopped in order, and gets the second copy of its index at the next start. Until \
+                 then one bad block can make many objects unreadable. Restart the server"
+            );
+        }
+        return Ok(false);
+    };
+    if lacks_redundancy {
         let free = storage.free().await.unwrap_or_default();
         let geometry = storage.geometry();
         let reachable =

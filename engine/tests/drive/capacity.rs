@@ -313,7 +313,9 @@ fn a_small_drive_is_not_full_before_its_announced_capacity() {
     for (mebibytes, kib) in [(128, 700..701), (256, 100..1000), (128, MIXED)] {
         let disk = SimDisk::new(1, BlockCount::covering(mebibytes << 20));
         in_world(&disk, 1, |storage, runtime| async move {
-            let format = FormatOptions { segment_blocks: None, journal_blocks: None, ..format() };
+            // The far copy of the superblock takes one of these blocks.
+            let journal_blocks = Some(BlockCount(crate::support::JOURNAL_BLOCKS + 1));
+            let format = FormatOptions { segment_blocks: None, journal_blocks, ..format() };
             Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
         });
         with_drive(&disk, 2, move |drive, runtime| async move {

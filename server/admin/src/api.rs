@@ -214,7 +214,7 @@ impl AdminApi {
                 Ok(response::json((self.admin)(question).await?))
             }
             // A backup holds every object and secret, which no policy can grant.
-            AdminRoute::Backup(_) if !asking.is_root => {
+            AdminRoute::Backup(_) if !asking.is_root || asking.is_bound => {
                 Err(AdminError::from(Reason::AccessDenied).into())
             }
             AdminRoute::Backup("begin") => {

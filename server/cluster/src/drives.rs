@@ -47,8 +47,6 @@ pub use volume::Volume;
 
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
-/// For a drive that a server cannot open.
-const RESCUE_HINT: &str = "`basalt export` and `basalt server --rescue` read what is left on it";
 /// The marker file in an empty directory that declares its previous drive permanently lost.
 pub const REPLACE_MARKER_FILE: &str = "basalt.replace";
 /// Generated root credentials, on a drive that is a container's volume.

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use basalt_config::topology::capacity;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 
@@ -35,13 +34,6 @@ impl Progress {
 
     /// The rate of bytes, and the time that the rest takes at that rate.
     pub(super) fn speed(&self, done_bytes: u64, left_bytes: u64) -> String {
-        let rate = self.rate(done_bytes);
-        let left = match left_bytes.checked_div(rate) {
-            None => "an unknown time".to_owned(),
-            Some(seconds @ ..120) => format!("{seconds} s"),
-            Some(seconds @ ..7200) => format!("{} min", seconds / 60),
-            Some(seconds) => format!("{} h", seconds / 3600),
-        };
-        format!("{}/s, {left} left", capacity::text(rate))
+        crate::progress::speed(self.rate(done_bytes), left_bytes)
     }
 }

@@ -29,7 +29,7 @@ def copy_and_restore_objects(lab: Lab, page: Text) -> None:
     node.alias("backup", lab.server(1))
     node.upload("store/photos")
     node.run(page("--ignore-existing backup/photos"))
-    for accident in ["mc rb --force store/photos", "echo wrong | mc pipe store/photos/2024/700"]:
+    for accident in ["mc rb --force store/photos", "head -c 700 /dev/zero | mc pipe store/photos/2024/700"]:
         node.run(accident)
         node.run(page("--ignore-existing store/photos"))
         assert node.run("mc diff backup/photos store/photos") == ""

@@ -1,7 +1,7 @@
 //! Examines a block device: its contents, and whether it is in use.
 //!
 //! Invariants: a device is blank only if all sampled blocks are zero, at both ends and spread over
-//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures, or
+//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures and one bad block, or
 //! nothing while the superblock's far copy exists: superblocks can survive under a new file system, and opening the drive would repair them and
 //! damage that file system. This module writes only the replacement marker, and only to a blank
 //! device.
@@ -21,7 +21,8 @@ use basalt_engine::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 use rustix::fs::OFlags;
 
 use super::location::{LOCK_POLL_INTERVAL, LOCK_RELEASE_TIMEOUT};
-use super::{Fault, Loss, RESCUE_HINT, State};
+use super::{Fault, Loss, State};
+use crate::LAST_RESORT;
 use crate::lost_set::CONSENT_LIFETIME;
 
 /// The block of a blank device that holds the replacement marker.
@@ -40,18 +41,18 @@ const SAMPLE: BlockCount = BlockCount(256 << 10 >> 12);
 const SEGMENT_SPACING: u64 = 8;
 /// In one MiB. A failing device takes seconds for each.
 const BAD_BLOCKS_MAX: usize = 4;
-/// Bit rot changes no more bytes of a block, and no other program writes so few.
-const ROTTEN_BYTES_MAX: usize = 4;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 /// What others put at which byte. They give a refusal its words; anything else is refused as well.
-const SIGNATURES: [(usize, &[u8], &str); 8] = [
+const SIGNATURES: [(usize, &[u8], &str); 10] = [
     (0, b"XFSB", "an XFS file system"),
     (0, b"LUKS\xba\xbe", "an encrypted volume"),
     (512, b"LABELONE", "an LVM volume"),
     (1080, b"\x53\xef", "an ext4 file system"),
     (4086, b"SWAPSPACE2", "swap space"),
     (4096, b"\xfc\x4e\x2b\xa9", "a RAID member"),
+    (0, b"bluestore block device", "a Ceph OSD"),
+    (4120, b"\xc6\x85\x73\xf6", "a bcache device"),
     (65_600, b"_BHRfS_M", "a Btrfs file system"),
     (510, b"\x55\xaa", "a partition table or a boot sector"),
 ];
@@ -115,13 +116,19 @@ impl Device {
     }
 
     pub fn contents(&self) -> Result<State, Fault> {
-        let (head, unreadable) = self.read_despite_bad_blocks(BlockIndex(0))?;
-        let state = head_of(&head).map_err(|what| self.foreign(&what))?;
-        if state == State::Ours {
-            return Ok(state);
-        }
-        match unreadable.map_or_else(|| self.check_unused(), Err) {
-            Ok(()) => Ok(state),
+        let unused = match self.read_despite_bad_blocks(BlockIndex(0)) {
+            Ok((head, unreadable)) => match head_of(&head) {
+                Ok(State::Blank) => unreadable.map_or_else(|| self.check_unused(), Err),
+                Ok(state) => return Ok(state),
+                Err(what) if matches!(self.has_far_copy(), Ok(true)) => {
+                    return Err(self.overwritten(&what));
+                }
+                Err(what) => return Err(self.foreign(&what)),
+            },
+            Err(fault) => Err(fault),
+        };
+        match unused {
+            Ok(()) => Ok(State::Blank),
             Err(_) if self.has_far_copy()? => Ok(State::Ours),
             Err(fault) => Err(fault),
         }
@@ -209,10 +216,18 @@ impl Device {
         Fault::new(
             format!("it has no valid superblock, but holds {}", data_at(data)),
             format!(
-                "if it was a Basalt drive, {RESCUE_HINT}; otherwise name an empty device, or, if \
+                "if it was a Basalt drive, {LAST_RESORT}; otherwise name an empty device, or, if \
                  nothing on this one is needed, empty it first: {}",
                 wipe_command(&self.path)
             ),
+        )
+    }
+
+    fn overwritten(&self, what: &str) -> Fault {
+        let Fault { cause, remedy } = self.foreign(what);
+        Fault::new(
+            format!("{cause}, and the remains of a drive"),
+            format!("{LAST_RESORT}. Otherwise {remedy}"),
         )
     }
 
@@ -246,23 +261,18 @@ fn head_of(head: &[u8]) -> Result<State, String> {
     let is_drive = blocks().any(|(at, block)| COPIES.contains(&at) && block.starts_with(MAGIC));
     let is_ours = |at: BlockIndex, block: &[u8]| match at {
         // A partition table leaves the first bytes of its block as they were.
-        BlockIndex(0) if block.starts_with(MAGIC) => is_whole(block) || signed.is_none(),
-        BlockIndex(0) => is_drive && signed.is_none() && is_rotten(&block[..MAGIC.len()], MAGIC, 1),
+        BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
         REPLACE_MARKER_BLOCK => is_drive_marker(block) || set_marked_ms(block).is_some(),
         _ => is_drive && COPIES.contains(&at),
     };
-    let was_zero =
-        |block| is_drive && signed.is_none() && is_rotten(block, &ZEROS, ROTTEN_BYTES_MAX);
-    match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block) && !was_zero(block)) {
+    let mut strays = blocks().filter(|(at, block)| !is_zero(block) && !is_ours(*at, block));
+    match strays.next() {
+        // One bad block. Whatever else is made on a device has a signature or more blocks.
+        Some(_) if is_drive && signed.is_none() && strays.next().is_none() => Ok(State::Ours),
         Some((at, _)) => Err(signed.map_or_else(|| data_at(at), |(.., what)| (*what).to_owned())),
         None if is_drive => Ok(State::Ours),
         None => Ok(State::Blank),
     }
-}
-
-/// Whether `bytes` differ from the `original` in at most `most` places.
-fn is_rotten(bytes: &[u8], original: &[u8], most: usize) -> bool {
-    bytes.iter().zip(original).filter(|(byte, original)| byte != original).count() <= most
 }
 
 fn is_whole(superblock: &[u8]) -> bool {
@@ -379,16 +389,17 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_the_first_mebibyte_leaves_a_drive_ours() {
+    fn one_bad_block_in_the_first_mebibyte_leaves_a_drive_ours() {
         let drive = COPIES.map(|at| (at.offset_bytes() as usize, &MAGIC[..]));
-        for at in [0, 7, 100, 4096, 50_000, 262_144, (1 << 20) - 1] {
+        let bad = |block: usize| (block * BLOCK_BYTES, &[0x5a; BLOCK_BYTES][..]);
+        for block in 0..REGION_END.0 as usize {
             assert_eq!(
-                head(&[&drive[..], &[(at, b"\x80")]].concat()),
+                head(&[&drive[..], &[bad(block)]].concat()),
                 Ok(State::Ours),
-                "byte {at}"
+                "block {block}"
             );
         }
-        assert!(head(&[&drive[..], &[(8192, b"another program's label")]].concat()).is_err());
+        assert!(head(&[&drive[..], &[bad(2), bad(3)]].concat()).is_err());
     }
 
     #[test]

@@ -19,15 +19,13 @@ use futures_util::future::join_all;
 
 use super::device::{self, Device};
 use super::volume::{Volume, probably_unmounted};
-use super::{
-    DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, RESCUE_HINT, State, hung, mounts, notice,
-};
-use crate::drives;
+use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice};
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
 use crate::takeover::fence::SYSTEM_DIRECTORY;
 use crate::takeover::marker::MARKER_FILE;
 use crate::takeover::space::FileSystemShare;
+use crate::{LAST_RESORT, drives};
 
 /// How long a killed process may take to let its files go.
 pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -124,7 +122,7 @@ impl LocalDriveLocation {
             None if is_device => match self.ask_device(Device::check_unused).await {
                 Ok(()) if copies.is_blank() => LocationContents::Blank,
                 _ => LocationContents::Unusable(format!(
-                    "the device has no valid superblock. {RESCUE_HINT}. If the rest of its erasure set is \
+                    "the device has no valid superblock. {LAST_RESORT}. If the rest of its erasure set is \
                      healthy, empty it to have the drive healed from the others: {}",
                     device::wipe_command(&self.place.path)
                 )),
@@ -137,7 +135,7 @@ impl LocalDriveLocation {
             }
             None => LocationContents::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 Keep that file. {RESCUE_HINT}. If the rest of its erasure set is healthy, a new \
+                 Keep that file. {LAST_RESORT}. If the rest of its erasure set is healthy, a new \
                  drive at this path is healed from the others (docs/runbooks/replace-a-drive.md)"
             )),
         }

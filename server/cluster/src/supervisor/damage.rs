@@ -58,7 +58,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                  index pages are rebuilt at once. A lost journal or manifest is repaired at the \
                  first reread after {} s if all other drives of its set are healthy. If the \
                  drive is too full for a second index, put an empty drive in its place. Check \
-                 the health of its device",
+                 the health of its device, unless it is a torn copy, made while its server ran",
                 grace_period.as_secs()
             );
         }

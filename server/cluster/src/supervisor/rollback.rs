@@ -311,7 +311,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                         expected = highest,
                         last_resort = crate::LAST_RESORT,
                         "drive is out of date: it was restored from a snapshot or lost writes. It counts \
-                         towards no quorum until it is healed"
+                         towards no quorum until it is healed. Drives that were copied one by one while \
+                         their server ran are a torn copy, of which most are out of date"
                     );
                 }
             }
