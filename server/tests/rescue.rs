@@ -156,13 +156,18 @@ fn an_export_resumes_and_trusts_no_other_file() {
 fn an_export_writes_nothing_outside_its_directory() {
     let mut cluster = filled("d");
     let long = "x".repeat(300);
-    let keys = ["a", "folder/", "folder/file/", &long];
+    let keys = ["a", "folder/", "folder/file/", "../../x", "b//c", &long];
     for key in keys {
-        cluster.client(0).put(&format!("/data/{key}"), &key.as_bytes()[..key.len() % 7]);
+        cluster
+            .client(0)
+            .put(&format!("/data/{key}"), if key == "folder/" { b"" } else { key.as_bytes() });
     }
     cluster.stop(0);
     assert_export(&cluster, &["d", "--to", "out", "--metadata"], 0, "it is exported as");
-    for line in fs::read_to_string(cluster.path("out/_basalt/metadata.jsonl")).unwrap().lines() {
+    assert!(!cluster.path("x").exists());
+    let lines = fs::read_to_string(cluster.path("out/_basalt/metadata.jsonl")).unwrap();
+    assert_eq!(lines.lines().count(), OBJECTS.len() + keys.len());
+    for line in lines.lines() {
         let line: Value = serde_json::from_str(line).unwrap();
         let found = cluster.path("out").join(line["path"].as_str().unwrap()).metadata().unwrap();
         assert!(

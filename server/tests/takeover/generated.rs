@@ -353,3 +353,17 @@ fn objects_that_fill_small_segments_badly_are_refused_before_the_point_of_no_ret
     fail(&mut cluster.minio(&["convert", "start"]), "would run out of space");
     succeed(&mut cluster.minio(&["revert"]));
 }
+
+#[test]
+fn unconverted_files_are_rescued_from_some_drives_in_any_order() {
+    let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
+    cluster.serve(CONFIRM);
+    cluster.stop_all();
+    let before = cluster.files();
+    cluster.drives = vec!["data/d4".into(), "data/d2".into()];
+    cluster.begin_all(&["--rescue"]);
+    cluster.await_line(0, &["the report is complete", "nothing is lost"]);
+    read_all(cluster);
+    cluster.stop_all();
+    cluster.assert_unchanged(&before, &[]);
+}
