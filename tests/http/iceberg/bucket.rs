@@ -49,6 +49,8 @@ fn s3_requests_neither_see_nor_reach_the_records() {
     {
         assert_eq!(world.ask_unsigned(method, target, &[], b"").status, 400, "{target}");
     }
+    // Drives count an object once they learn that its write was decided.
+    world.simulation.run_for(std::time::Duration::from_secs(1));
     let store = world.store.clone();
     let usage = world
         .simulation

@@ -39,7 +39,8 @@ pub(crate) struct Set {
     pub(crate) disks: Vec<SimDisk>,
     drives: Vec<SimDrive>,
     serve: Rc<RefCell<Rc<Serve>>>,
-    round_trips: Rc<Cell<u32>>,
+    /// Each measurement has its own counter, which replies to earlier requests do not raise.
+    round_trips: Rc<RefCell<Rc<Cell<u32>>>>,
     requests: Rc<RefCell<BTreeMap<&'static str, usize>>>,
 }
 
@@ -84,12 +85,12 @@ impl Mailbox for Set {
 
     fn send(&self, _: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (sender, replies) = Replies::expect(requests.len());
-        let round_trip = self.round_trips.get() + 1;
+        let round_trip = self.round_trips.borrow().get() + 1;
         for (index, request) in requests {
             *self.requests.borrow_mut().entry(kind(&request)).or_default() += 1;
             let drive = Rc::clone(&self.drives[usize::from(index.0)]);
             let reply = self.serve.borrow()(index, drive, request);
-            let (sender, round_trips) = (sender.clone(), Rc::clone(&self.round_trips));
+            let (sender, round_trips) = (sender.clone(), self.round_trips.borrow().clone());
             let runtime = self.runtime.clone();
             self.runtime.spawn(async move {
                 runtime.sleep(NETWORK_DELAY).await;
@@ -204,7 +205,7 @@ impl Set {
         self.requests.take();
         self.round_trips.take();
         Box::pin(work).await;
-        let (round_trips, requests) = (self.round_trips.get(), self.requests.take());
+        let (round_trips, requests) = (self.round_trips.borrow().get(), self.requests.take());
         self.pause().await;
         Cost { round_trips, requests, drive_reads: drive_reads() - reads_before }
     }

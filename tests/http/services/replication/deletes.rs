@@ -99,11 +99,16 @@ fn a_delete_that_loses_to_a_legal_hold_leaves_no_task() {
     }
     replicate(here, 1, REMOVALS);
     here.delay_requests(Duration::from_millis(2));
-    let version = format!("/bucket/key?versionId={}", put(here, "key", &[], b"data"));
     let hold = b"<LegalHold><Status>ON</Status></LegalHold>";
-    let holding = here.begin("PUT", &format!("{version}&legal-hold"), &[], hold);
-    assert_eq!(here.ask("DELETE", &version, &[], b"").status, 403);
-    here.end(holding);
+    // Either request may win a race, but never both.
+    let is_held = |key: &String| {
+        let version = format!("/bucket/{key}?versionId={}", put(here, key, &[], b"data"));
+        let holding = here.begin("PUT", &format!("{version}&legal-hold"), &[], hold);
+        let statuses = (here.ask("DELETE", &version, &[], b"").status, here.end(holding).status);
+        assert!(matches!(statuses, (403, 200) | (204, 404)), "{statuses:?}");
+        statuses.0 == 403
+    };
+    assert_ne!((0..8).map(|number| format!("key{number}")).filter(is_held).count(), 0);
     start_sender(here);
     sites.pass(5);
     assert_eq!(queued(here), 0);
