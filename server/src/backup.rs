@@ -19,7 +19,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::cli::GlobalFlags;
-use crate::progress::Progress;
+use crate::progress::{self, Progress};
 use source::Source;
 use target::{Archive, DataFile, Directory, Target};
 
@@ -76,12 +76,12 @@ pub fn run(
         let directory = if is_archive { PathBuf::new() } else { backup.to.clone() };
         let arguments = arguments(&plan)
             .map(|it| basalt_config::shell::quoted(&directory.join(it).to_string_lossy()));
-        eprintln!(
-            "Backed up {} as of {}. To restore it, start on a copy of it:",
+        progress::show(&format!(
+            "Backed up {} as of {}. To restore it, start on a copy of it:\n  basalt server {}\n",
             capacity::text(copied),
-            moment(&plan)
-        );
-        eprintln!("  basalt server {}", Vec::from_iter(arguments).join(" "));
+            moment(&plan),
+            Vec::from_iter(arguments).join(" ")
+        ));
     }
     let missing = plan.drives.iter().filter_map(|it| Some(&it.path).zip(it.missing.as_ref()));
     let mut gaps =

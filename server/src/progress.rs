@@ -62,7 +62,7 @@ pub(crate) fn speed(rate: u64, left_bytes: u64) -> String {
     format!("{}/s, {left} left", capacity::text(rate))
 }
 
-fn show(text: &str) {
+pub(crate) fn show(text: &str) {
     // A closed standard error must not stop the work.
     let _ = io::stderr().write_all(text.as_bytes());
 }

@@ -87,7 +87,8 @@ async fn find_damage<S: Storage>(
         let is_next = at == next.at || (at == region.start && next.at >= region.end());
         match readable {
             None if is_next => {
-                if !owner.has_parity || !is_only_unreadable(window, at).await {
+                let is_harmless = owner.has_parity && is_only_unreadable(window, at).await;
+                if !is_harmless {
                     return Some(at);
                 }
             }

@@ -42,12 +42,16 @@ impl Source {
         let plan: Plan = parse(&call(&mut client, "begin", &[], BEGIN_ATTEMPTS)?)?;
         let (id, (renewing, ended)) = (plan.id.to_string(), mpsc::channel::<()>());
         let source = Self { client, id: id.clone(), unreadable: 0, _renewing: renewing };
-        thread::spawn(move || {
+        let renew = move || {
             while ended.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // If the lease runs out, the next read says so.
                 let _ = call(&mut renewer, "renew", &[("id", &id)], 1);
             }
-        });
+        };
+        thread::Builder::new().spawn(renew).map_err(|error| {
+            let cause = format!("cannot start a thread: {error}");
+            CommandError::machine(FAILED, cause, "check the limits of this process")
+        })?;
         Ok((source, plan))
     }
 

@@ -55,10 +55,12 @@ fn check(name: &str, shape: Shape, seeds: u64) {
             runtime.stop();
         }
     });
-    eprintln!("{:?}", outcomes.borrow());
     if std::env::var_os("BASALT_SEED").is_none() {
         for outcome in ["newest", "earlier", "gone", "version"] {
-            assert!(outcomes.borrow().contains_key(outcome), "no object was {outcome}");
+            assert!(
+                outcomes.borrow().contains_key(outcome),
+                "no object was {outcome}: {outcomes:?}"
+            );
         }
     }
 }

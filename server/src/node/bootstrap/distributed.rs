@@ -235,13 +235,18 @@ impl ClusterBootstrap {
                     }
                 },
                 Decision::Wait(waiting) => {
+                    let lacks_drives = matches!(waiting, format::BootstrapWait::Identities { .. });
                     let waiting = self.describe(&waiting);
                     let now = runtime.now();
                     let again = last_logged.as_ref().is_none_or(|(before, since)| {
                         *before != waiting || now.since(*since) >= TELL_INTERVAL
                     });
                     if again {
-                        tracing::info!("waiting: {waiting}");
+                        // Every start waits briefly, so only a wait that lasts names the rescue.
+                        let lasts = last_logged.as_ref().is_some_and(|it| it.0 == waiting);
+                        let last_resort =
+                            (lacks_drives && lasts).then_some(basalt_cluster::LAST_RESORT);
+                        tracing::info!(last_resort, "waiting: {waiting}");
                         crate::node::systemd::notify_status(&format!("waiting: {waiting}"));
                         last_logged = Some((waiting, now));
                     }
