@@ -248,9 +248,11 @@ fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
 
 #[test]
 fn credentials_can_be_replaced_after_the_root_password_is_lost() {
-    for is_added_again in [false, true] {
+    for (is_upgraded, is_added_again) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
         let ((world, other), body) = (with_other(), bytes(100_000));
-        let world = world.at_newest_level();
+        let world = if is_upgraded { world.at_newest_level() } else { world };
         add(&world, AS_IT_IS).is_done();
         assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
         assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);

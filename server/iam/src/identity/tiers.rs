@@ -1,14 +1,17 @@
 //! Stores tiers so that their credentials can always be replaced. A tier holds the only copy of its
-//! objects, so replacing it never decrypts its previous secret.
+//! objects, so access to it must not depend on a keyring whose password may be lost.
 //!
-//! Earlier releases could not add a key to a locked keyring. They gave a tier's new secret a key of
-//! its own, wrapped with the current credentials, and such secrets are still read.
+//! Replacing a tier never decrypts its previous secret. A locked keyring takes no new key until all
+//! nodes are upgraded. Until then the new secret gets a key of its own, wrapped with the current
+//! credentials.
 
-use basalt_store::wrapping::{cipher, open};
+use basalt_store::wrapping::{cipher, open, random, seal};
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
 
-use super::{IamRecord, Identities, NAME_BYTES_MAX, RACES_MAX, Result, Tier, decode, name_of};
+use super::{
+    Error, IamRecord, Identities, NAME_BYTES_MAX, RACES_MAX, Result, Tier, decode, name_of, records,
+};
 
 /// Starts an encrypted secret that has its own key.
 pub(super) const OWN_KEY: &str = "wrapped:";
@@ -32,7 +35,15 @@ impl Identities {
     }
 
     pub async fn encrypt_tier(&self, name: &str, tier: Tier) -> Result<StoredTier> {
-        let bytes = self.close(name, tier.clone()).await?;
+        let bytes = match self.close(name, tier.clone()).await {
+            Err(Error::Sealed) => {
+                let (context, key) = (name_of::<Tier>(name), random());
+                let wrapped = self.wrapping.wrap(&context, &key);
+                let secret = seal(&cipher(&key), &context, tier.secret.reveal().as_bytes());
+                records::encode(&tier, Some(format!("{OWN_KEY}{wrapped}:{secret}")))
+            }
+            bytes => bytes?,
+        };
         Ok(StoredTier { settings: Tier { secret: Secret::default(), ..tier }, bytes })
     }
 
