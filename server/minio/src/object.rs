@@ -36,6 +36,8 @@ pub struct Object {
     pub has_stale_files: bool,
     /// A drive is offline or lacks the metadata of a counted version.
     pub is_degraded: bool,
+    /// A drive that is online lacks it.
+    pub is_unhealed: bool,
     /// Every drive replied or is blank.
     pub is_complete: bool,
     /// Half the drives of a set are offline, so a version that only they have is left out.
@@ -60,6 +62,7 @@ impl Object {
         for set in sets {
             let decision = set.decide()?;
             object.is_degraded |= decision.is_degraded;
+            object.is_unhealed |= decision.is_unhealed;
             object.is_complete &= !set.votes.iter().any(Vote::is_open);
             object.may_lack_versions |= set.may_hide_versions();
             object.add_files(layout, set, &decision.counted);

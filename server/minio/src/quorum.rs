@@ -95,6 +95,8 @@ pub(crate) struct Decision {
     pub counted: Vec<Arc<Record>>,
     pub remains: Vec<Remains>,
     pub is_degraded: bool,
+    /// A drive that has replied lacks a counted version.
+    pub is_unhealed: bool,
 }
 
 /// A write without a quorum.
@@ -198,6 +200,9 @@ impl SetVotes {
                 decision.is_degraded |= self.votes.iter().enumerate().any(|(position, vote)| {
                     !matches!(vote, Vote::Pending) && !has_position(group, position)
                 });
+                let mut votes = self.votes.iter().enumerate();
+                decision.is_unhealed |=
+                    votes.any(|(position, vote)| !vote.is_open() && !has_position(group, position));
                 decision.counted.push(record.clone());
                 continue;
             }

@@ -166,7 +166,7 @@ fn root_changes_its_password_and_is_enabled_again() {
 #[test]
 fn a_lost_master_key_is_replaced_and_found() {
     let Some(mut shell) = shell() else { return };
-    shell.set(&[("FOUND_KEY", FORMER_KEY)]);
+    shell.set(&[("FOUND_KEY", FORMER_KEY), ("NEW_KEY", KEY)]);
     let mut cluster = start(&[("MINIO_KMS_SECRET_KEY", FORMER_KEY)]);
     let client = cluster.client(0);
     let statuses =

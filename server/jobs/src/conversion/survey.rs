@@ -39,7 +39,7 @@ impl Converter {
             for found in keys.iter().filter_map(|(_, found)| found.as_ref().ok()) {
                 progress.surveyed.add(Amount::of(found));
                 // A drive that is offline at the moment may well have the key.
-                progress.degraded += u64::from(found.is_degraded && found.is_complete);
+                progress.degraded += u64::from(found.is_unhealed);
             }
             let Some(bucket) = &source.now else { return Ok(()) };
             let rules = match self.store.buckets().rules(&bucket.name).await {

@@ -133,12 +133,13 @@ fn a_key_counts_as_degraded_from_the_survey_until_it_is_converted() {
 }
 
 #[test]
-fn a_drive_that_is_offline_during_the_survey_degrades_no_key() {
+fn a_drive_that_is_offline_during_the_survey_degrades_no_key_and_hides_none() {
     run(async |mut test| {
         test.minio.put(PLAIN, "key", &Put::new("a"));
+        test.minio.put(PLAIN, "unhealed", &Put { positions: Some(vec![0, 1, 3]), ..Put::new("b") });
         test.readers.set_health(DriveId { set: 0, position: 1 }, Health::Offline);
-        assert_eq!(test.work(20, |status| !status.is_counting).await.total_keys, 1);
-        assert_eq!(degraded_keys(&test).await, Some(0));
+        assert_eq!(test.work(20, |status| !status.is_counting).await.total_keys, 2);
+        assert_eq!(degraded_keys(&test).await, Some(1));
     });
 }
 
