@@ -213,6 +213,8 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
         cluster.start(&["torn"]);
         cluster.await_line(0, &["it is a torn copy"]);
         cluster.await_line(0, &["the torn drive was checked"]);
+        // The state follows from the finding, not from a backlog that builds up later.
+        cluster.await_line(0, &["erasure set degraded", "1 of them damaged"]);
         cluster.wait_until("the state degraded", || {
             let health = cluster.client(0).ask("GET", "/minio/health/cluster", &[], b"");
             health.header("x-basalt-state") == Some("degraded")

@@ -375,7 +375,7 @@ impl State {
             return mutation;
         }
         let (set, position) = (self.superblock.set.0, self.superblock.position);
-        tracing::warn!(set, position, %payload, "shard is corrupt; healing will replace it");
+        tracing::warn!(set, position, %payload, "shard is corrupt; it is healed if the object has parity");
         for key in needed_by {
             let updated = self.index.update(key, |state| state.unsettle());
             if updated.changed {

@@ -275,6 +275,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             scrubbed_bytes: self.scrubber.scrubbed_bytes(&state),
             corrupt: self.scrubber.corrupt(),
             unreadable_pages: state.index.tree.losses.count() as u64,
+            is_torn: self.shard_check.is_torn(&state),
         }
     }
 }

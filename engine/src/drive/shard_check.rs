@@ -27,6 +27,7 @@ const RETRY: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct ShardCheck {
     is_checked: Cell<bool>,
+    was_torn: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
     /// Corrupt shards that no local record references. They are reported as scrub results, and the
@@ -50,6 +51,9 @@ impl ShardCheck {
                 false => Some(false),
             };
             let Some(is_torn) = is_torn else { return };
+            if let Some(drive) = weak.upgrade() {
+                drive.shard_check.was_torn.set(is_torn);
+            }
             let suspect = if is_torn { Some(all) } else { cut };
             let is_needed = suspect.is_some();
             if let Some(segments) = suspect {
@@ -156,6 +160,10 @@ impl ShardCheck {
     /// The next lost shard that no local record references, for the scrub to report.
     pub(super) fn next_part(&self) -> Option<CorruptShard> {
         self.parts.borrow_mut().pop_front()
+    }
+
+    pub(super) fn is_torn(&self, state: &State) -> bool {
+        self.was_torn.get() && !self.is_resolved(state)
     }
 
     /// Whether the check has ended or was not needed, and every shard that it found is healed or deleted.

@@ -35,8 +35,8 @@ pub(super) async fn restore_length<S: Storage>(
         position = superblock.position,
         length_bytes = present.bytes(),
         former_bytes = length.bytes(),
-        "drive is shorter than it was: a data file is truncated or missing. Its lost shards are healed from \
-         the other drives. Check its file system"
+        "drive is shorter than it was: a data file is truncated or missing. Its lost shards are healed if \
+         the set has other drives. Check its file system"
     );
     let (known, end) = (superblock.files, BlockIndex(present.0));
     superblock.files.truncated_at = Some(known.truncated_at.map_or(end, |known| known.min(end)));

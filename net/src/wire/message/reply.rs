@@ -489,6 +489,8 @@ impl Open for ArchivedStatus {
             payload_bytes: self.payload_bytes.to_native(),
             scrubbed_bytes: self.scrubbed_bytes.to_native(),
             corrupt: self.corrupt.to_native(),
+            // A drive that another node asks has peers.
+            is_torn: false,
         })
     }
 }

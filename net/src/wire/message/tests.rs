@@ -196,6 +196,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         unsettled: 4,
         journal_used_bytes: 0,
         unreadable_pages: 5,
+        is_torn: false,
         payload_bytes: 6,
         scrubbed_bytes: 7,
         corrupt: 8,

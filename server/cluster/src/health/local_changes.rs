@@ -41,6 +41,7 @@ struct DriveSummary {
     payload_bytes: u64,
     corrupt: u64,
     unreadable_pages: u64,
+    is_torn: bool,
 }
 
 impl DriveSummary {
@@ -55,6 +56,7 @@ impl DriveSummary {
             payload_bytes: status.payload_bytes,
             corrupt: status.corrupt,
             unreadable_pages: status.unreadable_pages,
+            is_torn: status.is_torn,
         }
     }
 }

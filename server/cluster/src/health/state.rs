@@ -53,7 +53,7 @@ impl State {
 pub enum DriveState {
     /// It counts towards the read quorum and the write quorum.
     Voting,
-    /// It votes, but fails the requests that need an unreadable page of its index.
+    /// It votes, but fails the requests that need an unreadable page of its index, or it is a torn copy.
     PartlyDamaged,
     /// It stores new writes and is being healed. It counts towards the write quorum only.
     Healing,
@@ -137,7 +137,9 @@ impl SetState {
             let voter = Member { drive: status.drive, voting: true };
             let votes = members[at] == voter && status.map.drives.get(at) == Some(&voter);
             states[at] = match serving.contains(*position) {
-                true if votes && status.unreadable_pages > 0 => DriveState::PartlyDamaged,
+                true if votes && (status.unreadable_pages > 0 || status.is_torn) => {
+                    DriveState::PartlyDamaged
+                }
                 true if votes => DriveState::Voting,
                 true => DriveState::Healing,
                 false if failing.contains(*position) => DriveState::Damaged,

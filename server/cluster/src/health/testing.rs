@@ -38,6 +38,7 @@ pub(super) fn answers(
             scrubbed_bytes: 120,
             corrupt: 1,
             unreadable_pages: 0,
+            is_torn: false,
         };
         (DriveIndex(*position), status)
     };
