@@ -239,6 +239,8 @@ fn the_report_names_what_is_lost_or_may_be_out_of_date() {
 
     assert_export(&cluster, &["old1", "d1", "d3", "--to", "mixed"], 0, "nothing is lost");
     assert!(large("mixed") == body("newer", 200_000));
+    assert_export(&cluster, &["old1", "old2", "--to", "mixed"], 1, "is newer, and is kept");
+    assert!(large("mixed") == body("newer", 200_000));
 
     let mut other = filled("d");
     other.stop(0);

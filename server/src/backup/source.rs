@@ -151,16 +151,21 @@ fn call(
     let answer = outcome.map_err(|error| {
         let cause =
             format!("no response from {}: {}", client.address(), std::io::Error::from(error));
-        CommandError::machine(FAILED, cause, "check the URL and the server, and repeat the command")
+        let remedy = "check the URL and the server, and repeat the command. For a private CA, put its \
+                      certificate into CAs/ under --certs-dir";
+        CommandError::machine(FAILED, cause, remedy)
     })?;
+    if answer.status == 200 {
+        return Ok(answer);
+    }
+    let error: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let remedy = match answer.status {
-        200 => return Ok(answer),
+        400 if error.is_null() => "if the server uses TLS, write https:// in the URL",
         400 => "see docs/runbooks/backup-and-restore.md",
         403 => "use the root credentials, with `api root_access=on`",
         500 | 503 => "check `mc admin info` and the server's log, and repeat the command",
         _ => OTHER_SERVER,
     };
-    let error: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let status = format!("the server returned status {}", answer.status);
     Err(CommandError::machine(
         FAILED,

@@ -31,7 +31,7 @@ use super::opening::Opened;
 use super::progress::{self, Progress};
 use super::report::Report;
 use crate::cli;
-use directory::{Directory, OWN, Stamp};
+use directory::{Directory, Held, OWN, Stamp};
 use listing::{Item, Items};
 use metadata::MetadataFile;
 use names::RelativePath;
@@ -92,6 +92,12 @@ impl Prepared {
             Either::Left((copied, _)) | Either::Right((copied, _)) => copied.map_err(stopped)?,
         }
 
+        // A listing skips an index page that has become unreadable since the survey.
+        if !report.has_problems() && opened.survey(self.options.versions, &report).await != totals {
+            let reason = "they lost records during the export, so some objects may be left out";
+            report.add(Finding::new(Severity::Failed, "the drives", reason));
+        }
+
         let Totals { objects, bytes } = export.done.get();
         let summary = format!(
             "{objects} objects with {} are exported; {}",
@@ -119,6 +125,8 @@ impl Prepared {
 enum CopyError {
     Read(Error),
     Write(io::Error),
+    /// Its file holds a later version, which may be the only copy of that.
+    Outdated,
 }
 
 impl From<Error> for CopyError {
@@ -232,6 +240,12 @@ impl Export<'_> {
     fn fail(&self, subject: String, error: CopyError) -> io::Result<()> {
         let (severity, reason) = match error {
             CopyError::Write(error) => (Severity::Failed, directory::obstacle(error)?),
+            CopyError::Outdated => (
+                Severity::Doubtful,
+                "the file of an earlier export is newer, and is kept; to get this version, name \
+                 another directory"
+                    .to_owned(),
+            ),
             CopyError::Read(Error::Unreadable { .. } | Error::Lost { .. }) => {
                 (Severity::Lost, "too few of its shards are intact".to_owned())
             }
@@ -259,8 +273,10 @@ impl Export<'_> {
         if place.file.is_none() {
             return Ok(self.blocking(move |directory| directory.make(&place)).await?);
         }
-        if self.blocking(move |directory| Ok(directory.has(&place, stamp))).await? {
-            return Ok(());
+        match self.blocking(move |directory| Ok(directory.compare(&place, stamp))).await? {
+            Held::Object => return Ok(()),
+            Held::LaterVersion => return Err(CopyError::Outdated),
+            Held::Other => {}
         }
         loop {
             let mut written = 0;

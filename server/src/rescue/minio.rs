@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_cluster::takeover::description::Description;
-use basalt_cluster::takeover::marker::{Marker, Stage};
+use basalt_cluster::takeover::marker::{MARKER_FILE, Marker, Stage};
 use basalt_config::memory::directory_cache_bytes;
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::thread_pool::{PoolClient, ThreadPool};
@@ -20,7 +20,7 @@ use basalt_minio::{
     Drive, DriveError, DriveId, Drives, Entry, ListQuery, LocalFiles, Reply, Request,
 };
 use basalt_rescue::{Finding, Severity, Totals};
-use basalt_store::minio::{FileRemover, Removal, awaits_import, is_too_long};
+use basalt_store::minio::{FileRemover, Phase, Removal, awaits_import, is_too_long};
 use basalt_store::{Store, set_name};
 use futures_util::future::LocalBoxFuture;
 
@@ -28,6 +28,18 @@ use super::RescueConfig;
 use super::report::Report;
 
 const PAGE_KEYS: usize = 1000;
+
+/// Reports a takeover that still needs MinIO's files, when no drive's marker has led to them.
+pub(super) async fn report_missing(store: &Store, report: &Report) {
+    let phase = store.minio().state().await.ok().flatten().map(|takeover| takeover.phase);
+    if matches!(phase, Some(Phase::Importing | Phase::Serving | Phase::Converting)) {
+        let reason = format!(
+            "no drive has a readable {MARKER_FILE}, so the unconverted objects are left out. Name the \
+             directories of the original drives, or copy that file from another drive of the deployment"
+        );
+        report.add(Finding::new(Severity::Failed, "MinIO's files", reason));
+    }
+}
 
 /// The directories of a takeover whose conversion has not ended.
 pub(super) struct MinioFiles {

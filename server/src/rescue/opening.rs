@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use basalt_cluster::drives::storage_of;
+use basalt_cluster::drives::{backup, storage_of};
 use basalt_config::error::CommandError;
 use basalt_config::memory::directory_cache_bytes;
 use basalt_config::topology::capacity;
@@ -42,6 +42,10 @@ impl Opened {
         let (mut given, mut unusable) = (Vec::new(), Vec::new());
         while let Some((path, opened)) = opening.next().await {
             let name = path.display().to_string();
+            if backup::is_incomplete(path) {
+                let reason = "it is an incomplete backup, which may lack any object";
+                report.add(Finding::new(Severity::Doubtful, format!("drive {name}"), reason));
+            }
             match opened {
                 Ok(drive) => given.push(GivenDrive { name, drive }),
                 Err(error) => unusable.push((format!("drive {name}"), cause_of(&name, error)?)),
@@ -74,7 +78,10 @@ impl Opened {
         let server = node::rescue::server(runtime, &config.node, rescue.store());
         let minio_buckets = match minio {
             Some(minio) => minio.attach(runtime, config, rescue.store(), report).await,
-            None => Vec::new(),
+            None => {
+                super::minio::report_missing(rescue.store(), report).await;
+                Vec::new()
+            }
         };
         rescue.recover_buckets(&minio_buckets, &|finding| report.add(finding)).await;
         Ok(Self { rescue, server })

@@ -118,4 +118,7 @@ fn a_half_converted_drive_is_rescued_with_its_encrypted_objects() {
         }
     }
     cluster.assert_unchanged(&before, &[]);
+
+    std::fs::write(cluster.path("data/d1/basalt.minio"), "rot").unwrap();
+    fail(&mut cluster.command(&export), "no drive has a readable basalt.minio");
 }

@@ -20,8 +20,10 @@ def torn_copy(lab: Lab) -> Node:
 @procedure(f"{PAGE}#prepare-the-drives", f"{PAGE}#export-to-a-directory")
 def export_to_a_directory(lab: Lab, _preparation: Text, page: Text) -> None:
     node = torn_copy(lab)
+    node.run("mkdir -p /backup")
     for _ in ["the first run", "a resumption"]:
-        node.attempt(page("basalt export"))
+        _, output = node.attempt(page("basalt export"))
+        assert "objects with" in output, output
         node.run("diff --recursive /home/objects /backup/rescued/photos")
         assert node.run("tail -n 1 /backup/rescued/_basalt/report.txt").startswith("finished")
         node.run("rm /backup/rescued/photos/2024/700")

@@ -2,8 +2,9 @@
 //!
 //! Invariants: no symbolic link below the directory is followed. A file gets its name only once it
 //! is complete and flushed, with its object's modification time. A later run therefore keeps a file
-//! that has the object's size and time, and replaces any other.
+//! that has the object's size and time, or that holds a later version, and replaces any other.
 
+use std::cmp;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -33,6 +34,14 @@ const PARTIAL: &str = "partial";
 pub(super) struct Stamp {
     pub(super) bytes: u64,
     pub(super) modified_ms: u64,
+}
+
+/// What a path holds, compared with an object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Held {
+    Object,
+    LaterVersion,
+    Other,
 }
 
 pub(super) struct Directory {
@@ -195,16 +204,22 @@ impl Directory {
         self.descend(path, |parent, name| make_directory(parent, name)).map(drop)
     }
 
-    pub(super) fn has(&self, path: &RelativePath, stamp: Stamp) -> bool {
+    pub(super) fn compare(&self, path: &RelativePath, stamp: Stamp) -> Held {
         let parent = self.descend(path, |parent, name| open_directory(parent, name));
-        let (Ok(parent), Some(name)) = (parent, &path.file) else { return false };
-        statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| {
-            let modified_ms =
-                i128::from(found.st_mtime) * 1000 + i128::from(found.st_mtime_nsec) / 1_000_000;
-            FileType::from_raw_mode(found.st_mode).is_file()
-                && (i128::from(found.st_size), modified_ms)
-                    == (stamp.bytes.into(), stamp.modified_ms.into())
-        })
+        let (Ok(parent), Some(name)) = (parent, &path.file) else { return Held::Other };
+        let found = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
+        let Some(found) = found.filter(|it| FileType::from_raw_mode(it.st_mode).is_file()) else {
+            return Held::Other;
+        };
+        let modified_ms =
+            i128::from(found.st_mtime) * 1000 + i128::from(found.st_mtime_nsec) / 1_000_000;
+        // An export sets whole milliseconds. A file that was written since has the clock's nanoseconds.
+        let is_unchanged = found.st_mtime_nsec % 1_000_000 == 0;
+        match modified_ms.cmp(&stamp.modified_ms.into()) {
+            cmp::Ordering::Equal if u64::try_from(found.st_size) == Ok(stamp.bytes) => Held::Object,
+            cmp::Ordering::Greater if is_unchanged => Held::LaterVersion,
+            _ => Held::Other,
+        }
     }
 
     pub(super) fn begin(&self) -> io::Result<PartialFile> {
