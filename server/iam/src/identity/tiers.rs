@@ -36,7 +36,7 @@ impl Identities {
 
     pub async fn encrypt_tier(&self, name: &str, tier: Tier) -> Result<StoredTier> {
         let bytes = match self.close(name, tier.clone()).await {
-            Err(Error::Sealed) => {
+            Err(Error::Sealed | Error::Store(basalt_store::Error::NotUpgraded { .. })) => {
                 let (context, key) = (name_of::<Tier>(name), random());
                 let wrapped = self.wrapping.wrap(&context, &key);
                 let secret = seal(&cipher(&key), &context, tier.secret.reveal().as_bytes());
