@@ -538,7 +538,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         let telling = async {
             takeover::await_serving(&shared, &runtime).await;
             last.await_buckets().await;
-            last.settings().await_start().await;
+            last.settings().await_cluster_start().await;
             (shared.ready)(&adjusted.borrow());
             telling.await;
         };

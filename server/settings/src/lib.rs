@@ -37,6 +37,8 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// From a core's start: by then it is connected to the nodes that are there.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
+/// From a core's start: by then nodes that started together with it serve their drives.
+const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// By then every core that can reach the drives has polled.
 const APPLIED_AFTER: Duration = Duration::from_millis(750);
 /// Attempts of an update that conflicts with concurrent ones.
@@ -94,8 +96,17 @@ impl Settings {
     /// As [`Self::await_first_load`], for callers that can do without settings: waits only just
     /// after the core has started.
     pub async fn await_start(&self) {
+        self.await_read_within(START_TIMEOUT).await;
+    }
+
+    /// As [`Self::await_start`], for callers that no client waits for.
+    pub async fn await_cluster_start(&self) {
+        self.await_read_within(CLUSTER_START_TIMEOUT).await;
+    }
+
+    async fn await_read_within(&self, timeout: Duration) {
         let runtime = self.store.runtime();
-        let is_young = |since| runtime.now().since(since) < START_TIMEOUT;
+        let is_young = |since| runtime.now().since(since) < timeout;
         while self.unread_since.get().is_some_and(is_young) {
             runtime.sleep(FIRST_POLL_INTERVAL).await;
         }
