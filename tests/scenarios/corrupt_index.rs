@@ -9,7 +9,7 @@ use basalt_engine::Error;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::format::Extent;
 use basalt_engine::request::Reply;
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::Clock;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
 use basalt_store::Deletion;
@@ -17,7 +17,6 @@ use basalt_world::inspect::{unrest, verify_indexes};
 use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
-use futures_channel::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);
 const OBJECTS: usize = 1000;
@@ -39,11 +38,7 @@ async fn fill_with(story: &ScriptedCluster, objects: usize) {
         story.put(&name(number), BYTES).await.expect("all is well");
     }
     story.pass(60 * SECOND).await;
-    for (owner, host) in story.shared.hosts().values() {
-        let ((sender, done), drive) = (oneshot::channel(), host.drive().expect("it is open"));
-        owner.spawn(async move { drop(sender.send(drive.checkpoint().await)) });
-        done.await.expect("the node lives").expect("the drive is well");
-    }
+    story.checkpoint().await;
     story.pass(SECOND).await;
 }
 

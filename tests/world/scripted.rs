@@ -174,6 +174,15 @@ impl ScriptedCluster {
         self.start(&self.machine).await;
     }
 
+    /// Has every drive write its index and pack the shards of its journal.
+    pub async fn checkpoint(&self) {
+        for (owner, host) in self.shared.hosts().values() {
+            let ((sender, done), drive) = (oneshot::channel(), host.drive().expect("it is open"));
+            owner.spawn(async move { drop(sender.send(drive.checkpoint().await)) });
+            done.await.expect("the node lives").expect("the drive is well");
+        }
+    }
+
     /// The store of the first serving node's first core.
     pub fn store(&self) -> SimStore {
         self.shared.serving()[0].stores[0].clone()

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::record::{Fields, Kind, PayloadForm, Record};
+use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn, WallMs};
 use basalt_engine::subset::DriveSet;
@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::layer::Layer;
 use crate::payload::PayloadState;
-use crate::register::cluster::PayloadWriter;
+use crate::register::cluster::{PayloadWriter, StagedValue};
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
 use crate::register::write::Write;
@@ -129,19 +129,14 @@ impl EventQueue {
                 let before = registers.read_key(set, &key).await?;
 
                 let count = Bytes::copy_from_slice(&(documents.len() as u64).to_le_bytes());
-                let mut fields = registers.system_record(count).fields();
+                let fields = registers.system_record(count).fields();
                 let lines = Bytes::from(documents.join(&b'\n'));
-                fields.size = lines.len() as u64;
                 let stager = self.lower_layer(&self.state.stager);
                 let staged =
                     stager.stage_value((set, &key), fields.operation, lines, &before).await?;
-                fields.etag.md5 = staged.md5;
-                let payloads = vec![staged.layout];
-                let record =
-                    Record::encode(&Fields { form: PayloadForm::Inline, payloads, ..fields });
-
-                let batch = EventBatch::new(set, key.clone(), &record);
-                let write = Write::staged(key, record, Condition::None, &before, staged.copy);
+                let batch = EventBatch::new(set, key.clone(), &staged.record(fields.clone()));
+                let write =
+                    StagedValue::write(Some(staged), (key, fields), Condition::None, &before);
                 registers.write_key(set, write).await.map(|()| batch)
             };
             self.registers().store_task(set, add).await

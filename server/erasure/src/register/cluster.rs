@@ -18,7 +18,7 @@ mod write;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::record::Layout;
+use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::units::{Key, OperationId, SetIndex};
 use bytes::Bytes;
@@ -26,6 +26,8 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
 use super::head::KeyRead;
+use super::write::Write;
+use crate::api::Condition;
 use crate::error::Result;
 use crate::handle::KeyScope;
 use crate::sets::ErasureSets;
@@ -62,10 +64,41 @@ pub trait PayloadWriter {
 }
 
 pub struct StagedValue {
-    pub layout: Layout,
-    pub md5: [u8; 16],
+    pub(crate) form: PayloadForm,
+    pub(crate) payloads: Vec<Layout>,
+    /// The payloads in the manifest, if the record has one.
+    pub(crate) listed: Vec<Layout>,
+    pub(crate) size: u64,
+    pub(crate) md5: [u8; 16],
     /// The payload, if it is sent with the record.
-    pub copy: Option<SmallShard>,
+    pub(crate) copy: Option<SmallShard>,
+}
+
+impl StagedValue {
+    pub(crate) fn of(payloads: Vec<Layout>, size: u64, md5: [u8; 16]) -> Self {
+        Self { form: PayloadForm::Inline, payloads, listed: Vec::new(), size, md5, copy: None }
+    }
+
+    /// The record with `fields` and this value.
+    pub fn record(&self, mut fields: Fields) -> Record {
+        fields.etag.md5 = self.md5;
+        let (form, payloads, size) = (self.form, self.payloads.clone(), self.size);
+        Record::encode(&Fields { form, payloads, size, ..fields })
+    }
+
+    /// The write of a record with `fields` and the `staged` value, if it has one.
+    pub fn write(
+        staged: Option<Self>,
+        (key, fields): (Key, Fields),
+        condition: Condition,
+        before: &KeyRead,
+    ) -> Write {
+        let Some(staged) = staged else {
+            return Write::staged(key, Record::encode(&fields), condition, before, None);
+        };
+        Write::staged(key, staged.record(fields), condition, before, staged.copy)
+            .referring_to(staged.listed)
+    }
 }
 
 impl ClusterRecords {

@@ -15,7 +15,7 @@ use basalt_store::error::{Error, Result};
 use basalt_store::format::set_keys::{CATCHING_UP, REPLICATION_STATISTICS, is_task};
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::placement::assignment::control::Phase;
-use basalt_store::register::cluster::{ClusterRecords, PayloadWriter};
+use basalt_store::register::cluster::{ClusterRecords, PayloadWriter, StagedValue};
 use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
 use basalt_store::sets::query::STEP_DEADLINE;
@@ -173,7 +173,7 @@ impl Rebalancer {
     async fn copy_task(&self, key: &Key, record: &Record, to: SetIndex) -> Result<()> {
         let before = self.store.registers().read_key(to, key).await?;
         let operation = OperationId(self.store.runtime().random_u128());
-        let (mut fields, mut copy) = (Fields { operation, ..record.fields() }, None);
+        let (mut fields, mut staged) = (Fields { operation, ..record.fields() }, None);
         if key.name() == CATCHING_UP.as_bytes()
             && let Some(other) = before.live()
         {
@@ -186,14 +186,15 @@ impl Rebalancer {
                 .system_record(awaiting.unwrap_or(Bytes::from_static(b"null")));
             fields = Fields { operation, extension: fields.extension, ..fresh.fields() };
         }
-        if let Some(layout) = record.payloads().next() {
-            let value = self.store.payload_io().whole_payload(key, &layout).await?;
-            let staged =
-                self.store.stager().stage_value((to, key), operation, value, &before).await?;
-            (fields.payloads, copy) = (vec![staged.layout], staged.copy);
+        let mut value = Vec::new();
+        for layout in self.store.payload_io().parts_payloads(key, record).await? {
+            value.extend(self.store.payload_io().whole_payload(key, &layout).await?);
         }
-        let write =
-            Write::staged(key.clone(), Record::encode(&fields), before.condition(), &before, copy);
+        if !value.is_empty() {
+            let stager = self.store.stager();
+            staged = Some(stager.stage_value((to, key), operation, value.into(), &before).await?);
+        }
+        let write = StagedValue::write(staged, (key.clone(), fields), before.condition(), &before);
         self.store.registers().write_key(to, write).await
     }
 }

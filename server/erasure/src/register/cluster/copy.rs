@@ -1,8 +1,7 @@
 //! One erasure set's copy of a cluster record: how it is read, and replaced by compare-and-swap.
 
 use basalt_engine::drive_key::is_encrypted;
-use basalt_engine::record::{Fields, Kind, PayloadForm, Record};
-use basalt_engine::request::SmallShard;
+use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
 use basalt_net::cross_set::{Copies, CopyState, Members};
@@ -10,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
 use super::restore::require_records;
-use super::{ClusterRecords, IN_RECORD_BYTES_MAX};
+use super::{ClusterRecords, IN_RECORD_BYTES_MAX, StagedValue};
 use crate::api::{Body, Condition};
 use crate::error::{Error, Result};
 use crate::format::copy_state;
@@ -224,7 +223,7 @@ impl ClusterRecords {
             let own = before
                 .record()
                 .filter(|_| before.state.history.value_id() == state.history.value_id());
-            let (fields, payload) = match (self.stage_content(key, before, content).await, own) {
+            let (fields, staged) = match (self.stage_content(key, before, content).await, own) {
                 (Err(Error::Full { .. }), Some(own)) => {
                     return self.restate(key, before, state, own.kind()).await;
                 }
@@ -235,10 +234,10 @@ impl ClusterRecords {
                 }
                 (staged, _) => staged?,
             };
-            let record = Record::encode(&Fields { checksums: copy_state::encode(state), ..fields });
-            let operation = record.operation();
+            let fields = Fields { checksums: copy_state::encode(state), ..fields };
+            let operation = fields.operation;
             let write =
-                Write::staged(key.clone(), record, before.unchanged(), &before.read, payload);
+                StagedValue::write(staged, (key.clone(), fields), before.unchanged(), &before.read);
             // An absent key may have been created and removed again since it was read, so only the
             // very next slot proves that it is unchanged.
             let write =
@@ -273,14 +272,8 @@ impl ClusterRecords {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let write = if content.is_some() {
-                let (fields, payload) = self.stage_content(key, before, content).await?;
-                Write::staged(
-                    key.clone(),
-                    Record::encode(&fields),
-                    condition,
-                    &before.read,
-                    payload,
-                )
+                let (fields, staged) = self.stage_content(key, before, content).await?;
+                StagedValue::write(staged, (key.clone(), fields), condition, &before.read)
             } else {
                 Write::tombstone(key.clone(), self.registers.tombstone(), condition, &before.read)
             };
@@ -293,26 +286,21 @@ impl ClusterRecords {
         key: &Key,
         before: &SetCopy,
         content: Option<&Content>,
-    ) -> Result<(Fields, Option<SmallShard>)> {
+    ) -> Result<(Fields, Option<StagedValue>)> {
         let blank = self.registers.system_record(Bytes::new()).fields();
         let Some(Content { bytes, is_payload, class, version, modified_ms, kind }) =
             content.cloned()
         else {
             return Ok((blank, None));
         };
-        let mut fields = Fields { class, version, modified_ms, kind, ..blank };
+        let fields = Fields { class, version, modified_ms, kind, ..blank };
         if !is_payload || bytes.is_empty() {
             return Ok((Fields { metadata: bytes, ..fields }, None));
         }
         assert!(!is_encrypted(key), "the drive key would not cover the payload of {key:?}");
-        fields.size = bytes.len() as u64;
         let writer = self.payload_writer.as_ref().expect("this key's values may be payloads");
         let staged =
             writer.stage_value((before.set, key), fields.operation, bytes, &before.read).await?;
-        fields.etag.md5 = staged.md5;
-        Ok((
-            Fields { form: PayloadForm::Inline, payloads: vec![staged.layout], ..fields },
-            staged.copy,
-        ))
+        Ok((fields, Some(staged)))
     }
 }
