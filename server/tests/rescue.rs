@@ -241,6 +241,11 @@ fn the_report_names_what_is_lost_or_may_be_out_of_date() {
     assert!(large("mixed") == body("newer", 200_000));
     assert_export(&cluster, &["old1", "old2", "--to", "mixed"], 1, "is newer, and is kept");
     assert!(large("mixed") == body("newer", 200_000));
+    // Copying the directory changes the times. The later version must survive that too.
+    let touched = SystemTime::UNIX_EPOCH + Duration::new(4_000_000_000, 1);
+    File::open(cluster.path("mixed/data/a/large")).unwrap().set_modified(touched).unwrap();
+    assert_export(&cluster, &["old1", "old2", "--to", "mixed"], 0, "is moved to");
+    assert!(large("mixed/_basalt/replaced/1") == body("newer", 200_000));
 
     let mut other = filled("d");
     other.stop(0);

@@ -38,6 +38,8 @@ pub use shards::RescuedRun;
 
 /// The most checkpoints of one drive that are read together.
 const CHECKPOINTS_MAX: usize = 4;
+/// What a drive's page caches may take however much of its memory the journal needs.
+const CACHE_BYTES_MIN: u64 = 2 << 20;
 const KEY_TABLES: [Table; 2] = [Table::Keys, Table::Spent];
 
 /// What was found lost when a drive was opened. Lost index pages are found later, when they are read.
@@ -119,6 +121,9 @@ impl<S: Storage> RescuedDrive<S> {
 
         entries.extend(read.entries);
         let entries = journal::usable(entries, &drive.superblock.drive_keys);
+        let cache_bytes = memory_bytes.saturating_sub(entries.iter().map(memory_of).sum());
+        let share = cache_bytes.max(CACHE_BYTES_MIN) / drive.checkpoints.len().max(1) as u64;
+        drive.checkpoints.iter().for_each(|checkpoint| checkpoint.limit_cache(share));
         drive.journal =
             JournalOverlay::of(&index_of(&drive.superblock, Runs::default(), 0), entries)
                 .expect("only entries that can be decoded are left");
@@ -172,8 +177,6 @@ impl<S: Storage> RescuedDrive<S> {
             }
         }
         self.checkpoints.sort_by_key(|checkpoint| Reverse(checkpoint.number()));
-        let share = memory_bytes / self.checkpoints.len().max(1) as u64;
-        self.checkpoints.iter().for_each(|checkpoint| checkpoint.limit_cache(share));
     }
 
     /// Appends the entries of a format 1 checkpoint. Returns whether its manifest is readable.
@@ -279,6 +282,16 @@ impl<S: Storage> RescuedDrive<S> {
     pub fn lost_ranges(&self) -> Vec<KeyRange> {
         self.checkpoints.first().map(Checkpoint::lost_ranges).unwrap_or_default()
     }
+}
+
+/// An upper bound of what the entry takes in a [`JournalOverlay`], whose maps may be half empty.
+fn memory_of(entry: &Entry) -> u64 {
+    let bytes = match entry {
+        Entry::KeySet { key, state } => key.as_bytes().len() + state.len(),
+        Entry::Small { bytes, .. } => bytes.len(),
+        _ => 0,
+    };
+    (2 * size_of::<Entry>() + bytes) as u64
 }
 
 /// A key that is not after the position `from`, which need not be a valid key.

@@ -253,6 +253,11 @@ impl Export<'_> {
                 Severity::Failed,
                 "it is encrypted with SSE-C; add its key to --customer-keys".to_owned(),
             ),
+            CopyError::Read(Error::Encryption(EncryptionError::WrappedOtherwise)) => (
+                Severity::Failed,
+                "it is encrypted under another master key; set MINIO_KMS_SECRET_KEY to that key"
+                    .to_owned(),
+            ),
             CopyError::Read(error @ Error::Minio(basalt_minio::Error::Damaged(_))) => {
                 (Severity::Lost, error.to_string())
             }
@@ -276,6 +281,19 @@ impl Export<'_> {
         match self.blocking(move |directory| Ok(directory.compare(&place, stamp))).await? {
             Held::Object => return Ok(()),
             Held::LaterVersion => return Err(CopyError::Outdated),
+            Held::Touched => {
+                let place = path.clone();
+                let aside = self.blocking(move |directory| directory.set_aside(&place)).await?;
+                let reason = format!(
+                    "it was changed after an export, and is moved to {:?}",
+                    aside.to_string()
+                );
+                self.report.add(Finding::new(
+                    Severity::Note,
+                    format!("file {:?}", path.to_string()),
+                    reason,
+                ));
+            }
             Held::Other => {}
         }
         loop {

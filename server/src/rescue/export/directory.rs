@@ -2,7 +2,8 @@
 //!
 //! Invariants: no symbolic link below the directory is followed. A file gets its name only once it
 //! is complete and flushed, with its object's modification time. A later run therefore keeps a file
-//! that has the object's size and time, or that holds a later version, and replaces any other.
+//! that has the object's size and time, or that holds a later version, and replaces any other. It
+//! first sets aside a file that was touched since, which may have been a later version.
 
 use std::cmp;
 use std::fs::{self, File};
@@ -28,6 +29,7 @@ use super::names::{Naming, RelativePath};
 pub(super) const OWN: &str = "_basalt";
 const DEPLOYMENT_FILE: &str = "deployment";
 const PARTIAL: &str = "partial";
+const REPLACED: &str = "replaced";
 
 /// What tells the file of an object from that of another version, and from a changed file.
 #[derive(Clone, Copy)]
@@ -41,6 +43,8 @@ pub(super) struct Stamp {
 pub(super) enum Held {
     Object,
     LaterVersion,
+    /// A file whose time no export has set.
+    Touched,
     Other,
 }
 
@@ -50,6 +54,8 @@ pub(super) struct Directory {
     own: File,
     partial: Arc<OwnedFd>,
     partial_files: AtomicU64,
+    /// The first number that no earlier run has used for the files that it set aside.
+    run: u32,
     pub(super) naming: Naming,
 }
 
@@ -184,7 +190,12 @@ impl Directory {
             let _ = unlinkat(&partial, entry?.file_name(), AtFlags::empty());
         }
         let naming = if ignores_case { Naming::Portable } else { Naming::Exact };
-        Ok(Self { root, own, partial: Arc::new(partial), partial_files: AtomicU64::new(0), naming })
+        let is_free = |run: &u32| {
+            statat(&own, format!("{REPLACED}/{run}"), AtFlags::SYMLINK_NOFOLLOW).is_err()
+        };
+        let run = (1..u32::MAX).find(is_free).unwrap_or(0);
+        let (partial, partial_files) = (Arc::new(partial), AtomicU64::new(0));
+        Ok(Self { root, own, partial, partial_files, run, naming })
     }
 
     pub(super) fn create_own(&self, name: &str) -> io::Result<File> {
@@ -218,6 +229,7 @@ impl Directory {
         match modified_ms.cmp(&stamp.modified_ms.into()) {
             cmp::Ordering::Equal if u64::try_from(found.st_size) == Ok(stamp.bytes) => Held::Object,
             cmp::Ordering::Greater if is_unchanged => Held::LaterVersion,
+            cmp::Ordering::Greater => Held::Touched,
             _ => Held::Other,
         }
     }
@@ -242,6 +254,16 @@ impl Directory {
         let parent = self.descend(path, |parent, name| make_directory(parent, name))?;
         let name = path.file.as_deref().expect("only a file is committed");
         Ok(renameat(&partial.directory, &partial.name, parent, name)?)
+    }
+
+    /// Moves a file into a directory for this run, and returns its new path.
+    pub(super) fn set_aside(&self, path: &RelativePath) -> io::Result<RelativePath> {
+        let name = path.file.as_deref().expect("only a file is set aside");
+        let mut aside = path.clone();
+        aside.directories.splice(..0, [OWN, REPLACED, &self.run.to_string()].map(str::to_owned));
+        let from = self.descend(path, |parent, name| open_directory(parent, name))?;
+        let to = self.descend(&aside, |parent, name| make_directory(parent, name))?;
+        Ok(renameat(from, name, to, name).map(|()| aside)?)
     }
 
     /// Makes the names of all files durable.
