@@ -28,6 +28,7 @@ use futures_util::{FutureExt, StreamExt};
 use crate::mailbox::{Mailbox, Replies, ReplySender};
 use crate::node::NodeIndex;
 use crate::queueing_delay::QueueingDelay;
+use crate::write_watch::WriteWatches;
 use envelopes::{Message, OpenEnvelopes};
 
 pub use envelopes::Envelope;
@@ -117,6 +118,7 @@ struct Shared {
     /// For each set, whether its local drives belong to several cores.
     is_divided: Vec<bool>,
     queueing_delay: Rc<QueueingDelay>,
+    write_watches: Rc<WriteWatches>,
     outbox: Outbox<Envelope>,
     serve: Serve,
     forward: Forward,
@@ -140,6 +142,7 @@ impl CoreMailbox {
             core: runtime.core(),
             is_divided: owners.iter().map(|owners| cores_among(owners).len() > 1).collect(),
             queueing_delay: Rc::default(),
+            write_watches: Rc::default(),
             envelopes: RefCell::new(OpenEnvelopes::new(runtime.core())),
             will_post: Cell::new(false),
             batches: RefCell::default(),
@@ -225,6 +228,7 @@ impl CoreMailbox {
         to: &ReplyTo,
         unfinished: &mut Unfinished,
     ) {
+        self.shared.write_watches.observe(set, &request);
         match (self.shared.serve)(set, drive, request, to) {
             DriveResponse::Now(reply) => to.send(drive, reply),
             DriveResponse::Later(reply) => unfinished.push((drive, reply, to.clone())),
@@ -392,6 +396,10 @@ impl Mailbox for CoreMailbox {
 
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
         Rc::clone(&self.shared.queueing_delay)
+    }
+
+    fn write_watches(&self) -> Rc<WriteWatches> {
+        Rc::clone(&self.shared.write_watches)
     }
 }
 

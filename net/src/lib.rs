@@ -36,3 +36,4 @@ pub mod service;
 pub mod update;
 pub mod view;
 pub mod wire;
+pub mod write_watch;

@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 use crate::latency::LatencyClass;
 use crate::node::NodeIndex;
 use crate::queueing_delay::QueueingDelay;
+use crate::write_watch::WriteWatches;
 
 pub trait Mailbox: Any {
     /// How many drives the set has.
@@ -41,6 +42,11 @@ pub trait Mailbox: Any {
 
     /// The delay that busy cores add to only some drives of a set.
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
+        Rc::default()
+    }
+
+    /// The watches on this core's drives. By default they report no write.
+    fn write_watches(&self) -> Rc<WriteWatches> {
         Rc::default()
     }
 }

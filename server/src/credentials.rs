@@ -7,8 +7,9 @@
 //! would lose it.
 //!
 //! In a container, the directory beside a volume is removed with the container and may not be
-//! writable. There, each drive that is a volume holds a copy named `.basalt-root`. Elsewhere the
-//! file stays off the drives, because the credentials decrypt the secrets that are stored on them.
+//! writable. There, each drive that is a volume holds a copy named `.basalt-root`. So does each drive
+//! of a user who may not write beside the first. Otherwise the file stays off the drives, because
+//! the credentials decrypt the secrets that are stored on them.
 
 pub(crate) mod existing;
 pub mod wrapping_keys;
@@ -24,6 +25,8 @@ use basalt_config::environment::{Environment, Variable, file};
 use basalt_config::error::CommandError;
 use basalt_config::topology::this_node::HostEnvironment;
 use basalt_engine::runtime::file_system::sync_directory;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
 
 const USER_CHARACTERS_MIN: usize = 3;
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -141,11 +144,14 @@ pub fn load_or_generate(
     host: HostEnvironment,
 ) -> Result<Credentials, CommandError> {
     let is_container = host == HostEnvironment::Containers;
-    let is_volume = |drive: &&Drive| {
-        is_container && drive.is_usable() && drive.path.is_dir() && is_mounted(&drive.path)
+    let is_confined = !may_write_beside(&drives[0].path);
+    let holds_copy = |drive: &&Drive| {
+        drive.is_usable()
+            && drive.path.is_dir()
+            && (is_confined || is_container && is_mounted(&drive.path))
     };
     let path = |drive: &Drive| drive.path.clone();
-    let volumes = Vec::from_iter(drives.iter().filter(is_volume).map(path));
+    let volumes = Vec::from_iter(drives.iter().filter(holds_copy).map(path));
     let credentials = load_or_generate_on(&Vec::from_iter(drives.iter().map(path)), &volumes)?;
     if let (true, Origin::File { path, .. }) = (is_container, &credentials.origin) {
         let path = path.display();
@@ -154,6 +160,11 @@ pub fn load_or_generate(
         );
     }
     Ok(credentials)
+}
+
+fn may_write_beside(drive: &Path) -> bool {
+    let access = |parent| accessat(CWD, parent, Access::WRITE_OK, AtFlags::EACCESS);
+    !matches!(drive.parent().map(access), Some(Err(Errno::ACCESS | Errno::ROFS)))
 }
 
 /// `volumes` are the drives that hold a copy, unless the credentials are stored beside a drive.

@@ -6,6 +6,7 @@ mod client;
 mod convert;
 mod revert;
 pub mod setup;
+mod targets;
 
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;

@@ -27,8 +27,12 @@ struct Setup {
 
 impl Setup {
     fn new(kind: Kind) -> Option<Self> {
+        Self::of(Broker::start(kind))
+    }
+
+    fn of(broker: Result<Broker, String>) -> Option<Self> {
         let skip = |reason: &String| drop(writeln!(std::io::stdout(), "SKIPPED: {reason}"));
-        let broker = Broker::start(kind).inspect_err(skip).ok()?;
+        let broker = broker.inspect_err(skip).ok()?;
         let mut cluster = Cluster::new(server_program!(), 1);
         cluster.set("MINIO_BROWSER", "off");
         cluster.set("MINIO_PROMETHEUS_AUTH_TYPE", "public");
@@ -177,7 +181,7 @@ fn write_while_both_are_killed(Setup { cluster, broker }: &mut Setup) -> Vec<Str
     acknowledged.lock().unwrap().clone()
 }
 
-/// The events of an outage arrive in any order, and must leave exactly the objects that exist.
+/// The events of an outage must leave exactly the objects that exist.
 fn check_namespace(setup: &mut Setup, settings: &str) {
     setup.enable(&format!("format=namespace {settings}"));
     let await_rows = |setup: &Setup, expected: &Value| {
@@ -261,6 +265,49 @@ fn nats_gets_every_event() {
     });
 }
 
+#[test]
+fn nats_works_without_tls_for_a_user_who_may_only_publish() {
+    let change = |broker: &Broker| {
+        let mut config: Value =
+            serde_json::from_slice(&fs::read(broker.path("config")).unwrap()).unwrap();
+        config.as_object_mut().unwrap().retain(|key, _| !key.contains("tls"));
+        let permissions = json!({ "publish": ["events"], "subscribe": { "deny": [">"] } });
+        config["authorization"] = json!({ "users": [
+            { "user": "basalt", "password": PASSWORD },
+            { "user": "writer", "password": PASSWORD, "permissions": permissions },
+        ] });
+        config["max_payload"] = 4096.into();
+        fs::write(broker.path("config"), config.to_string()).unwrap();
+    };
+    let Some(setup) = Setup::of(Broker::start_with(Kind::Nats, change)) else { return };
+    setup.assert_refused(&setup.own_line("jetstream=off"), "TLS");
+    setup.enable("tls=off jetstream=off username=writer");
+    let long = "x".repeat(4000);
+    expect_ok(setup.cluster.client(0).ask("PUT", "/lake/too-large", &[("user-agent", &long)], b""));
+    check_others_arrive_once(&setup);
+}
+
+/// After an event that the broker rejects.
+fn check_others_arrive_once(setup: &Setup) {
+    (0..20).for_each(|key| drop(setup.send("PUT", &key.to_string(), b"")));
+    setup.await_events(0..20);
+    let is_set_aside = || setup.metric("basalt_notify_target_set_aside_events") == 1;
+    setup.cluster.wait_until("an event that is set aside", is_set_aside);
+    setup.send("PUT", "last", b"");
+    assert_eq!(setup.await_events(["last"]).len(), 21);
+}
+
+#[test]
+fn redis_needs_rights_only_to_the_key_of_the_target() {
+    let Some(mut setup) = Setup::new(Kind::Redis) else { return };
+    setup.broker.kill();
+    let config = fs::read_to_string(setup.broker.path("config")).unwrap();
+    let limited = config.replace("~* +@all", "~objects +ping +type +hset +hdel");
+    fs::write(setup.broker.path("config"), limited).unwrap();
+    setup.broker.resume();
+    check_namespace(&mut setup, "key=objects");
+}
+
 /// Only the full test run has these brokers.
 mod full {
     use base64::Engine;
@@ -323,6 +370,37 @@ mod full {
         setup.assert_refused(&setup.own_line("format=namespace"), "does not exist");
         // As `mc` sends it, after the shell has removed the quotes.
         expect_ok(setup.try_set(&setup.own_line("").replace('"', "")));
+    }
+
+    #[test]
+    fn postgres_needs_rights_only_to_its_table_and_sets_a_rejected_row_aside() {
+        let Some(setup) = Setup::new(Kind::Postgres) else { return };
+        setup.broker.query(&format!(
+            "CREATE USER writer PASSWORD '{PASSWORD}'; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
+             CREATE TABLE events (event_time timestamptz NOT NULL, event_data jsonb \
+             CHECK (event_data::text NOT LIKE '%rejected%')); GRANT SELECT, INSERT ON events TO writer"
+        ));
+        let url = format!("postgres://writer:{PASSWORD}@{}/postgres", setup.broker.address);
+        setup.enable(&format!("connection_string={url}?TimeZone=UTC"));
+        setup.send("PUT", "rejected", b"");
+        check_others_arrive_once(&setup);
+    }
+
+    #[test]
+    fn postgres_changes_nothing_for_other_clients_of_a_pool() {
+        let Some(setup) = Setup::new(Kind::Postgres) else { return };
+        let pool = setup.broker.start_pool();
+        let session = || {
+            pool.query(
+                "SELECT name || setting FROM pg_settings UNION ALL SELECT name FROM pg_prepared_statements",
+            )
+        };
+        let before = session();
+        let url = format!("postgres://basalt@{}/postgres?sslmode=disable", pool.address);
+        setup.enable(&format!("connection_string={url}"));
+        (0..20).for_each(|key| drop(setup.send("PUT", &key.to_string(), b"")));
+        setup.await_events(0..20);
+        assert_eq!(session(), before);
     }
 
     #[test]

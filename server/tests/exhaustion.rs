@@ -42,10 +42,28 @@ fn peak_memory_mib(server: &Server) -> u64 {
     kib.expect("a peak").trim().parse::<u64>().expect("a number") >> 10
 }
 
-#[test]
-fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
+fn raise_file_limit() {
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("a soft limit");
+}
+
+#[test]
+fn an_idle_connection_makes_room_for_a_new_one() {
+    raise_file_limit();
+    let mut cluster = new_cluster(1);
+    cluster.start(&["d1"]);
+    let ask = |number| {
+        let stream = connect(&cluster.client(0), HEALTH);
+        assert_eq!(status(&stream), "HTTP/1.1 200", "connection {number}");
+        stream
+    };
+    let mut idle = Vec::from_iter((0..IDLE_CONNECTIONS).map(ask));
+    idle[0].read_to_end(&mut Vec::new()).expect("the node has closed the oldest");
+}
+
+#[test]
+fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
+    raise_file_limit();
     let mut cluster = new_cluster(2);
     let nodes = [0, 1].map(|node| cluster.client(node));
     cluster.drives =
@@ -54,8 +72,14 @@ fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
     nodes[0].put("/bucket", b"");
     cluster.stop(1);
 
-    let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS).map(|_| connect(&nodes[0], HEALTH)).collect();
-    assert_eq!(status(&idle[0]), "HTTP/1.1 200");
+    let begin_second = |_| {
+        let mut stream = connect(&nodes[0], HEALTH);
+        let first = status(&stream);
+        stream.write_all(b"G").unwrap_or_default();
+        (stream, first)
+    };
+    let busy = Vec::from_iter((0..IDLE_CONNECTIONS).map(begin_second));
+    assert_eq!(busy[0].1, "HTTP/1.1 200");
     let mut open: VecDeque<_> = (0..600).map(|_| connect(&nodes[0], b"G")).collect();
     assert_eq!(status(&connect(&nodes[0], HEALTH)), "HTTP/1.1 503", "a new connection is read");
     std::thread::scope(|scope| {

@@ -70,9 +70,43 @@ fn an_empty_folder_is_a_bucket_once_the_node_is_live() {
 }
 
 #[test]
+fn a_folder_that_is_made_just_after_the_start_becomes_a_bucket() {
+    let mut cluster = new_cluster(1);
+    make_folders(&cluster, &["tracked"]);
+    fs::write(cluster.path("data/tracked/.gitkeep"), b"").unwrap();
+    restart(&mut cluster);
+    cluster.client(0).call("DELETE", "/tracked", &[]);
+    make_folders(&cluster, &["artifacts/of/builds"]);
+    cluster.wait_until("the folder's removal", || !cluster.path("data/artifacts").exists());
+    assert_eq!(buckets(&cluster, 0), ["artifacts"]);
+    assert!(cluster.path("data/tracked/.gitkeep").exists());
+}
+
+#[test]
+fn only_a_new_deployment_gets_the_compat_settings() {
+    for (nodes, is_new) in [(1, true), (2, true), (1, false)] {
+        let mut cluster = new_cluster(nodes);
+        cluster.drives =
+            Vec::from_iter((0..nodes).map(|node| cluster.drive_url(node, &format!("d{node}"))));
+        if !is_new {
+            cluster.start(&[]);
+            cluster.stop_all();
+        }
+        cluster.set("BASALT_COMPAT_ON_FIRST_START", "on");
+        (0..nodes).for_each(|node| cluster.begin(node, &[]));
+        (0..nodes).for_each(|node| await_health(&cluster, node, "ready"));
+        cluster.client(0).call("PUT", "/app", &[]);
+        cluster.client(nodes - 1).put("/app//avatar", b"png");
+        let listing = cluster.client(0).exchange("GET", "/app", &[], &[]).body;
+        assert_eq!(text_of(&listing, "Key"), [if is_new { "avatar" } else { "/avatar" }]);
+    }
+}
+
+#[test]
 fn a_refused_start_keeps_the_folders() {
     let cluster = new_cluster(1);
     make_folders(&cluster, &["events", "photos/2020"]);
+    fs::write(cluster.path("data/photos/2020/holiday"), b"precious").unwrap();
     let (_, error) = cluster.refused_start(&["data"], &ROOT);
     assert!(error.contains("\"photos\", which is not Basalt data"), "{error}");
     assert_eq!(fs::read_dir(cluster.path("data")).unwrap().count(), 2);

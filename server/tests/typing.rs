@@ -240,12 +240,12 @@ fn a_wrong_value_in_valid_json_is_reported_with_its_line() {
 fn what_stands_beside_a_drive_is_named_and_left_alone() {
     let mut cluster = Cluster::new(server_program!(), 1);
     serve(&mut cluster, &["d"], &ROOT, put);
-    fs::write(cluster.path("d/.DS_Store"), "mine").unwrap();
+    fs::write(cluster.path("d/.bashrc"), "mine").unwrap();
     fs::create_dir(cluster.path("d/.minio.sys")).unwrap();
     assert_says(
         &serve(&mut cluster, &["d"], &ROOT, get),
-        &["\".DS_Store\" and 1 more beside basalt.data"],
+        &["\".bashrc\" and 1 more beside basalt.data"],
     );
     assert!(cluster.run(&["inspect", "d"], &[]).status.success());
-    assert_eq!(fs::read(cluster.path("d/.DS_Store")).unwrap(), b"mine");
+    assert_eq!(fs::read(cluster.path("d/.bashrc")).unwrap(), b"mine");
 }

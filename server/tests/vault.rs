@@ -287,6 +287,26 @@ fn drives_of_format_7_with_the_keys_of_a_service_are_read() {
 }
 
 #[test]
+fn a_token_with_only_the_manuals_policy_works_and_is_replaced_before_it_expires() {
+    let Some(mut setup) = Setup::new() else { return };
+    let write_token = |setup: &Setup, seconds: u64| {
+        let wanted = json!({ "policies": ["basalt"], "no_default_policy": true, "explicit_max_ttl": seconds });
+        let token = setup.post("auth/token/create", wanted)["auth"]["client_token"].take();
+        fs::write(setup.cluster.path("token"), token.as_str().unwrap()).unwrap();
+        token
+    };
+    let first = write_token(&setup, 60);
+    setup.cluster.set("MINIO_KMS_VAULT_TOKEN_FILE", "token");
+    setup.fill();
+    setup.cluster.await_line(0, &["the token for the key service expires soon"]);
+    write_token(&setup, 3600);
+    setup.post("auth/token/revoke", json!({ "token": first }));
+    let status = || setup.cluster.client(0).exchange("GET", "/minio/kms/v1/key/status", &[], b"");
+    setup.cluster.wait_until("the new token", || !text(&status().body).contains("error"));
+    setup.await_statuses([200, 200]);
+}
+
+#[test]
 fn the_log_names_a_wrong_setting() {
     let Some(mut setup) = Setup::new() else { return };
     setup.use_approle();

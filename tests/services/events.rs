@@ -1,5 +1,6 @@
 //! Event delivery. A webhook outage leaves events on the erasure sets, and the node that then delivers
-//! them fails. Every acknowledged write must get its event, and the queues must become empty.
+//! them fails. Every acknowledged write must get its event, the events of a key must first arrive
+//! in order, and the queues must become empty.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ const SETTINGS: &[(&str, &str)] = &[("MINIO_NOTIFY_WEBHOOK_ENDPOINT_a", "http://
 const RULES: &str = "<NotificationConfiguration><QueueConfiguration>\
     <Event>s3:ObjectCreated:Put</Event><Event>s3:ObjectRemoved:Delete</Event>\
     <Queue>arn:minio:sqs::a:webhook</Queue></QueueConfiguration></NotificationConfiguration>";
-/// More than a worker delivers at once.
+const PUT: &str = "s3:ObjectCreated:Put";
 const KEYS_PER_BATCH: usize = 12;
 
 /// The event's name, and the bucket and key.
@@ -61,7 +62,12 @@ impl<'a> Events<'a> {
         cluster.outside.add_host("webhook.test", move |_, body| {
             let event: Value = serde_json::from_slice(&body).expect("JSON");
             let field = |name: &str| event[name].as_str().expect("a string").to_owned();
-            events.borrow_mut().insert((field("EventName"), field("Key")));
+            let (name, put) = (field("EventName"), (PUT.to_owned(), field("Key")));
+            assert!(
+                name == PUT || events.borrow().contains(&put),
+                "a delete has overtaken {put:?}"
+            );
+            events.borrow_mut().insert((name, put.1));
             let response = Response { status: 200, headers: Default::default(), body: Vec::new() };
             ready(Some(response)).boxed_local()
         });
@@ -78,9 +84,7 @@ impl<'a> Events<'a> {
             let (key, nodes) =
                 (format!("bucket/{}", self.attempted.len()), cluster.running_nodes());
             let node = nodes[cluster.below(nodes.len())];
-            for (method, name) in
-                [("PUT", "s3:ObjectCreated:Put"), ("DELETE", "s3:ObjectRemoved:Delete")]
-            {
+            for (method, name) in [("PUT", PUT), ("DELETE", "s3:ObjectRemoved:Delete")] {
                 let event = (name.to_owned(), key.clone());
                 self.attempted.insert(event.clone());
                 let response = cluster.send(node, (method, &format!("/{key}"), &[], b"")).await;

@@ -10,6 +10,7 @@ use basalt_engine::sim::SimRuntime;
 use basalt_fixture::node::incoming;
 use basalt_fixture::world::Response;
 use basalt_iam::providers::ldap::testing::TestDirectory;
+use basalt_notify::attempt::{Attempt, Outcome};
 use basalt_notify::broker::{BrokerCall, BrokerClient, OpenBroker, RowChange};
 use basalt_s3::testing::TestRequest;
 use basalt_transport::outbound::testing::Mock;
@@ -145,7 +146,7 @@ impl BrokerClient for Database {
         self.call(|_| ())
     }
 
-    fn publish(&self, _: Vec<Bytes>) -> BrokerCall<()> {
+    fn publish(&self, _: Vec<Bytes>) -> BrokerCall<Attempt> {
         unreachable!("the target has the namespace format")
     }
 
@@ -153,7 +154,11 @@ impl BrokerClient for Database {
         self.call(|outside| outside.world.now().0.cast_signed())
     }
 
-    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<()> {
-        self.call(|outside| outside.table.borrow_mut().update(changes))
+    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<Attempt> {
+        let accepted = Attempt::all(changes.len(), Outcome::Accepted);
+        self.call(|outside| {
+            outside.table.borrow_mut().update(changes);
+            accepted
+        })
     }
 }

@@ -126,3 +126,48 @@ tests:
       - expr: count(ALERTS{alertname="BasaltAuditsWait",alertstate="firing"})
         eval_time: 67m
         exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'minio_cluster_kms_online', values: 1+0x60 0+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltKeyServiceOffline, eval_time: 62m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltKeyServiceOffline",alertstate="firing"})
+        eval_time: 64m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_kms_token_expiring', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltKeyServiceTokenExpiring, eval_time: 65m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltKeyServiceTokenExpiring",alertstate="firing"})
+        eval_time: 67m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'minio_notify_target_queue_length', values: 50+0x60 20000+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltEventsWait, eval_time: 65m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltEventsWait",alertstate="firing"})
+        eval_time: 67m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_notify_target_set_aside_events', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltEventsSetAside, eval_time: 75m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltEventsSetAside",alertstate="firing"})
+        eval_time: 77m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'minio_notify_events_skipped_total', values: 0+0x60 5+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltEventsDropped, eval_time: 60m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltEventsDropped",alertstate="firing"})
+        eval_time: 64m
+        exp_samples: [{ labels: '{}', value: 1 }]

@@ -81,3 +81,33 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server }} has over 10000 audit entries queued for {{ $labels.target_name }}. Check that target: entries beyond its queue_size are dropped."
+      - alert: BasaltKeyServiceOffline
+        expr: min by (server) (minio_cluster_kms_online) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server }} cannot use the default key of its key service, so requests for encrypted objects fail. See that node's log for the cause."
+      - alert: BasaltKeyServiceTokenExpiring
+        expr: max by (server) (basalt_kms_token_expiring) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The Vault token of {{ $labels.server }} expires soon and cannot be renewed. Replace the token or the secret ID."
+      - alert: BasaltEventsWait
+        expr: sum by (target_id, target_name) (minio_notify_target_queue_length) > 10000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 10000 events are queued for the {{ $labels.target_name }} target {{ $labels.target_id }}. Check that target: events beyond its queue_limit are dropped."
+      - alert: BasaltEventsSetAside
+        expr: sum by (target_id, target_name) (basalt_notify_target_set_aside_events) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.target_name }} target {{ $labels.target_id }} does not accept some events. The log and the console show the cause; the events are retried."
+      - alert: BasaltEventsDropped
+        expr: sum by (server) (increase(minio_notify_events_skipped_total[10m])) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server }} has dropped events because a queue is full. Fix the target, and reconcile it with a listing."

@@ -20,7 +20,7 @@ if [ "${1:-}" = --packages ]; then
   DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "$@"
   for package in "$@"; do
     case $package in
-      nginx | haproxy | slapd | redis-server | mosquitto | rabbitmq-server | postgresql) update-rc.d "$package" disable ;;
+      nginx | haproxy | slapd | redis-server | mosquitto | rabbitmq-server | postgresql | pgbouncer) update-rc.d "$package" disable ;;
       nats-server) systemctl disable "$package" ;;
     esac
   done
@@ -62,6 +62,9 @@ if "$full"; then
   [ -x /usr/sbin/rabbitmq-server ] || missing+=(rabbitmq-server)
   [ -d /usr/lib/postgresql ] || missing+=(postgresql)
   command -v kcat >/dev/null || missing+=(kcat)
+  [ -x /usr/sbin/pgbouncer ] || missing+=(pgbouncer)
+  command -v samtools >/dev/null || missing+=(samtools)
+  command -v h5dump >/dev/null || missing+=(hdf5-tools)
   command -v mvn >/dev/null || missing+=(maven)
 fi
 if [ "${#missing[@]}" -gt 0 ]; then

@@ -113,6 +113,13 @@ pub fn check<'a>(
                 .effective
                 .as_ref()
                 .is_some_and(|it| it.compression.is_some()),
+            targets: Vec::from_iter(
+                plan.settings
+                    .effective
+                    .iter()
+                    .flat_map(|it| it.events.iter().chain(&it.audits))
+                    .cloned(),
+            ),
             found: plan.counts(),
             space: estimate::space(&scan.sets, drives),
             empty_drives: Vec::new(),

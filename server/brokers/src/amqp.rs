@@ -14,16 +14,17 @@ use amqprs::{
     Ack, BasicProperties, Cancel, CloseChannel, DELIVERY_MODE_PERSISTENT, FieldTable, Nack, Return,
 };
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::config::AmqpConfig;
 use basalt_transport::certificates::TrustRoots;
 use bytes::Bytes;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::connection::{Connection, Result, tls_config};
+use crate::connection::{Connection, Creation, Result, tls_config};
 use crate::event::Event;
 
-/// A delivery tag and whether it covers all earlier ones, or why a message was not accepted.
-type Confirm = std::result::Result<(u64, bool), String>;
+/// A delivery tag, whether it covers all earlier ones, and its outcome; or why the channel is unusable.
+type Confirm = std::result::Result<(u64, bool, Outcome), String>;
 
 pub(crate) struct Amqp {
     config: AmqpConfig,
@@ -34,7 +35,11 @@ pub(crate) struct Amqp {
     unconfirmed: BTreeSet<u64>,
 }
 
-pub(crate) async fn open(config: &AmqpConfig, trust: &TrustRoots) -> Result<Amqp> {
+pub(crate) async fn open(
+    config: &AmqpConfig,
+    trust: &TrustRoots,
+    creation: Creation,
+) -> Result<Amqp> {
     let (address, (user, password)) = (&config.address, &config.login);
     let host = if address.host.contains(':') {
         format!("[{}]", address.host)
@@ -62,7 +67,7 @@ pub(crate) async fn open(config: &AmqpConfig, trust: &TrustRoots) -> Result<Amqp
     // The default exchange cannot be declared, and those of the standard can only be looked up.
     if !config.exchange.is_empty() {
         let declaration = ExchangeDeclareArguments {
-            passive: config.exchange.starts_with("amq."),
+            passive: config.exchange.starts_with("amq.") || creation == Creation::Skipped,
             exchange: config.exchange.clone(),
             exchange_type: config.exchange_type.clone(),
             durable: config.is_durable,
@@ -73,9 +78,11 @@ pub(crate) async fn open(config: &AmqpConfig, trust: &TrustRoots) -> Result<Amqp
         if let Err(error) = channel.exchange_declare(declaration).await {
             let cause =
                 confirms.try_recv().ok().and_then(Confirm::err).unwrap_or(error.to_string());
-            return Err(
-                format!("the exchange {} cannot be declared: {cause}", config.exchange).into()
-            );
+            let will_be_created = creation == Creation::Skipped && cause.contains("NOT_FOUND");
+            if !will_be_created || config.exchange.starts_with("amq.") {
+                let exchange = &config.exchange;
+                return Err(format!("the exchange {exchange} cannot be declared: {cause}").into());
+            }
         }
     }
     let (config, unconfirmed) = (config.clone(), BTreeSet::new());
@@ -84,9 +91,9 @@ pub(crate) async fn open(config: &AmqpConfig, trust: &TrustRoots) -> Result<Amqp
 
 #[async_trait(?Send)]
 impl Connection for Amqp {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()> {
-        self.await_confirms().await?;
-        let config = &self.config;
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
+        self.await_confirms(|_, _| ()).await?;
+        let (config, first) = (&self.config, self.published + 1);
         for document in documents {
             let (event, mut headers) = (Event::parse(document), FieldTable::new());
             headers.insert("minio-bucket".try_into()?, event.bucket().into());
@@ -102,7 +109,7 @@ impl Connection for Amqp {
             self.published += 1;
             self.unconfirmed.insert(self.published);
         }
-        self.await_confirms().await
+        self.await_confirms(|tag, outcome| outcomes[(tag - first) as usize] = outcome).await
     }
 
     /// During a resource alarm RabbitMQ reads nothing, so the connection could not even be closed.
@@ -113,12 +120,13 @@ impl Connection for Amqp {
 }
 
 impl Amqp {
-    async fn await_confirms(&mut self) -> Result<()> {
+    async fn await_confirms(&mut self, mut confirm: impl FnMut(u64, Outcome)) -> Result<()> {
         while !self.unconfirmed.is_empty() {
-            match self.confirms.recv().await.ok_or("the connection was closed")?? {
-                (tag, true) => self.unconfirmed.retain(|other| *other > tag),
-                (tag, false) => drop(self.unconfirmed.remove(&tag)),
-            }
+            let (last, has_earlier, outcome) =
+                self.confirms.recv().await.ok_or("the connection was closed")??;
+            let tags =
+                self.unconfirmed.extract_if(if has_earlier { 0 } else { last }..=last, |_| true);
+            tags.for_each(|tag| confirm(tag, outcome.clone()));
         }
         Ok(())
     }
@@ -153,11 +161,12 @@ impl ChannelCallback for Confirms {
     }
 
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
-        self.report(Ok((ack.delivery_tag(), ack.mutiple())));
+        self.report(Ok((ack.delivery_tag(), ack.mutiple(), Outcome::Accepted)));
     }
 
-    async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        self.report(Err("the broker has rejected a message".to_owned()));
+    async fn publish_nack(&mut self, _: &Channel, nack: Nack) {
+        let outcome = Outcome::Failed("the broker has refused the message".to_owned());
+        self.report(Ok((nack.delivery_tag(), nack.multiple(), outcome)));
     }
 
     async fn publish_return(&mut self, _: &Channel, _: Return, _: BasicProperties, _: Vec<u8>) {

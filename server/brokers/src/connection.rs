@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::RowChange;
 use basalt_notify::broker::config::{BrokerConfig, Tls};
 use basalt_transport::certificates::{ClientCertificate, TrustRoots};
@@ -19,10 +20,18 @@ const CAUSE_CHARACTERS_MAX: usize = 400;
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-/// Each call returns after the broker's acknowledgement. The connection is not used after an error.
+/// Whether opening a connection may create the table, exchange or topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Creation {
+    Allowed,
+    Skipped,
+}
+
+/// A call sets the outcome of each item when the broker answers for it, and those outcomes also hold
+/// after an error. The connection is not used after an error.
 #[async_trait(?Send)]
 pub(crate) trait Connection {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()>;
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()>;
 
     /// Finds the mistakes in the settings that opening the connection does not show.
     async fn check(&mut self) -> Result<()> {
@@ -39,19 +48,23 @@ pub(crate) trait Connection {
     }
 
     /// The changes have different keys, and are sorted by them.
-    async fn update(&mut self, _changes: &[&RowChange]) -> Result<()> {
+    async fn update(&mut self, _changes: &[RowChange], _outcomes: &mut [Outcome]) -> Result<()> {
         unreachable!("only databases have the namespace format")
     }
 }
 
 /// Connects, logs in, and finds or creates the destination.
-pub(crate) async fn open(config: &BrokerConfig, trust: &TrustRoots) -> Result<Box<dyn Connection>> {
+pub(crate) async fn open(
+    config: &BrokerConfig,
+    trust: &TrustRoots,
+    creation: Creation,
+) -> Result<Box<dyn Connection>> {
     Ok(match config {
-        BrokerConfig::Amqp(config) => Box::new(amqp::open(config, trust).await?),
-        BrokerConfig::Kafka(config) => Box::new(kafka::open(config, trust).await?),
+        BrokerConfig::Amqp(config) => Box::new(amqp::open(config, trust, creation).await?),
+        BrokerConfig::Kafka(config) => Box::new(kafka::open(config, trust, creation).await?),
         BrokerConfig::Mqtt(config) => Box::new(mqtt::open(config, trust).await?),
         BrokerConfig::Nats(config) => Box::new(nats::open(config, trust).await?),
-        BrokerConfig::Postgres(config) => Box::new(postgres::open(config, trust).await?),
+        BrokerConfig::Postgres(config) => Box::new(postgres::open(config, trust, creation).await?),
         BrokerConfig::Redis(config) => Box::new(redis::open(config, trust).await?),
     })
 }
@@ -66,7 +79,10 @@ pub(crate) async fn tls_config(tls: &Tls, trust: &TrustRoots) -> Result<ClientCo
         if let Some((certificate, key)) = &tls.client {
             trust = trust.with_client(ClientCertificate::of_files(certificate, key)?);
         }
-        trust.client_config(tls.skips_verification)
+        match &tls.ca {
+            Some(_) if tls.skips_host_name => trust.client_config_for_any_name(),
+            _ => trust.client_config(tls.skips_verification),
+        }
     };
     Ok(tokio::task::spawn_blocking(load).await??)
 }

@@ -1,15 +1,18 @@
 //! Kafka. All in-sync replicas acknowledge a message. The partition of an event follows from its key
 //! as in MinIO, so consumers keep their keys after a takeover.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::config::{Codec, KafkaConfig, SaslMechanism};
 use basalt_transport::certificates::TrustRoots;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use rskafka::BackoffConfig;
 use rskafka::chrono::{DateTime, Utc};
 use rskafka::client::error::{Error as KafkaError, ProtocolError};
@@ -19,25 +22,45 @@ use rskafka::record::Record;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::connection::{Connection, Result, describe, tls_config};
+use crate::connection::{Connection, Creation, Driver, Result, describe, tls_config};
 use crate::event::Event;
 
 /// Half of what a broker accepts by default.
 const REQUEST_BYTES_MAX: usize = 512 << 10;
 /// After this time the topic is checked for added partitions.
 const PARTITIONS_LAST: Duration = Duration::from_mins(5);
+/// A partition that takes longer for its messages counts as unavailable.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
+const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Kafka {
-    client: Client,
+    client: Rc<Client>,
     topic: String,
     compression: Compression,
     partition_count: (i32, Instant),
-    partitions: BTreeMap<i32, PartitionClient>,
+    partitions: BTreeMap<i32, Partition>,
     /// Messages without a key go to one partition after another, a batch at a time.
     batches: u32,
 }
 
-pub(crate) async fn open(config: &KafkaConfig, trust: &TrustRoots) -> Result<Kafka> {
+enum Partition {
+    Open(PartitionClient),
+    /// Its messages fail at once, so that they delay no others, until the task has reached its leader.
+    Unavailable {
+        cause: String,
+        reopened: Rc<RefCell<Option<PartitionClient>>>,
+        _task: Driver,
+    },
+}
+
+/// A record, and the outcome of its document.
+type Message<'a> = (Record, &'a mut Outcome);
+
+pub(crate) async fn open(
+    config: &KafkaConfig,
+    trust: &TrustRoots,
+    creation: Creation,
+) -> Result<Kafka> {
     // The queue retries, so the library only needs to outlast the election of a leader.
     let backoff = BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -58,8 +81,8 @@ pub(crate) async fn open(config: &KafkaConfig, trust: &TrustRoots) -> Result<Kaf
             SaslMechanism::ScramSha512 => SaslConfig::ScramSha512(credentials),
         });
     }
-    let (client, topic) = (builder.build().await?, config.topic.clone());
-    let count = partition_count(&client, &topic).await?;
+    let (client, topic) = (Rc::new(builder.build().await?), config.topic.clone());
+    let count = partition_count(&client, &topic, creation).await?;
     let compression = match config.codec {
         Codec::None => Compression::NoCompression,
         Codec::Gzip => Compression::Gzip,
@@ -78,7 +101,7 @@ pub(crate) async fn open(config: &KafkaConfig, trust: &TrustRoots) -> Result<Kaf
     })
 }
 
-async fn partition_count(client: &Client, topic: &str) -> Result<i32> {
+async fn partition_count(client: &Client, topic: &str, creation: Creation) -> Result<i32> {
     let listed = async || -> Result<Option<i32>> {
         let found = client.list_topics().await?.into_iter().find(|one| one.name == topic);
         Ok(found.and_then(|topic| Some(topic.partitions.last()? + 1)))
@@ -88,6 +111,9 @@ async fn partition_count(client: &Client, topic: &str) -> Result<i32> {
     }
     // This makes a broker create the topic, if it is configured to.
     let missing = format!("the topic {topic} does not exist, or this user may not use it");
+    if creation == Creation::Skipped {
+        return Err(missing.into());
+    }
     let created = client.partition_client(topic, 0, UnknownTopicHandling::Retry).await;
     created.map_err(|error| format!("{missing} ({})", describe(&error)))?;
     listed().await?.ok_or(missing.into())
@@ -103,10 +129,10 @@ fn partition_of(key: &str, count: i32) -> i32 {
 
 #[async_trait(?Send)]
 impl Connection for Kafka {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()> {
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
         if self.partition_count.1.elapsed() >= PARTITIONS_LAST {
-            self.partition_count =
-                (partition_count(&self.client, &self.topic).await?, Instant::now());
+            let count = partition_count(&self.client, &self.topic, Creation::Allowed).await?;
+            self.partition_count = (count, Instant::now());
         }
         self.batches = self.batches.wrapping_add(1);
         let count = self.partition_count.0;
@@ -114,57 +140,151 @@ impl Connection for Kafka {
         let now_ms =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
         let timestamp = DateTime::<Utc>::from_timestamp_millis(now_ms as i64).unwrap_or_default();
-        let mut records: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
-        for document in documents {
+        let mut messages: BTreeMap<i32, VecDeque<Message<'_>>> = BTreeMap::new();
+        for (document, outcome) in documents.iter().zip(&mut *outcomes) {
             let event = Event::parse(document);
             let in_turn = (self.batches % count.cast_unsigned()).cast_signed();
             let partition = event.key().map_or(in_turn, |key| partition_of(key, count));
             let (key, value) = (event.key().map(Vec::from), Some(document.to_vec()));
-            records.entry(partition).or_default().push(Record {
-                key,
-                value,
-                headers: BTreeMap::new(),
-                timestamp,
-            });
+            let record = Record { key, value, headers: BTreeMap::new(), timestamp };
+            messages.entry(partition).or_default().push_back((record, outcome));
         }
-        let missing = records.keys().filter(|partition| !self.partitions.contains_key(partition));
-        let open = |partition: &i32| {
-            self.client.partition_client(&self.topic, *partition, UnknownTopicHandling::Error)
-        };
-        let opened = try_join_all(missing.map(open)).await?;
-        self.partitions.extend(opened.into_iter().map(|one| (one.partition(), one)));
-        let produce =
-            |(partition, records)| produce(&self.partitions[&partition], records, self.compression);
-        try_join_all(records.into_iter().map(produce)).await.map(drop)
+        let known = Vec::from_iter(messages.keys().map(|number| self.partitions.remove(number)));
+        let sends = messages
+            .into_iter()
+            .zip(known)
+            .map(|((number, messages), known)| self.send_to(number, known, messages));
+        let sent = join_all(sends).await;
+        self.partitions.extend(sent);
+
+        let is_unavailable =
+            |partition: &Partition| matches!(partition, Partition::Unavailable { .. });
+        if self.partitions.values().all(is_unavailable) {
+            // If no broker answers, this is an outage and not the failure of some messages.
+            let listed = self.client.list_topics().await;
+            if listed.is_err() || self.partitions.len() == count as usize {
+                let cause = outcomes.iter().find_map(Outcome::cause).unwrap_or_default().to_owned();
+                let failed = outcomes.iter_mut().filter(|it| matches!(it, Outcome::Failed(_)));
+                failed.for_each(|outcome| *outcome = Outcome::Pending);
+                return Err(cause.into());
+            }
+        }
+        Ok(())
     }
 }
 
-/// A request that the topic finds too large is halved, down to a part of one audit entry.
+impl Kafka {
+    /// Returns the new state of the partition.
+    async fn send_to(
+        &self,
+        number: i32,
+        known: Option<Partition>,
+        mut messages: VecDeque<Message<'_>>,
+    ) -> (i32, Partition) {
+        let open = match known {
+            Some(Partition::Open(client)) => Some(client),
+            Some(Partition::Unavailable { ref reopened, .. }) if reopened.borrow().is_some() => {
+                reopened.take()
+            }
+            Some(unavailable) => return (number, unavailable.fail(messages)),
+            None => None,
+        };
+        let send = async {
+            let client = match open {
+                Some(client) => client,
+                None => {
+                    self.client
+                        .partition_client(&self.topic, number, UnknownTopicHandling::Error)
+                        .await?
+                }
+            };
+            produce(&client, &mut messages, self.compression).await.map(|()| client)
+        };
+        let cause = match tokio::time::timeout(PARTITION_TIMEOUT, send).await {
+            Ok(Ok(client)) => return (number, Partition::Open(client)),
+            Ok(Err(error)) => describe(&error),
+            Err(_) => "no response in time".to_owned(),
+        };
+        (number, self.unavailable(number, &cause).fail(messages))
+    }
+
+    fn unavailable(&self, number: i32, cause: &str) -> Partition {
+        let reopened = Rc::new(RefCell::new(None));
+        let (client, topic, place) =
+            (Rc::clone(&self.client), self.topic.clone(), Rc::clone(&reopened));
+        let reopen = async move {
+            while place.borrow().is_none() {
+                tokio::time::sleep(REOPEN_PAUSE).await;
+                let open = client.partition_client(&topic, number, UnknownTopicHandling::Error);
+                place.replace(
+                    tokio::time::timeout(PARTITION_TIMEOUT, open).await.ok().and_then(|it| it.ok()),
+                );
+            }
+        };
+        let cause = format!("partition {number} is unavailable: {cause}");
+        Partition::Unavailable { cause, reopened, _task: Driver::spawn(reopen) }
+    }
+}
+
+impl Partition {
+    fn fail(self, messages: VecDeque<Message<'_>>) -> Self {
+        if let Self::Unavailable { cause, .. } = &self {
+            messages.into_iter().for_each(|(_, outcome)| *outcome = Outcome::Failed(cause.clone()));
+        }
+        self
+    }
+}
+
+/// Takes each message from `messages` once it has an outcome. A request that the topic finds too large is halved.
 async fn produce(
     partition: &PartitionClient,
-    mut records: Vec<Record>,
+    messages: &mut VecDeque<Message<'_>>,
     compression: Compression,
-) -> Result<()> {
-    let mut count_max = records.len();
-    while !records.is_empty() {
-        let sizes = records.iter().take(count_max).scan(0, |bytes, record| {
+) -> std::result::Result<(), KafkaError> {
+    let mut count_max = messages.len();
+    while !messages.is_empty() {
+        let sizes = messages.iter().take(count_max).scan(0, |bytes, (record, _)| {
             *bytes += record.approximate_size();
             Some(*bytes)
         });
         let count = sizes.take_while(|bytes| *bytes <= REQUEST_BYTES_MAX).count().max(1);
-        match partition.produce(records[..count].to_vec(), compression).await {
-            Ok(_) => drop(records.drain(..count)),
-            Err(error) if !is_too_large(&error) => return Err(error.into()),
-            Err(_) if count > 1 => count_max = count / 2,
-            Err(error) => {
-                let halves =
-                    records[0].value.as_deref().and_then(split_audit_entry).ok_or(error)?;
-                let halves = halves.map(|half| Record { value: Some(half), ..records[0].clone() });
-                records.splice(..1, halves);
+        let records = messages.iter().take(count).map(|(record, _)| record.clone());
+        let outcome = match partition.produce(records.collect(), compression).await {
+            Ok(_) => Outcome::Accepted,
+            Err(error) if !is_too_large(&error) => return Err(error),
+            Err(_) if count > 1 => {
+                count_max = count / 2;
+                continue;
+            }
+            Err(error) => match produce_in_parts(partition, &messages[0].0, compression).await? {
+                true => Outcome::Accepted,
+                false => Outcome::Rejected(describe(&error)),
+            },
+        };
+        messages.drain(..count).for_each(|(_, place)| *place = outcome.clone());
+        count_max = count_max.saturating_mul(2);
+    }
+    Ok(())
+}
+
+/// Sends an audit entry that is too large. Returns `false` if it cannot be divided enough.
+async fn produce_in_parts(
+    partition: &PartitionClient,
+    record: &Record,
+    compression: Compression,
+) -> std::result::Result<bool, KafkaError> {
+    let mut too_large = Vec::from_iter(record.value.clone());
+    while let Some(entry) = too_large.pop() {
+        let Some(halves) = split_audit_entry(&entry) else { return Ok(false) };
+        for half in halves {
+            let part = Record { value: Some(half.clone()), ..record.clone() };
+            match partition.produce(vec![part], compression).await {
+                Err(error) if is_too_large(&error) => too_large.push(half),
+                produced => drop(produced?),
             }
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 fn is_too_large(error: &KafkaError) -> bool {

@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::{io, thread};
 
 use basalt_engine::runtime::{CoreRuntime, ResultSender};
+use basalt_notify::attempt::Attempt;
 use basalt_notify::broker::config::BrokerConfig;
 use basalt_notify::broker::{BrokerCall, BrokerClient, OpenBroker, RowChange};
 use basalt_transport::certificates::TrustRoots;
@@ -111,6 +112,13 @@ impl BrokerThread {
     }
 }
 
+/// Tests a target without a running node, as a delivery would use it. Blocks.
+pub fn check(config: &Arc<BrokerConfig>, trust: &TrustRoots) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    LocalSet::new().block_on(&runtime, target::check_without_changes(config, trust))
+}
+
 struct Client {
     runtime: CoreRuntime,
     target: Result<Arc<Target>, String>,
@@ -135,7 +143,7 @@ impl BrokerClient for Client {
         self.call(Call::Check)
     }
 
-    fn publish(&self, documents: Vec<Bytes>) -> BrokerCall<()> {
+    fn publish(&self, documents: Vec<Bytes>) -> BrokerCall<Attempt> {
         self.call(|sender| Call::Publish(documents, sender))
     }
 
@@ -143,7 +151,7 @@ impl BrokerClient for Client {
         self.call(Call::Ticket)
     }
 
-    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<()> {
+    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<Attempt> {
         self.call(|sender| Call::Update(changes, sender))
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::config::MqttConfig;
 use basalt_transport::certificates::TrustRoots;
 use basalt_wire::secret::random_text;
@@ -13,7 +14,7 @@ use rumqttc::{
 };
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::connection::{Connection, Driver, Result, tls_config};
+use crate::connection::{Connection, Driver, Result, describe, tls_config};
 
 const PACKET_BYTES_MAX: usize = 1 << 20;
 /// Mosquitto's default limit.
@@ -66,7 +67,7 @@ pub(crate) async fn open(config: &MqttConfig, trust: &TrustRoots) -> Result<Mqtt
 
 #[async_trait(?Send)]
 impl Connection for Mqtt {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()> {
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
         for document in documents {
             // A failure means that the connection has ended, for the reason that follows.
             if self
@@ -78,8 +79,13 @@ impl Connection for Mqtt {
                 break;
             }
         }
-        for _ in documents {
-            self.results.recv().await.ok_or("the connection was closed")??;
+        for outcome in outcomes {
+            if let Err(error) = self.results.recv().await.ok_or("the connection was closed")? {
+                // MQTT 3.1.1 has no other way to refuse a message than to disconnect.
+                *outcome = Outcome::Failed(describe(&error));
+                return Err(error.into());
+            }
+            *outcome = Outcome::Accepted;
         }
         Ok(())
     }

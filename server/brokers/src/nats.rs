@@ -1,42 +1,49 @@
 //! NATS. With JetStream, the stream acknowledges each message. Without it, the echo of a later
-//! message on the same connection shows that the server has processed the messages.
+//! message on the same connection shows that the server has processed the messages. For a user who
+//! may not use an inbox, the refusal of the first echo shows that, and later messages count once sent.
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_nats::{Client, ConnectOptions, Event, RequestErrorKind, jetstream};
+use async_nats::jetstream::context::PublishError;
+use async_nats::jetstream::{self, ErrorCode};
+use async_nats::{Client, ConnectOptions, Event, RequestErrorKind};
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::config::NatsConfig;
 use basalt_transport::certificates::TrustRoots;
+use basalt_wire::text_encoding;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
+use futures_util::future::{Either, select};
 use serde_json::{Value, json};
+use tokio::sync::mpsc;
 
-use crate::connection::{Connection, Result, tls_config};
+use crate::connection::{Connection, Result, describe, tls_config};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const STREAM_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const SERVER_ERRORS_MAX: usize = 16;
 
 pub(crate) struct Nats {
     client: Client,
     jetstream: Option<jetstream::Context>,
     subject: String,
     /// The server reports a denied message only apart from any reply.
-    server_error: Arc<Mutex<Option<String>>>,
+    server_errors: mpsc::Receiver<String>,
+    has_inbox: bool,
 }
 
 async fn read(file: &Path) -> Result<String> {
     let path = file.to_owned();
-    let text = tokio::task::spawn_blocking(move || std::fs::read_to_string(path)).await?;
+    let text = tokio::task::spawn_blocking(move || text_encoding::read_secret(&path)).await?;
     Ok(text.map_err(|error| format!("{}: {error}", file.display()))?)
 }
 
 pub(crate) async fn open(config: &NatsConfig, trust: &TrustRoots) -> Result<Nats> {
-    let server_error = Arc::new(Mutex::new(None));
-    let reported = Arc::clone(&server_error);
+    let (report, server_errors) = mpsc::channel(SERVER_ERRORS_MAX);
     let mut options = ConnectOptions::new()
         .name("basalt")
         .max_reconnects(1)
@@ -45,12 +52,15 @@ pub(crate) async fn open(config: &NatsConfig, trust: &TrustRoots) -> Result<Nats
         .tls_client_config(tls_config(&config.tls, trust).await?)
         .event_callback(move |event| {
             if let Event::ServerError(error) = event {
-                *reported.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+                // The first errors are enough to fail a delivery.
+                let _ = report.try_send(error.to_string());
             }
             std::future::ready(())
         });
     if config.is_tls_first {
         options = options.tls_first();
+    } else if !config.requires_tls {
+        options = options.tls_optional();
     }
     if let Some((user, password)) = &config.login {
         options = options.user_and_password(user.clone(), password.reveal().to_owned());
@@ -69,55 +79,107 @@ pub(crate) async fn open(config: &NatsConfig, trust: &TrustRoots) -> Result<Nats
     }
     let client = options.connect(config.address.to_string()).await?;
     let jetstream = config.uses_jetstream.then(|| jetstream::new(client.clone()));
-    Ok(Nats { client, jetstream, subject: config.subject.clone(), server_error })
+    Ok(Nats { client, jetstream, subject: config.subject.clone(), server_errors, has_inbox: true })
+}
+
+fn is_too_large(error: &PublishError) -> bool {
+    let cause =
+        std::error::Error::source(error).and_then(|it| it.downcast_ref::<jetstream::Error>());
+    cause.is_some_and(|cause| cause.error_code() == ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
 }
 
 impl Nats {
-    async fn take_server_error(&self) -> Option<String> {
+    async fn take_server_errors(&mut self) -> Vec<String> {
         // An error precedes the reply, and its callback is the task that is waiting to run.
         tokio::task::yield_now().await;
-        self.server_error.lock().unwrap_or_else(PoisonError::into_inner).take()
+        std::iter::from_fn(|| self.server_errors.try_recv().ok()).collect()
     }
 
-    async fn store(&self, jetstream: &jetstream::Context, documents: &[Bytes]) -> Result<()> {
-        let mut acknowledgements = Vec::new();
-        for document in documents {
-            acknowledgements.push(
-                jetstream.publish(self.subject.clone(), document.clone()).await?.into_future(),
-            );
+    async fn store(
+        &self,
+        jetstream: &jetstream::Context,
+        messages: Vec<(&Bytes, &mut Outcome)>,
+    ) -> Result<()> {
+        let mut sent = Vec::new();
+        for (document, outcome) in messages {
+            sent.push((jetstream.publish(self.subject.clone(), document.clone()).await?, outcome));
         }
-        let stored = try_join_all(acknowledgements).await;
-        Ok(stored.map(drop).map_err(|error| {
-            format!("JetStream has not stored a message for {}: {error}", self.subject)
-        })?)
+        for (acknowledgement, outcome) in sent {
+            *outcome = match acknowledgement.await {
+                Ok(_) => Outcome::Accepted,
+                Err(error) if is_too_large(&error) => Outcome::Rejected(describe(&error)),
+                Err(error) => {
+                    let subject = &self.subject;
+                    return Err(format!(
+                        "JetStream has not stored a message for {subject}: {error}"
+                    )
+                    .into());
+                }
+            };
+        }
+        Ok(())
     }
 
-    async fn send(&self, documents: &[Bytes]) -> Result<()> {
-        let connects = || self.client.statistics().connects.load(Relaxed);
+    async fn send(&mut self, messages: Vec<(&Bytes, &mut Outcome)>) -> Result<()> {
+        let client = self.client.clone();
+        let connects = || client.statistics().connects.load(Relaxed);
         let before = connects();
+        for (document, _) in &messages {
+            client.publish(self.subject.clone(), (*document).clone()).await?;
+        }
+        match self.has_inbox {
+            true => self.await_echo().await?,
+            false => client.flush().await?,
+        }
+        if let Some(error) =
+            self.take_server_errors().await.into_iter().find(|it| !is_about_inbox(it))
+        {
+            return Err(error.into());
+        }
+        if connects() != before {
+            return Err("the connection was interrupted".into());
+        }
+        messages.into_iter().for_each(|(_, outcome)| *outcome = Outcome::Accepted);
+        Ok(())
+    }
+
+    async fn await_echo(&mut self) -> Result<()> {
         let inbox = self.client.new_inbox();
         let mut echo = self.client.subscribe(inbox.clone()).await?;
-        for document in documents {
-            self.client.publish(self.subject.clone(), document.clone()).await?;
-        }
         self.client.publish(inbox, Bytes::new()).await?;
-        let echo = tokio::time::timeout(REPLY_TIMEOUT, echo.next()).await;
-        match echo {
-            Ok(Some(_)) if connects() == before => Ok(()),
-            Ok(_) => Err("the connection was interrupted".into()),
-            Err(_) => Err("no response in time".into()),
+        let (echo, error) = (pin!(echo.next()), pin!(self.server_errors.recv()));
+        match tokio::time::timeout(REPLY_TIMEOUT, select(echo, error)).await {
+            Ok(Either::Left((Some(_), _))) => {}
+            Ok(Either::Right((Some(error), _))) if is_about_inbox(&error) => self.has_inbox = false,
+            Ok(Either::Right((Some(error), _))) => return Err(error.into()),
+            Ok(_) => return Err("the connection was interrupted".into()),
+            Err(_) => return Err("no response in time".into()),
         }
+        Ok(())
     }
+}
+
+fn is_about_inbox(server_error: &str) -> bool {
+    server_error.to_lowercase().contains("\"_inbox.")
 }
 
 #[async_trait(?Send)]
 impl Connection for Nats {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()> {
-        let sent = match &self.jetstream {
-            Some(jetstream) => self.store(jetstream, documents).await,
-            None => self.send(documents).await,
-        };
-        self.take_server_error().await.map_or(sent, |error| Err(error.into()))
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
+        let (limit, mut messages) = (self.client.max_payload(), Vec::new());
+        for (document, outcome) in documents.iter().zip(outcomes) {
+            match document.len() {
+                bytes if bytes <= limit => messages.push((document, outcome)),
+                bytes => {
+                    *outcome = Outcome::Rejected(format!(
+                        "it has {bytes} bytes, and the server's max_payload is {limit}"
+                    ));
+                }
+            }
+        }
+        let Some(jetstream) = &self.jetstream else { return self.send(messages).await };
+        let stored = self.store(jetstream, messages).await;
+        self.take_server_errors().await.pop().map_or(stored, |error| Err(error.into()))
     }
 
     /// A user who may publish need not be allowed to list streams, so only a definite answer counts.
@@ -128,7 +190,7 @@ impl Connection for Nats {
         let query = json!({ "subject": self.subject }).to_string();
         let request = self.client.request("$JS.API.STREAM.NAMES", query.into());
         let reply = tokio::time::timeout(STREAM_QUERY_TIMEOUT, request).await;
-        self.take_server_error().await;
+        self.take_server_errors().await;
         let streams = |reply: &[u8]| serde_json::from_slice::<Value>(reply).ok()?["total"].as_u64();
         match reply {
             Ok(Ok(reply)) if streams(&reply.payload) == Some(0) => {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::RowChange;
 use basalt_notify::broker::config::RedisConfig;
 use basalt_transport::certificates::TrustRoots;
 use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, RedisConnectionInfo, cmd};
+use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisResult, cmd, pipe};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -38,6 +39,8 @@ redis.call('ZREMRANGEBYSCORE', KEYS[2], '-inf', string.format('%.0f', oldest))
 pub(crate) struct Redis {
     connection: MultiplexedConnection,
     key: String,
+    /// Whether the user may run [`UPDATE`]. MinIO needs no such rights.
+    has_tickets: bool,
     _driver: Driver,
 }
 
@@ -65,7 +68,7 @@ pub(crate) async fn open(config: &RedisConfig, trust: &TrustRoots) -> Result<Red
         .into());
     }
     if config.is_namespace {
-        redis.update(&[]).await?;
+        redis.has_tickets = redis.may_use_tickets().await?;
     }
     Ok(redis)
 }
@@ -84,35 +87,83 @@ async fn log_in(
     let options = AsyncConnectionConfig::default().set_response_timeout(None);
     let (connection, driver) =
         MultiplexedConnection::new_with_config(&login, stream, options).await?;
-    Ok(Redis { connection, key: config.key.clone(), _driver: Driver::spawn(driver) })
+    Ok(Redis {
+        connection,
+        key: config.key.clone(),
+        has_tickets: false,
+        _driver: Driver::spawn(driver),
+    })
 }
 
-#[async_trait(?Send)]
-impl Connection for Redis {
-    async fn publish(&mut self, documents: &[Bytes]) -> Result<()> {
-        let entries =
-            documents.iter().map(|document| Event::parse(document).access_entry().to_string());
-        Ok(cmd("RPUSH")
-            .arg(&self.key)
-            .arg(Vec::from_iter(entries))
-            .exec_async(&mut self.connection)
-            .await?)
+fn value_of(change: &RowChange) -> Option<String> {
+    change.event.as_ref().map(|event| Event::parse(event).records().to_string())
+}
+
+impl Redis {
+    fn tickets_key(&self) -> String {
+        format!("{}:tickets", self.key)
     }
 
-    async fn ticket(&mut self) -> Result<i64> {
+    async fn may_use_tickets(&mut self) -> Result<bool> {
+        let tried = async {
+            self.time().await?;
+            self.update_with_tickets(&[]).await
+        };
+        match tried.await {
+            Err(error) if matches!(error.code(), Some("NOPERM" | "ERR")) => Ok(false),
+            tried => Ok(tried.map(|()| true)?),
+        }
+    }
+
+    async fn time(&mut self) -> RedisResult<i64> {
         let (seconds, microseconds): (i64, i64) =
             cmd("TIME").query_async(&mut self.connection).await?;
         Ok(seconds * 1_000_000 + microseconds)
     }
 
-    async fn update(&mut self, changes: &[&RowChange]) -> Result<()> {
+    async fn update_with_tickets(&mut self, changes: &[RowChange]) -> RedisResult<()> {
         let mut command = cmd("EVAL");
-        command.arg(UPDATE).arg(2).arg(&self.key).arg(format!("{}:tickets", self.key));
+        command.arg(UPDATE).arg(2).arg(&self.key).arg(self.tickets_key());
         command.arg(TICKET_LIFETIME.as_micros() as u64);
-        for RowChange { key, event, ticket } in changes {
-            let value = event.as_ref().map(|event| Event::parse(event).records().to_string());
-            command.arg(key).arg(ticket).arg(value.unwrap_or_default());
+        for change in changes {
+            command.arg(&change.key).arg(change.ticket).arg(value_of(change).unwrap_or_default());
         }
-        Ok(command.exec_async(&mut self.connection).await?)
+        command.exec_async(&mut self.connection).await
+    }
+
+    async fn update_directly(&mut self, changes: &[RowChange]) -> RedisResult<()> {
+        let mut commands = pipe();
+        for change in changes {
+            match value_of(change) {
+                Some(value) => commands.hset(&self.key, &change.key, value),
+                None => commands.hdel(&self.key, &change.key),
+            };
+        }
+        commands.exec_async(&mut self.connection).await
+    }
+}
+
+#[async_trait(?Send)]
+impl Connection for Redis {
+    async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
+        let entries =
+            documents.iter().map(|document| Event::parse(document).access_entry().to_string());
+        let entries = Vec::from_iter(entries);
+        cmd("RPUSH").arg(&self.key).arg(entries).exec_async(&mut self.connection).await?;
+        outcomes.fill(Outcome::Accepted);
+        Ok(())
+    }
+
+    async fn ticket(&mut self) -> Result<i64> {
+        Ok(if self.has_tickets { self.time().await? } else { 0 })
+    }
+
+    async fn update(&mut self, changes: &[RowChange], outcomes: &mut [Outcome]) -> Result<()> {
+        match self.has_tickets {
+            true => self.update_with_tickets(changes).await?,
+            false => self.update_directly(changes).await?,
+        }
+        outcomes.fill(Outcome::Accepted);
+        Ok(())
     }
 }

@@ -200,7 +200,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: COMPAT,
-        description: "behaviour of MinIO that differs from S3, for deployments that were taken over",
+        description: "behaviour of MinIO that differs from S3",
         settings: &[
             here("drop_leading_slash", "off", "on ignores slashes at the start of an object key")
                 .of(Switch),
@@ -289,7 +289,11 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         settings: &[
             here("enable", "off", "on compresses the objects that the lists select").of(Switch),
             here("allow_encryption", "off", "on also compresses encrypted objects").of(Switch),
-            here("extensions", COMPRESSED_EXTENSIONS, "comma-separated endings of keys"),
+            here(
+                "extensions",
+                COMPRESSED_EXTENSIONS,
+                "comma-separated endings of keys, such as .log or *.log",
+            ),
             here(
                 "mime_types",
                 COMPRESSED_MIME_TYPES,
@@ -585,6 +589,9 @@ impl Setting {
 }
 
 pub const COMPAT: &str = "compat";
+/// The settings with which clients get MinIO's responses.
+pub const LIKE_MINIO: &str =
+    "compat drop_leading_slash=on minio_policies=on minio_metadata=on minio_responses=on";
 pub const READ_COPIES: &str = "read_copies";
 /// The subsystems that MinIO and release 0.2.0 do not have.
 pub const OWN_SUBSYSTEMS: [&str; 2] = [COMPAT, READ_COPIES];

@@ -59,6 +59,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("BROWSER", "`off` disables the console and browser sign-in [default: on]"),
     ("BROWSER_REDIRECT", "Redirect browsers from the S3 port to the console [default: on]"),
     ("BROWSER_REDIRECT_URL", "Public URL of the console behind a proxy"),
+    ("BROWSER_SESSION_DURATION", "Length of a console session, from 1m to 365d [default: 12h]"),
     ("ACCESS_KEY", "Deprecated name of ROOT_USER"),
     ("SECRET_KEY", "Deprecated name of ROOT_PASSWORD"),
     ("ARGS", "Drives; overrides those on the command line"),
@@ -84,6 +85,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("STORAGE_CLASS_RRS", "Parity of REDUCED_REDUNDANCY, such as EC:2"),
     ("ALLOW_BUFFERED", "`on` or `off`; see --allow-buffered"),
     ("DEFAULT_BUCKETS", "Buckets to create at each start, as NAME[:POLICY],…"),
+    ("COMPAT_ON_FIRST_START", "`on` gives a new deployment the `compat` settings of a takeover"),
     ("CONFIRM", "See --confirm"),
     ("ACCEPT", "See --accept"),
     ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),
@@ -120,6 +122,25 @@ const OLDER_NAMES: [&str; 6] = [
     "COMPRESS_MIME_TYPES",
 ];
 
+/// libpq's variables, and the parameter of a connection string for which each is the default.
+const OF_POSTGRES: [(&str, &str); 15] = [
+    ("PGAPPNAME", "application_name"),
+    ("PGCONNECT_TIMEOUT", "connect_timeout"),
+    ("PGDATABASE", "dbname"),
+    ("PGHOST", "host"),
+    ("PGOPTIONS", "options"),
+    ("PGPASSFILE", "passfile"),
+    ("PGPASSWORD", "password"),
+    ("PGPORT", "port"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGTARGETSESSIONATTRS", "target_session_attrs"),
+    ("PGTZ", "timezone"),
+    ("PGUSER", "user"),
+];
+
 /// A value and the variable that gave it, for messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Variable<'a> {
@@ -134,8 +155,8 @@ pub struct RawValue {
     literal: String,
     oddity: Option<&'static str>,
     line: Option<usize>,
-    /// The `_FILE` variable that the value was read through.
-    source: Option<String>,
+    /// The `_FILE` variable that the value was read through, and its file.
+    source: Option<(String, PathBuf)>,
 }
 
 impl RawValue {
@@ -144,8 +165,8 @@ impl RawValue {
         Self { text, literal, oddity: read.oddity, line, source: None }
     }
 
-    fn of_file(variable: &str, text: String) -> Self {
-        let source = Some(variable.to_owned());
+    fn of_file((variable, file): (&str, PathBuf), text: String) -> Self {
+        let source = Some((variable.to_owned(), file));
         Self { literal: text.clone(), text, oddity: None, line: None, source }
     }
 }
@@ -305,7 +326,16 @@ impl Environment {
     fn exact(&self, prefix: &str, name: &str) -> Option<Variable<'_>> {
         let name = format!("{prefix}{name}");
         let RawValue { text: value, source, .. } = self.values.get(&name)?;
-        (!value.trim().is_empty()).then(|| Variable { name: source.clone().unwrap_or(name), value })
+        let name = source.as_ref().map_or(name, |(variable, _)| variable.clone());
+        (!value.trim().is_empty()).then_some(Variable { name, value })
+    }
+
+    /// The parameters of a PostgreSQL connection that libpq's variables set.
+    pub fn postgres_defaults(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let set = OF_POSTGRES
+            .iter()
+            .filter_map(|(name, parameter)| Some((*parameter, &self.values.get(*name)?.text[..])));
+        set.filter(|(_, value)| !value.is_empty())
     }
 
     pub fn home(&self) -> Option<&PathBuf> {
@@ -338,7 +368,7 @@ impl Environment {
     /// All variables that have a value, with their prefixes.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
         let all = self.values.iter().map(|(name, given)| (name.as_str(), given.text.trim()));
-        all.filter(|(_, value)| !value.is_empty())
+        all.filter(|(name, value)| !value.is_empty() && !is_of_postgres(name))
     }
 }
 
@@ -357,7 +387,11 @@ pub(crate) fn without_prefix(name: &str) -> Option<&str> {
 
 /// MinIO's internal variables begin with an underscore. They are read only to be named in the log.
 fn is_ours(name: &str) -> bool {
-    without_prefix(name).is_some() || name.starts_with("_MINIO_")
+    without_prefix(name).is_some() || name.starts_with("_MINIO_") || is_of_postgres(name)
+}
+
+fn is_of_postgres(name: &str) -> bool {
+    OF_POSTGRES.iter().any(|(known, _)| *known == name)
 }
 
 impl Environment {

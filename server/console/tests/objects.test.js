@@ -411,7 +411,7 @@ test("a deleted object is restored, described and shared", async () => {
   await person.field("Expires after").selectOption("1 hour");
   const link = () => person.field("Link").inputValue();
   await until("the link is for an hour", async () =>
-    (await link()).includes("X-Amz-Expires=3600&"),
+    Buffer.from((await link()).split("/").pop(), "base64url").includes("X-Amz-Expires=3600&"),
   );
   await person.press("Copy");
   await person.sees("Copied");

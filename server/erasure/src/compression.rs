@@ -64,10 +64,12 @@ impl Policy {
         let content_type = content_type.and_then(|(_, value)| value.split(';').next());
         let content_type = content_type.unwrap_or_default().trim().to_ascii_lowercase();
         let has_extension = |extension: &str| {
+            if extension.contains('*') {
+                let key = String::from_utf8_lossy(key).to_ascii_lowercase();
+                return matches(&format!("*{}", extension.to_ascii_lowercase()), &key);
+            }
             let start = key.len().checked_sub(extension.len());
-            extension == "*"
-                || start
-                    .is_some_and(|start| key[start..].eq_ignore_ascii_case(extension.as_bytes()))
+            start.is_some_and(|start| key[start..].eq_ignore_ascii_case(extension.as_bytes()))
         };
         let has_type = |pattern: &str| matches(&pattern.to_ascii_lowercase(), &content_type);
         let is_listed = (self.extensions.is_empty() && self.mime_types.is_empty())
@@ -115,13 +117,15 @@ mod tests {
         let list = |text: &str| text.split(',').map(str::to_owned).collect();
         let usual = Policy {
             allows_encryption: false,
-            extensions: list(".log,.csv"),
+            extensions: list("*.log,.csv,.out.*"),
             mime_types: list("text/*,application/json,*/*+xml"),
         };
         let all = Policy { allows_encryption: true, ..Policy::default() };
         for (key, content_type, expected) in [
             ("a.LOG", "", [true, true]),
             ("log", "", [false, true]),
+            ("a.out.1", "", [true, true]),
+            ("a.CSV", "", [true, true]),
             ("a", "text/csv", [true, true]),
             ("a", "Application/JSON; charset=utf-8", [true, true]),
             ("a", "application/json5", [false, true]),

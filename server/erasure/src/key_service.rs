@@ -35,6 +35,11 @@ pub trait KeyService {
 
     fn list_keys(&self) -> ServiceCall<'_, Vec<String>>;
 
+    /// The time until the client's token expires, if that is near and the client cannot get another.
+    fn login_ends_in(&self) -> Option<Duration> {
+        None
+    }
+
     /// Checks each endpoint, and keeps the client's login alive.
     fn probe(&self) -> LocalBoxFuture<'_, Vec<EndpointStatus>>;
 }
@@ -100,8 +105,10 @@ pub struct KeyServiceCounters {
     pub failed: AtomicU64,
     /// The requests that took less than each of [`LATENCY_BOUNDS_MS`].
     pub faster_than: [AtomicU64; LATENCY_BOUNDS_MS.len()],
-    /// Whether the last probe reached an endpoint of every service.
+    /// Whether the last probe reached an endpoint of every service, and could use the default key.
     pub is_online: AtomicBool,
+    /// Whether a client reports [`KeyService::login_ends_in`].
+    pub is_login_ending: AtomicBool,
 }
 
 impl KeyServiceCounters {

@@ -11,6 +11,7 @@ mod permissions;
 mod relay;
 mod reply;
 mod session;
+mod share;
 mod sign_in;
 pub mod sign_out;
 mod signing;
@@ -72,7 +73,7 @@ pub struct Console {
 impl Console {
     pub fn new(server: Server, site: ConsoleEndpoint) -> Self {
         let (history, sealings, archives) = Default::default();
-        let sign_outs = Rc::new(SignOuts::new(&server));
+        let sign_outs = Rc::new(SignOuts::new(&server, site.session_lifetime));
         Self { site, history, traffic: None, server, sign_outs, sealings, archives }
     }
 
@@ -183,6 +184,12 @@ struct ConsoleRequest {
 
 impl ConsoleRequest {
     async fn answer(self, body: &mut Incoming) -> Result<Reply, S3Error> {
+        if let Some(wrapped) = self.head.uri.path().strip_prefix(share::PATH)
+            && matches!(self.head.method, Method::GET | Method::HEAD)
+        {
+            // The URL is presigned for GET. The connection sends no body in response to HEAD.
+            return self.download_shared(wrapped, body).await;
+        }
         let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
         let asked = (self.head.method.as_str(), call);
         let page = self.page_token(asked)?;
@@ -254,12 +261,6 @@ impl ConsoleRequest {
                 "This API accepts requests only from the console's own pages.",
             )
         })
-    }
-
-    fn link(&self, console_user: &ConsoleUser) -> Result<Reply, S3Error> {
-        let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
-        let (url, ends_ms) = console_user.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
-        Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
     }
 
     /// By the reader that will take the policy when it is saved.

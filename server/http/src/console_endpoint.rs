@@ -11,12 +11,40 @@ use std::sync::{Arc, OnceLock};
 use basalt_config::environment::Environment;
 use basalt_config::parse::is_on;
 use basalt_config::topology::Topology;
+use basalt_wire::duration;
 use basalt_wire::public_url::PublicUrl;
 use http::Uri;
 use http::uri::Authority;
 
 /// Ports that Linux gives to no outgoing connection: the first, and how many of them are used.
 const SPARE_PORTS: (u16, u16) = (61_000, 4_000);
+
+/// How long a console session lasts, in seconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct SessionLifetime(u64);
+
+impl SessionLifetime {
+    pub(crate) const DEFAULT: Self = Self(12 * 3600);
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let whole = duration::parse_duration(text).map(|whole| whole.as_secs());
+        let seconds = whole.or_else(|| Some(duration::nanos(text.trim())? / 1_000_000_000))?;
+        (60..=365 * 24 * 3600).contains(&seconds).then_some(Self(seconds))
+    }
+
+    pub(crate) fn seconds(self) -> u64 {
+        self.0
+    }
+
+    pub(crate) fn millis(self) -> u64 {
+        self.0 * 1000
+    }
+
+    /// Distinguishes lifetimes. It is empty for the default, which older releases always use.
+    pub(crate) fn suffix(self) -> String {
+        if self == Self::DEFAULT { String::new() } else { format!("~{}", self.0) }
+    }
+}
 
 /// The address of this node's console. Clones share the address that it listens on.
 #[derive(Clone, Debug)]
@@ -33,6 +61,7 @@ pub struct ConsoleEndpoint {
     pub is_served: bool,
     /// Browsers that open the port of S3 are sent here.
     pub(crate) draws_browsers: bool,
+    pub(crate) session_lifetime: SessionLifetime,
     listening: Arc<OnceLock<SocketAddr>>,
 }
 
@@ -63,8 +92,17 @@ impl ConsoleEndpoint {
                 wrong.name, wrong.value
             ));
         }
+        let mut lifetime = environment.get("BROWSER_SESSION_DURATION");
+        if let Some(wrong) = lifetime.take_if(|it| SessionLifetime::parse(it.value).is_none()) {
+            warnings.push(format!(
+                "{}={} has no effect, and console sessions last 12h; give a duration from 1m to 365d",
+                wrong.name, wrong.value
+            ));
+        }
+        let lifetime = lifetime.and_then(|it| SessionLifetime::parse(it.value));
         Some(Self {
             named,
+            session_lifetime: lifetime.unwrap_or(SessionLifetime::DEFAULT),
             clients,
             shared_host: url.as_ref().and_then(|url| {
                 let uri: Uri = url.value.trim().parse().ok()?;

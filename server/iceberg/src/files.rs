@@ -125,7 +125,10 @@ impl Warehouse<'_> {
             let subject = (EventKind::Put, self.name(), key.as_bytes());
             self.catalog
                 .events
-                .announce_catalog_file(subject, Version::written(&written, metadata))
+                .announce_catalog_file(
+                    subject,
+                    Version::written(&written, StorageClass::Standard, metadata),
+                )
                 .await;
             Ok(written.name)
         })

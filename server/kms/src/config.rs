@@ -268,6 +268,7 @@ fn login(environment: &Environment, url: &Variable<'_>) -> Result<Login> {
             mount,
             role_id: Secret::new(text("KMS_VAULT_APPROLE_ID")?),
             secret_id: Secret::new(text("KMS_VAULT_APPROLE_SECRET")?),
+            secret_file: environment.file_of("KMS_VAULT_APPROLE_SECRET").map(Path::to_owned),
         }),
         "kubernetes" => Ok(Login::Kubernetes {
             mount,

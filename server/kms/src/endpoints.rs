@@ -11,8 +11,8 @@ use basalt_store::key_service::{KeyServiceCounters, KeyServiceError, KeyServiceE
 use basalt_transport::outbound::{OutboundRequest, Route, Scope, Transport};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Method};
+use http::header::{CONTENT_TYPE, LOCATION};
+use http::{HeaderMap, HeaderValue, Method, Uri};
 use serde_json::Value;
 
 use crate::Connect;
@@ -47,6 +47,8 @@ pub(crate) struct Reply {
     pub status: u16,
     /// Usually one. Older releases of KES list keys as one value per line.
     pub values: Vec<Value>,
+    /// The scheme and host to which a standby redirects.
+    redirect: Option<String>,
 }
 
 impl Reply {
@@ -104,7 +106,11 @@ impl Endpoints {
         let (urls, first, mut reasons) = (&self.server.urls, self.preferred.get(), Vec::new());
         for at in (first..urls.len()).chain(0..first) {
             let began = self.runtime.now();
-            let reply = self.send_to(&urls[at], request).await;
+            let mut reply = self.send_to(&urls[at], request).await;
+            if let Ok(Reply { redirect: Some(active), .. }) = &reply {
+                let at_active = |reason| format!("its active node {active}: {reason}");
+                reply = self.send_to(active, request).await.map_err(at_active);
+            }
             self.counters
                 .count(reply.as_ref().ok().map(|it| it.status), self.runtime.now().since(began));
             match reply {
@@ -121,13 +127,12 @@ impl Endpoints {
         Err(unavailable(format!("{name} is unavailable ({reasons}); check it, and {variable}")))
     }
 
-    /// Redirects are not followed, because they would take the token to another server.
     pub(crate) async fn send_to(
         &self,
         url: &str,
         request: &Request,
     ) -> std::result::Result<Reply, String> {
-        let mut headers = request.headers.clone();
+        let (path, mut headers) = (&request.path, request.headers.clone());
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let request = OutboundRequest {
             method: request.method.clone(),
@@ -147,7 +152,9 @@ impl Endpoints {
         }
         let values = serde_json::Deserializer::from_slice(&response.body).into_iter();
         let values = values.map_while(std::result::Result::ok).collect();
-        Ok(Reply { status: response.status.as_u16(), values })
+        let (status, location) = (response.status.as_u16(), response.headers.get(LOCATION));
+        let redirect = location.filter(|_| status == 307).and_then(|to| active_node(url, path, to));
+        Ok(Reply { status, values, redirect })
     }
 
     pub(crate) fn text<'a>(&self, member: &'a Value) -> Result<&'a str> {
@@ -189,6 +196,15 @@ impl Endpoints {
         };
         KeyServiceError { kind, message }
     }
+}
+
+/// A standby sends the same request to another server. Any other redirect, and one that leaves TLS, must not
+/// get the credentials.
+fn active_node(standby: &str, path: &str, location: &HeaderValue) -> Option<String> {
+    let to: Uri = location.to_str().ok()?.parse().ok()?;
+    let is_safe = to.scheme_str()? == "https" || !standby.starts_with("https:");
+    let prefix = to.path().strip_suffix(path.split('?').next()?).filter(|_| is_safe)?;
+    Some(format!("{}://{}{prefix}", to.scheme_str()?, to.authority()?))
 }
 
 pub(crate) fn unavailable(message: String) -> KeyServiceError {

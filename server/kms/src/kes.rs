@@ -2,6 +2,8 @@
 
 pub(crate) mod takeover;
 
+use std::collections::BTreeSet;
+
 use basalt_store::key_service::{
     DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall,
 };
@@ -103,16 +105,31 @@ impl KeyService for Kes {
         Box::pin(async move { self.use_key(("create", key), "create key", None).await.map(drop) })
     }
 
+    /// KES ends a page with the next name, but filters by a prefix. The rest of a long list is therefore read
+    /// by one longer prefix after another.
     fn list_keys(&self) -> ServiceCall<'_, Vec<String>> {
         Box::pin(async move {
-            let reply = self.endpoints.send(&Request::get("/v1/key/list/*".to_owned())).await?;
-            if !reply.is_success() {
-                return Err(self.endpoints.refused("list its keys", &reply));
+            let (mut names, mut prefixes) = (BTreeSet::new(), vec![String::new()]);
+            while let Some(prefix) = prefixes.pop() {
+                let path =
+                    format!("/v1/key/list/{}", if prefix.is_empty() { "*" } else { &prefix });
+                let reply = self.endpoints.send(&Request::get(path)).await?;
+                if !reply.is_success() {
+                    return Err(self.endpoints.refused("list its keys", &reply));
+                }
+                let page = reply.values.iter().flat_map(|value| {
+                    value["names"].as_array().into_iter().flatten().chain([&value["name"]])
+                });
+                names.extend(page.filter_map(Value::as_str).map(str::to_owned));
+                let rest =
+                    reply.json()["continue_at"].as_str().and_then(|it| it.strip_prefix(&prefix));
+                if let Some(next) = rest.and_then(|rest| rest.chars().next()) {
+                    let letters =
+                        (next..='z').filter(|it| it.is_ascii_alphanumeric() || "-_".contains(*it));
+                    prefixes.extend(letters.map(|letter| format!("{prefix}{letter}")));
+                }
             }
-            let names = reply.values.iter().flat_map(|value| {
-                value["names"].as_array().into_iter().flatten().chain([&value["name"]])
-            });
-            Ok(names.filter_map(Value::as_str).map(str::to_owned).collect())
+            Ok(names.into_iter().collect())
         })
     }
 

@@ -12,11 +12,14 @@ pub const SECRET_ID: &str = "secret-id";
 /// Of a token, and the time after which it cannot be renewed further.
 pub const LEASE_S: u64 = 60;
 pub const LIFETIME_S: u64 = 300;
+const KES_PAGE_NAMES: usize = 1024;
 
 #[derive(Default)]
 pub struct MockService {
     pub keys: BTreeMap<String, MockKey>,
     pub is_sealed: bool,
+    /// Vault's tokens may neither look themselves up nor renew themselves.
+    pub lacks_default_policy: bool,
     /// The method and path of each request.
     pub requests: Vec<String>,
     /// When each token was issued and when it expires, in seconds.
@@ -86,7 +89,13 @@ impl MockService {
             _ if self.is_sealed => error(502, "keystore is not reachable"),
             ("GET", "/v1/status" | "/version", _) => (200, json!({ "version": "mock" })),
             ("GET", "list" | "/v1/key/list" | "/v1/key/list/", _) => {
-                (200, json!({ "names": Vec::from_iter(self.keys.keys()), "continue_at": "" }))
+                let mut names =
+                    self.keys.keys().filter(|it| it.starts_with(name.trim_end_matches('*')));
+                let page = Vec::from_iter(names.by_ref().take(KES_PAGE_NAMES));
+                (
+                    200,
+                    json!({ "names": page, "continue_at": names.next().map_or("", String::as_str) }),
+                )
             }
             ("POST", "create", Some(_)) => error(400, "key already exists"),
             ("POST", "create", None) => {
@@ -138,6 +147,10 @@ impl MockService {
             }
             ("/v1/auth/approle/login", _) => vault_error(400, "invalid role or secret ID"),
             (_, None) => vault_error(403, "permission denied"),
+            (_, Some(_)) if self.lacks_default_policy && path.starts_with("/v1/auth/token/") => {
+                vault_error(403, "permission denied")
+            }
+            ("/v1/sys/internal/ui/mounts/transit", _) => (200, json!({ "data": {} })),
             ("/v1/auth/token/lookup-self", Some((_, expires))) => {
                 (200, json!({ "data": { "ttl": expires - now_s, "renewable": true } }))
             }

@@ -75,9 +75,17 @@ impl Test {
                 "web.test" => Some((200, "a page".into())),
                 _ => None,
             };
+            let location = match request.to.host().unwrap() {
+                "standby.test" => Some(format!("http://vault.test{path}")),
+                "portal.test" => Some("http://vault.test/sign-in".to_owned()),
+                _ => None,
+            };
             let clock = clock.clone();
             async move {
                 clock.sleep(Duration::from_millis(3)).await;
+                if let Some(location) = location {
+                    return Some(response(307, &[("location", &location)], ""));
+                }
                 reply.map(|(status, json)| response(status, &[], &json.to_string()))
             }
         });
@@ -163,6 +171,89 @@ fn a_token_file_is_read_again_when_its_token_has_expired() {
             test.runtime.sleep(Duration::from_secs(2 * LEASE_S)).await;
         }
         assert!(test.error("key").await.1.contains("BASALT_KMS_VAULT_TOKEN_FILE"));
+    });
+}
+
+#[test]
+fn a_rejected_secret_id_is_not_repeated_and_its_file_is_read_again() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "expired").unwrap();
+    let path = file.path().to_str().unwrap().to_owned();
+    let login = [APPROLE[0], ("MINIO_KMS_VAULT_APPROLE_SECRET_FILE", &path)];
+    Test::run(&[VAULT, &login], async move |test| {
+        // Vault forgets failures after 15 minutes without one.
+        for _ in 0..16 * 6 {
+            assert_eq!(test.error("key").await.0, Kind::Unavailable);
+            test.runtime.sleep(Duration::from_secs(10)).await;
+        }
+        assert_eq!(test.mock.borrow().count("login"), 1);
+        let utf16 = format!("\u{feff}{SECRET_ID}\r\n");
+        std::fs::write(&file, Vec::from_iter(utf16.encode_utf16().flat_map(u16::to_le_bytes)))
+            .unwrap();
+        assert!(test.client().generate("key", b"").await.is_ok());
+    });
+}
+
+fn issue_token(test: &Test) {
+    let now_s = test.runtime.wall().0 / 1000;
+    test.mock.borrow_mut().tokens.insert("given".to_owned(), (now_s, now_s + LEASE_S));
+}
+
+#[test]
+fn a_token_needs_no_default_policy() {
+    Test::run(&[VAULT, &[("BASALT_KMS_VAULT_TOKEN", "given")]], async |test| {
+        issue_token(test);
+        test.mock.borrow_mut().lacks_default_policy = true;
+        assert!(test.client().generate("key", b"").await.is_ok());
+        test.mock.borrow_mut().key("key").is_disabled = true;
+        assert_eq!(test.error("key").await.0, Kind::Refused);
+        test.mock.borrow_mut().tokens.clear();
+        assert_eq!(test.error("key").await.0, Kind::Unavailable);
+    });
+}
+
+#[test]
+fn the_end_of_a_token_is_reported_before_it_comes() {
+    Test::run(&[VAULT, &[("BASALT_KMS_VAULT_TOKEN", "given")]], async |test| {
+        issue_token(test);
+        let (client, mut seconds) = (test.client(), 0);
+        while client.login_ends_in().is_none() {
+            assert!(client.generate("key", b"").await.is_ok(), "no notice after {seconds} s");
+            test.runtime.sleep(Duration::from_secs(1)).await;
+            seconds += 1;
+        }
+        assert!((LIFETIME_S - LEASE_S..LIFETIME_S - 10).contains(&seconds), "{seconds}");
+    });
+}
+
+#[test]
+fn only_the_redirect_of_a_standby_is_followed() {
+    for (endpoint, is_followed) in [
+        ("http://standby.test", true),
+        ("https://standby.test", false),
+        ("http://portal.test", false),
+    ] {
+        Test::run(
+            &[VAULT, APPROLE, &[("MINIO_KMS_VAULT_ENDPOINT", endpoint)]],
+            async move |test| {
+                assert_eq!(
+                    test.client().generate("key", b"").await.is_ok(),
+                    is_followed,
+                    "{endpoint}"
+                );
+                assert_eq!(test.mock.borrow().requests.is_empty(), !is_followed, "{endpoint}");
+            },
+        );
+    }
+}
+
+#[test]
+fn all_pages_of_a_list_from_kes_are_read() {
+    Test::run(&[KES], async |test| {
+        (0..2500).for_each(|number| test.mock.borrow_mut().create(&format!("tenant-{number}")));
+        test.mock.borrow_mut().create("zone");
+        let all = Vec::from_iter(test.mock.borrow().keys.keys().cloned());
+        assert_eq!(test.client().list_keys().await.unwrap(), all);
     });
 }
 

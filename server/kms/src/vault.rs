@@ -2,6 +2,8 @@
 
 pub(crate) mod login;
 
+use std::time::Duration;
+
 use basalt_store::key_service::{
     DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall,
 };
@@ -151,6 +153,10 @@ impl KeyService for Vault {
             let names = reply.json()["data"]["keys"].as_array().into_iter().flatten();
             Ok(names.filter_map(Value::as_str).map(str::to_owned).collect())
         })
+    }
+
+    fn login_ends_in(&self) -> Option<Duration> {
+        self.time_left()
     }
 
     fn probe(&self) -> LocalBoxFuture<'_, Vec<EndpointStatus>> {

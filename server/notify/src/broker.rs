@@ -11,25 +11,26 @@ use basalt_store::Store;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use crate::attempt::Attempt;
 use config::BrokerConfig;
 
 /// The error is a cause, without secrets.
 pub type BrokerCall<T> = LocalBoxFuture<'static, Result<T, String>>;
 
-/// One target's connection. A call succeeds only after the broker's acknowledgement, and has a
-/// time-out.
+/// One target's connection. A document is accepted only after the broker's acknowledgement, and
+/// every call has a time-out.
 pub trait BrokerClient {
     /// Connects, logs in and finds the topic, exchange, stream or table.
     fn check(&self) -> BrokerCall<()>;
 
-    /// Appends events or audit entries.
-    fn publish(&self, documents: Vec<Bytes>) -> BrokerCall<()>;
+    /// Appends events or audit entries. Those of one key arrive in their order.
+    fn publish(&self, documents: Vec<Bytes>) -> BrokerCall<Attempt>;
 
     /// Reads the database's clock, in microseconds.
     fn ticket(&self) -> BrokerCall<i64>;
 
-    /// Changes each row, unless a change with a later ticket has come first.
-    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<()>;
+    /// Changes each row, unless a change with a later ticket has come first. The keys differ.
+    fn update(&self, changes: Vec<RowChange>) -> BrokerCall<Attempt>;
 }
 
 /// A change of one object's entry in the `namespace` format.
@@ -70,10 +71,11 @@ impl Brokers {
 }
 
 impl Broker {
-    pub(crate) async fn deliver(&self, documents: &[Bytes]) -> Result<(), String> {
-        match self.config.is_namespace() {
+    pub(crate) async fn deliver(&self, documents: &[Bytes]) -> Attempt {
+        let attempt = match self.config.is_namespace() {
             true => namespace::update(&self.store, &*self.client, documents).await,
             false => self.client.publish(documents.to_vec()).await,
-        }
+        };
+        attempt.unwrap_or_else(|cause| Attempt::unavailable(documents.len(), cause))
     }
 }

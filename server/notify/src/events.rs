@@ -9,23 +9,26 @@ mod kind;
 mod listeners;
 mod outbox;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use basalt_config::catalog::EVENT_TARGETS;
 use basalt_engine::record::Etag;
 use basalt_engine::units::DeploymentId;
-use basalt_store::{Deleted, Deletion, Metadata, ObjectInfo, VersionName, Written};
+use basalt_store::{Deleted, Deletion, Metadata, ObjectInfo, StorageClass, VersionName, Written};
 use basalt_wire::date::precise;
 use basalt_wire::percent::encoded;
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::trace::redact::capitalised;
 
 pub use filter::Filter;
 pub use kind::{Kind, Kinds};
 pub use listeners::{ListenerFilter, Listeners};
-pub use outbox::{HANDOVER, Outbox, PendingEvents};
+pub use outbox::{Outbox, PendingEvents};
 
 pub struct Event<'a> {
     pub kind: Kind,
@@ -46,7 +49,14 @@ pub struct Event<'a> {
 #[derive(Default)]
 pub struct Version {
     name: Option<VersionName>,
-    content: Option<(u64, Etag, Metadata)>,
+    content: Option<Content>,
+}
+
+struct Content {
+    size: u64,
+    etag: Etag,
+    class: StorageClass,
+    metadata: Metadata,
 }
 
 /// The requester that caused the event.
@@ -59,6 +69,8 @@ pub struct EventSource<'a> {
     /// Where the request was sent.
     pub endpoint: String,
     pub range: Option<&'a str>,
+    /// The Content-Length of the response. MinIO's events of uploads have none.
+    pub response_bytes: Option<u64>,
 }
 
 impl Version {
@@ -66,12 +78,15 @@ impl Version {
         Self { name, content: None }
     }
 
-    pub fn written(written: &Written, metadata: Metadata) -> Self {
-        Self { name: written.name, content: Some((written.size, written.etag, metadata)) }
+    pub fn written(written: &Written, class: StorageClass, metadata: Metadata) -> Self {
+        let content = Content { size: written.size, etag: written.etag, class, metadata };
+        Self { name: written.name, content: Some(content) }
     }
 
     pub fn read(info: &ObjectInfo) -> Self {
-        Self { name: info.version, content: Some((info.size, info.etag, info.metadata.clone())) }
+        let (class, metadata) = (info.class, info.metadata.clone());
+        let content = Content { size: info.size, etag: info.etag, class, metadata };
+        Self { name: info.version, content: Some(content) }
     }
 }
 
@@ -98,11 +113,21 @@ impl Event<'_> {
     }
 
     fn record(&self, key: &str) -> Value {
-        let EventSource { user, host, agent, request_id, endpoint, range } = &self.cause;
+        let EventSource { user, host, agent, request_id, endpoint, range, response_bytes } =
+            &self.cause;
         let mut request =
             json!({ "principalId": user, "region": self.region, "sourceIPAddress": host });
         if let Some(range) = range {
             request["range"] = (*range).into();
+        }
+        let mut response = json!({
+            "x-amz-id-2": self.host_id,
+            "x-amz-request-id": request_id,
+            "x-minio-deployment-id": self.deployment.to_string(),
+            "x-minio-origin-endpoint": endpoint,
+        });
+        if let Some(bytes) = response_bytes {
+            response["content-length"] = bytes.to_string().into();
         }
         json!({
             "eventVersion": "2.0",
@@ -112,12 +137,7 @@ impl Event<'_> {
             "eventName": self.kind.name(),
             "userIdentity": { "principalId": user },
             "requestParameters": request,
-            "responseElements": {
-                "x-amz-id-2": self.host_id,
-                "x-amz-request-id": request_id,
-                "x-minio-deployment-id": self.deployment.to_string(),
-                "x-minio-origin-endpoint": endpoint,
-            },
+            "responseElements": response,
             "s3": {
                 "s3SchemaVersion": "1.0",
                 "configurationId": "Config",
@@ -137,18 +157,44 @@ impl Event<'_> {
         if let Some(name) = self.version.name.filter(|name| *name != VersionName::Null) {
             object["versionId"] = name.to_string().into();
         }
-        let Some((size, etag, metadata)) = &self.version.content else { return object };
+        let Some(Content { size, etag, class, metadata }) = &self.version.content else {
+            return object;
+        };
         let mut user_metadata =
             BTreeMap::from([("content-type".to_owned(), "binary/octet-stream")]);
         for (name, value) in metadata {
             let name = if name.starts_with("x-amz-") { capitalised(name) } else { name.clone() };
             user_metadata.insert(name, value);
         }
+        if *class == StorageClass::ReducedRedundancy {
+            user_metadata.insert("x-amz-storage-class".to_owned(), "REDUCED_REDUNDANCY");
+        }
         object["size"] = (*size).into();
         object["eTag"] = etag.to_string().into();
         object["contentType"] = user_metadata["content-type"].into();
         object["userMetadata"] = json!(user_metadata);
         object
+    }
+}
+
+/// The fields of a document that say what it is about.
+#[derive(Default, Deserialize)]
+pub struct Subject<'a> {
+    #[serde(rename = "EventName", borrow)]
+    pub name: Cow<'a, str>,
+    /// `BUCKET/KEY`.
+    #[serde(rename = "Key", borrow)]
+    pub key: Cow<'a, str>,
+}
+
+impl<'a> Subject<'a> {
+    pub fn of(document: &'a [u8]) -> Self {
+        serde_json::from_slice(document).unwrap_or_default()
+    }
+
+    /// Events with the same value are delivered in order.
+    pub fn key_hash(&self) -> u64 {
+        xxh3_64(self.key.as_bytes())
     }
 }
 

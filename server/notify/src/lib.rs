@@ -1,5 +1,6 @@
 //! The log, request traces, audit entries, bucket events and their webhooks.
 
+pub mod attempt;
 pub mod broker;
 pub mod events;
 pub mod log_forwarder;

@@ -4,30 +4,31 @@
 //! Senders never wait: when a queue is full, the entry is dropped and counted. A target with a
 //! queue directory keeps entries there until delivery, across restarts; after a restart some may
 //! arrive twice. Each core owns and delivers its share of a target's queue. The events of writes are
-//! queued on the drives instead, and sent through a [`Webhook`].
+//! queued on the drives instead, and sent through an [`Endpoint`].
 
 mod delivery;
+mod endpoint;
 mod probe;
 mod queue_dir;
 mod status;
 mod target;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Clock;
-use basalt_store::LastError;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_store::shared_memory::SharedMemory;
+use basalt_store::{LastError, Store};
 use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;
 
 use crate::broker::Brokers;
 use delivery::DeliveryQueue;
 
-pub use delivery::Webhook;
+pub use endpoint::{Backlog, Endpoint, NO_BROKERS};
 pub use probe::reach;
 pub use status::is_online;
 pub use target::{Destination, Target, targets};
@@ -35,6 +36,8 @@ pub use target::{Destination, Target, targets};
 /// How long a node that stops waits for documents that would be lost with it.
 const FAREWELL: Duration = Duration::from_secs(3);
 const FAREWELL_LOOK: Duration = Duration::from_millis(10);
+/// How long it leaves to the workers for the events that it has just stored.
+const DELIVERY_GRACE: Duration = Duration::from_millis(500);
 
 /// Identifies one core's share of a node's queues.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,6 +57,8 @@ pub struct DeliveryStats {
     pub failures: u64,
     /// Those that are not delivered yet.
     pub waiting: u64,
+    /// Of those, the events that have failed, and the later events of their keys.
+    pub set_aside: u64,
     /// Those that found no room.
     pub skipped: u64,
     /// Requests that are under way.
@@ -66,6 +71,7 @@ impl DeliveryStats {
         self.delivered += other.delivered;
         self.failures += other.failures;
         self.waiting += other.waiting;
+        self.set_aside += other.set_aside;
         self.skipped += other.skipped;
         self.sending += other.sending;
     }
@@ -99,12 +105,10 @@ pub struct Webhooks {
     memory: SharedMemory,
     /// By name.
     workers: RefCell<BTreeMap<String, DeliveryQueue>>,
-    exit_delay: ExitDelay,
+    /// Set if the targets take events.
+    event_store: Option<Store>,
+    grace_ends: Cell<Moment>,
 }
-
-/// [`Webhooks::settle`] waits while one of these exists.
-#[derive(Clone, Default)]
-pub(crate) struct ExitDelay(Rc<()>);
 
 impl Webhooks {
     pub fn new(
@@ -122,12 +126,18 @@ impl Webhooks {
             part,
             memory,
             workers: RefCell::default(),
-            exit_delay: ExitDelay::default(),
+            event_store: None,
+            grace_ends: Cell::default(),
         }
     }
 
     pub fn with_brokers(self, brokers: Option<Brokers>) -> Self {
         Self { brokers, ..self }
+    }
+
+    /// Events that fail are set aside on the drives of `store`.
+    pub fn for_events(self, store: Store) -> Self {
+        Self { event_store: Some(store), ..self }
     }
 
     /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
@@ -136,15 +146,9 @@ impl Webhooks {
         let workers = targets.iter().map(|target| {
             let worker = match former.remove(&target.name) {
                 Some(worker) if worker.can_retarget(target) => worker,
-                _ => DeliveryQueue::new(
-                    &self.runtime,
-                    &self.client,
-                    &self.part,
-                    &self.memory,
-                    target,
-                ),
+                _ => DeliveryQueue::new(self, target),
             };
-            worker.retarget(target, self.brokers.as_ref());
+            worker.endpoint().retarget(target, self.brokers.as_ref());
             (target.name.clone(), worker)
         });
         self.workers.replace(workers.collect());
@@ -163,21 +167,24 @@ impl Webhooks {
         self.workers.borrow().contains_key(target)
     }
 
-    pub fn get(&self, target: &str) -> Option<Webhook> {
-        self.workers.borrow().get(target).map(DeliveryQueue::webhook)
+    pub fn get(&self, target: &str) -> Option<Rc<Endpoint>> {
+        self.workers.borrow().get(target).map(|worker| Rc::clone(worker.endpoint()))
     }
 
     /// Every target, with its name.
-    pub fn all(&self) -> Vec<(String, Webhook)> {
-        self.workers
-            .borrow()
-            .iter()
-            .map(|(name, worker)| (name.clone(), worker.webhook()))
-            .collect()
+    pub fn all(&self) -> Vec<(String, Rc<Endpoint>)> {
+        let workers = self.workers.borrow();
+        workers.iter().map(|(name, worker)| (name.clone(), Rc::clone(worker.endpoint()))).collect()
     }
 
-    pub(crate) fn delay_exit(&self) -> ExitDelay {
-        self.exit_delay.clone()
+    /// Counts events that are now queued on the drives.
+    pub(crate) fn note_stored(&self, target: &str, events: u64) {
+        self.grace_ends.set(self.runtime.now().plus(DELIVERY_GRACE));
+        self.get(target).inspect(|endpoint| endpoint.count(|stats| stats.documents += events));
+    }
+
+    pub(crate) fn default_limit_of_core(&self) -> usize {
+        target::QUEUE_DOCUMENTS.div_ceil(self.part.cores.into())
     }
 
     /// Queues a document for one target, if it exists.
@@ -189,19 +196,19 @@ impl Webhooks {
 
     pub fn sent(&self) -> BTreeMap<String, DeliveryStats> {
         let workers = self.workers.borrow();
-        workers.iter().map(|(name, worker)| (name.clone(), worker.sent())).collect()
+        workers.iter().map(|(name, worker)| (name.clone(), worker.endpoint().stats())).collect()
     }
 
     pub fn statuses(&self) -> BTreeMap<String, WebhookStatus> {
         let workers = self.workers.borrow();
-        workers.iter().map(|(name, worker)| (name.clone(), worker.status())).collect()
+        workers.iter().map(|(name, worker)| (name.clone(), worker.endpoint().status())).collect()
     }
 
     /// Waits until an exit would lose no entry, or until a timeout.
     pub async fn settle(&self) {
         let deadline = self.runtime.now().plus(FAREWELL);
         let is_settled = || {
-            Rc::strong_count(&self.exit_delay.0) == 1
+            self.runtime.now() >= self.grace_ends.get()
                 && self.workers.borrow().values().all(DeliveryQueue::is_settled)
         };
         while !is_settled() && self.runtime.now() < deadline {

@@ -53,12 +53,15 @@ impl S3Api {
 
     async fn authorize_and_perform(
         &self,
-        (method, mut target, headers): (&Method, Target, HeaderMap),
+        (method, mut target, mut headers): (&Method, Target, HeaderMap),
         body_sha256: Option<&str>,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_>,
         watch: &ConnectionWatchdog,
     ) -> Result<S3Response, S3Error> {
+        if self.auth.compat.get().minio_responses {
+            auth::remove_unsigned_without_effect(&target.query, &mut headers);
+        }
         let mut head = AuthHead {
             method: method.as_str(),
             target: &target,

@@ -54,6 +54,8 @@ use signature_fields::{
 };
 use users::Users;
 
+pub(crate) use signature_fields::remove_unsigned_without_effect;
+
 pub use administrator::Administrator;
 pub use authorizer::Authorizer;
 pub use catalog::CatalogCaller;

@@ -19,6 +19,8 @@ use basalt_settings::Settings;
 use basalt_store::lru::Lru;
 use basalt_store::{Deleted, Deletion, Feature, Store, VersionName, Written};
 use http::HeaderMap;
+use http::header::CONTENT_LENGTH;
+use http_body::Body as _;
 
 use crate::auth::Authorizer;
 use crate::error::{Code, S3Error};
@@ -27,6 +29,7 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::notification::Rules;
 use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
+use crate::protocol::response::S3Response;
 use configuration::{BUCKETS_MAX, CachedNotificationRules};
 
 pub(super) use listening::SignedListenRequest;
@@ -119,6 +122,36 @@ impl Notifier {
         self.announce_of((&request.event_context, &request.headers), what(request, kind), version);
     }
 
+    /// Like [`Self::announce`], for an event that reports the length of its response.
+    pub(crate) fn announce_response(
+        &self,
+        request: &Request,
+        kind: Kind,
+        response: &S3Response,
+        version: impl FnOnce() -> Version,
+    ) {
+        let length = || match response.headers().get(CONTENT_LENGTH) {
+            Some(value) => value.to_str().ok()?.parse().ok(),
+            None => response.body().size_hint().exact(),
+        };
+        self.announce_with_length(request, what(request, kind), length, version);
+    }
+
+    fn announce_with_length(
+        &self,
+        request: &Request,
+        what: EventSubject<'_>,
+        response_bytes: impl FnOnce() -> Option<u64>,
+        version: impl FnOnce() -> Version,
+    ) {
+        let Request { event_context, headers, .. } = request;
+        if self.is_wanted(event_context, what) {
+            let cause = self.cause(event_context, headers);
+            let cause = EventSource { response_bytes: response_bytes(), ..cause };
+            self.send_event(event_context, what, version(), cause);
+        }
+    }
+
     pub fn announce_of(
         &self,
         (event_context, headers): (&EventContext, &HeaderMap),
@@ -140,12 +173,13 @@ impl Notifier {
             return;
         }
         let what = (Kind::of_deletion(deletion, deleted), request.bucket(), &deletion.key[..]);
-        let version = || Version::named(deleted.version);
-        self.announce_of((&request.event_context, &request.headers), what, version);
+        // The response to DeleteObjects is not known until all of its objects are deleted.
+        let length = || (request.operation != Operation::DeleteObjects).then_some(0);
+        self.announce_with_length(request, what, length, || Version::named(deleted.version));
     }
 
-    /// Publishes an event for a version that the request has not read. If it is unreadable, the
-    /// event carries only its name.
+    /// Publishes an event for a version that the request has not read, and whose response has no
+    /// body. If the version is unreadable, the event carries only its name.
     pub(crate) async fn announce_unread(
         &self,
         request: &Request,
@@ -154,22 +188,29 @@ impl Notifier {
     ) {
         if self.is_wanted(&request.event_context, what(request, kind)) {
             let info = self.store.objects().head(request.bucket(), request.key(), name).await;
-            self.announce(request, kind, || {
-                info.as_ref().map_or(Version::named(name), Version::read)
-            });
+            let version = || info.as_ref().map_or(Version::named(name), Version::read);
+            self.announce_with_length(request, what(request, kind), || Some(0), version);
         }
     }
 
     /// Publishes a completed multipart upload, with its metadata unless the object was already
     /// replaced.
-    pub(crate) async fn announce_completion(&self, request: &Request, written: &Written) {
+    pub(crate) async fn announce_completion(
+        &self,
+        request: &Request,
+        written: &Written,
+        response: &S3Response,
+    ) {
         let kind = Kind::CompleteUpload;
         if self.is_wanted(&request.event_context, what(request, kind)) {
             let objects = self.store.objects();
             let info = objects.head(request.bucket(), request.key(), written.name);
             let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
-            let metadata = info.map(|info| info.metadata).unwrap_or_default();
-            self.announce(request, kind, || Version::written(written, metadata));
+            let (class, metadata) =
+                info.map(|info| (info.class, info.metadata)).unwrap_or_default();
+            self.announce_response(request, kind, response, || {
+                Version::written(written, class, metadata)
+            });
         }
     }
 
@@ -209,6 +250,7 @@ impl Notifier {
                 None => format!("{}://{}", self.endpoint.scheme, self.node),
             },
             range: header("range"),
+            response_bytes: None,
         }
     }
 

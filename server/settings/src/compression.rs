@@ -19,7 +19,8 @@ pub(crate) fn policy(environment: &Environment) -> Option<Policy> {
             None if environment.is_stored_empty(names[0]) => "",
             None => default,
         };
-        let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let items = text.split(',').map(|item| item.trim().trim_matches(['"', '\'']));
+        let items = items.filter(|item| !item.is_empty());
         items.map(str::to_owned).collect()
     };
     switch(&["COMPRESSION_ENABLE", "COMPRESS_ENABLE", "COMPRESS"]).then(|| Policy {

@@ -175,6 +175,18 @@ impl Settings {
         })
     }
 
+    /// Turns on MinIO's behaviour, without a history entry. The error is the cause.
+    pub fn behave_like_minio(&self) -> LocalBoxFuture<'_, std::result::Result<(), String>> {
+        Box::pin(async move {
+            match self.change(|stored| stored.with(basalt_config::catalog::LIKE_MINIO)).await {
+                Ok(()) => Ok(()),
+                Err(Error::Store(error)) => Err(error.to_string()),
+                Err(Error::Refused(cause)) => Err(cause),
+                Err(Error::NoSuchPast | Error::NoSuchTarget(_)) => unreachable!("none is named"),
+            }
+        })
+    }
+
     /// The event targets and brokers that these lines name and would leave enabled.
     pub async fn targets_to_probe(&self, text: &str) -> Result<Vec<Target>> {
         let held = self.stored().await?;

@@ -1,6 +1,6 @@
 //! Rewrites a command line written for MinIO into the form that clap parses.
 //!
-//! A container's command may begin with the word `minio`. MinIO also accepts flags before `server`,
+//! A container's command may begin with the word `minio`, or `silo` after a fork of MinIO. MinIO also accepts flags before `server`,
 //! long flags with one hyphen, and switches written as `--quiet=true`.
 
 use std::ffi::{OsStr, OsString};
@@ -42,7 +42,7 @@ pub(super) fn rewrite(arguments: Vec<OsString>, server: &Command) -> Vec<OsStrin
         match (subcommand, word.to_str()) {
             (Some(_), Some("--")) => rest.extend([word].into_iter().chain(&mut words).cloned()),
             (Some(_), _) => rest.push(word.clone()),
-            (None, Some("minio")) if !is_after_minio => is_after_minio = true,
+            (None, Some("minio" | "silo")) if !is_after_minio => is_after_minio = true,
             (None, Some("server")) => subcommand = Some(&["server"]),
             (None, Some("check")) if is_after_minio => subcommand = Some(&["minio", "check"]),
             (None, Some("--version" | "-v" | "-V")) => {
@@ -85,6 +85,7 @@ mod tests {
             ("minio server /data", "server /data"),
             ("--json minio --quiet server /data", "server --json --quiet /data"),
             ("minio -S server server minio", "server --certs-dir server minio"),
+            ("silo server /data", "server /data"),
             ("--no-compat server /data", "server --no-compat /data"),
             ("server /data -console-address :9001", "server /data --console-address :9001"),
             ("server -address=:1 --S=/c /data", "server --address=:1 --certs-dir=/c /data"),

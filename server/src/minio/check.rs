@@ -30,6 +30,7 @@ use basalt_net::wire::handshake::{ChannelKind, Identity};
 use basalt_transport::tls::Acceptor;
 use clap::{Args, value_parser};
 
+use super::targets;
 use crate::bench::print;
 use crate::cli::{GlobalFlags, Server};
 use crate::config::Settings;
@@ -177,7 +178,7 @@ async fn examine(
         Err(Obstacle::Refused(refusal)) => return Err(refusal),
         Err(Obstacle::Unavailable(cause)) => return Err(interrupted(cause)),
     };
-    let (minio, runtime) =
+    let (minio, handle) =
         (takeover::preview(runtime, config, router, &survey), runtime.clone().into());
     let setup = config.minio.for_import(&config.settings.base_config);
     let progress = |progress: &Progress| {
@@ -185,9 +186,13 @@ async fn examine(
             tracing::info!("{progress}");
         }
     };
-    let report = minio_import::check(&runtime, &minio, &setup, &survey.space, &progress).await;
+    let report = minio_import::check(&handle, &minio, &setup, &survey.space, &progress).await;
     let mut report = report.map_err(|error| interrupted(error.to_string()))?;
+    let unusable = targets::unusable(runtime, &config.authorities, &report.targets).await;
     report.empty_drives = survey.blank.into_values().collect();
+    for (target, cause) in unusable {
+        report.add_unusable_target(&target, &cause);
+    }
     for (node, answer) in router.call_all(Call::Audit).await {
         match answer {
             Ok(Answer::Audit(paths)) => report.add_inaccessible(&node, paths),

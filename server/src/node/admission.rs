@@ -1,15 +1,17 @@
 //! Decides which connections a core serves.
 //!
-//! A client address gets at most four fifths of a core's connections. A connection beyond a limit
+//! A client address gets at most four fifths of a core's connections. At a limit, a new connection
+//! replaces the one that has been idle longest. If none is idle, the new one
 //! is *pending*: it is asked to retry, unless it proves to be a peer. Pending connections are
 //! bounded too, but a new one is never refused. It evicts the oldest one of the address that has
 //! most, so a flood from some addresses cannot keep a peer out.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use basalt_engine::seam::Moment;
 use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
 
@@ -54,20 +56,30 @@ struct Open {
     limits: Limits,
     served: usize,
     served_by: BTreeMap<ClientAddress, usize>,
+    /// The served connections that close on request, by number.
+    closable: BTreeMap<u64, Closable>,
+    /// The numbers of those that were asked to. They no longer count as served.
+    closing: BTreeSet<u64>,
     /// For each address, oldest first: a number that is unique, and what evicts the connection.
     pending: BTreeMap<ClientAddress, VecDeque<(u64, oneshot::Sender<()>)>>,
     last_number: u64,
+}
+
+struct Closable {
+    client: ClientAddress,
+    idle_since: Box<dyn Fn() -> Option<Moment>>,
+    close: oneshot::Sender<()>,
 }
 
 /// Counts a connection until it is dropped.
 pub(super) struct Slot {
     admissions: Admissions,
     client: ClientAddress,
-    /// `None` if the connection is served.
-    pending_number: Option<u64>,
+    number: u64,
+    is_served: bool,
 }
 
-/// Tells a pending connection that it has to close.
+/// Tells a connection that it has to close.
 pub(super) struct Eviction(oneshot::Receiver<()>);
 
 impl Eviction {
@@ -81,8 +93,9 @@ impl Eviction {
 
 impl Admissions {
     pub(super) fn new(limits: Limits) -> Self {
-        let (served_by, pending) = Default::default();
-        Self(Rc::new(RefCell::new(Open { limits, served: 0, served_by, pending, last_number: 0 })))
+        let (served, served_by, closable, closing, pending, last_number) = Default::default();
+        let open = Open { limits, served, served_by, closable, closing, pending, last_number };
+        Self(Rc::new(RefCell::new(open)))
     }
 
     /// A slot for a connection that is served, if there is one. A trusted proxy may take all of them.
@@ -91,11 +104,12 @@ impl Admissions {
         let of_client = open.served_by.get(&client).copied().unwrap_or(0);
         let has_its_share = of_client >= open.limits.per_client() && !is_proxy;
         if has_its_share || open.served >= open.limits.served {
-            return None;
+            open.close_idle(has_its_share.then_some(client))?;
         }
         open.served += 1;
-        open.served_by.insert(client, of_client + 1);
-        Some(Slot { admissions: self.clone(), client, pending_number: None })
+        *open.served_by.entry(client).or_default() += 1;
+        open.last_number += 1;
+        Some(Slot { admissions: self.clone(), client, number: open.last_number, is_served: true })
     }
 
     /// A slot for a pending connection.
@@ -107,18 +121,38 @@ impl Admissions {
         open.last_number += 1;
         let (number, (evict, evicted)) = (open.last_number, oneshot::channel());
         open.pending.entry(client).or_default().push_back((number, evict));
-        (Slot { admissions: self.clone(), client, pending_number: Some(number) }, Eviction(evicted))
+        (Slot { admissions: self.clone(), client, number, is_served: false }, Eviction(evicted))
     }
 
     pub(super) fn count(&self) -> usize {
         let open = self.0.borrow();
-        open.served + open.pending_count()
+        open.served + open.closing.len() + open.pending_count()
     }
 }
 
 impl Open {
     fn pending_count(&self) -> usize {
         self.pending.values().map(VecDeque::len).sum()
+    }
+
+    fn release(&mut self, client: ClientAddress) {
+        self.served -= 1;
+        let rest = self.served_by.remove(&client).expect("the slot was counted") - 1;
+        self.served_by.extend((rest > 0).then_some((client, rest)));
+    }
+
+    /// Closes the connection that has been idle longest, of one client or of any.
+    fn close_idle(&mut self, of: Option<ClientAddress>) -> Option<()> {
+        let eligible =
+            self.closable.iter().filter(|(_, it)| of.is_none_or(|client| client == it.client));
+        let (_, number) =
+            eligible.filter_map(|(number, it)| Some(((it.idle_since)()?, *number))).min()?;
+        let Closable { client, close, .. } = self.closable.remove(&number)?;
+        self.release(client);
+        self.closing.insert(number);
+        // The connection may have ended already.
+        close.send(()).unwrap_or_default();
+        Some(())
     }
 
     fn evict(&mut self) {
@@ -135,21 +169,33 @@ impl Open {
 
 impl Slot {
     pub(super) fn is_served(&self) -> bool {
-        self.pending_number.is_none()
+        self.is_served
+    }
+
+    /// Lets a new connection replace this one while `idle_since` returns a time.
+    pub(super) fn yield_when_idle(
+        &self,
+        idle_since: impl Fn() -> Option<Moment> + 'static,
+    ) -> Eviction {
+        let ((close, closed), idle_since) = (oneshot::channel(), Box::new(idle_since));
+        let closable = Closable { client: self.client, idle_since, close };
+        self.admissions.0.borrow_mut().closable.insert(self.number, closable);
+        Eviction(closed)
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut open = self.admissions.0.borrow_mut();
-        let Some(number) = self.pending_number else {
-            open.served -= 1;
-            let rest = open.served_by.remove(&self.client).expect("the slot was counted") - 1;
-            open.served_by.extend((rest > 0).then_some((self.client, rest)));
+        if self.is_served {
+            open.closable.remove(&self.number);
+            if !open.closing.remove(&self.number) {
+                open.release(self.client);
+            }
             return;
-        };
+        }
         let mut queue = open.pending.remove(&self.client).unwrap_or_default();
-        queue.retain(|(other, _)| *other != number);
+        queue.retain(|(other, _)| *other != self.number);
         open.pending.extend((!queue.is_empty()).then_some((self.client, queue)));
     }
 }
@@ -187,6 +233,26 @@ mod tests {
         drop((first, second));
         assert_eq!(admissions.count(), 0);
         assert_eq!(take_all(&admissions, 3, true).len(), 5120, "a trusted proxy has no share");
+    }
+
+    #[test]
+    fn at_a_limit_the_longest_idle_connection_of_the_same_client_makes_room() {
+        let admissions = Admissions::new(Limits { served: 5, pending: 1 });
+        let (many, other) = (take_all(&admissions, 1, false), take_all(&admissions, 2, false));
+        let idle = [None, Some(Moment(7)), Some(Moment(5)), None, Some(Moment(1))];
+        let mut evictions =
+            Vec::from_iter(many.iter().chain(&other).zip(idle).map(|(slot, since)| {
+                Box::pin(slot.yield_when_idle(move || since).happens().fuse())
+            }));
+        let mut replacing = Vec::new();
+        for (host, expected) in [(1, Some(2)), (1, Some(1)), (1, None), (3, Some(4)), (3, None)] {
+            let slot = admissions.serve(address(host), false);
+            let closed = evictions.iter_mut().position(|it| it.now_or_never().is_some());
+            assert_eq!((closed, slot.is_some()), (expected, expected.is_some()));
+            replacing.push(slot);
+        }
+        drop((many, other, replacing));
+        assert_eq!(admissions.count(), 0);
     }
 
     #[test]

@@ -200,8 +200,11 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         if !slot.is_served() {
             return self.server.turn_away(stream, from, stopped).await;
         }
-        let grant = self.buffers.grant();
-        self.server.serve_connection(stream, from, grant.buffer_bytes(), stopped).await;
+        let (grant, watch) = (self.buffers.grant(), self.server.watch_connection(from));
+        let state = Rc::clone(&watch);
+        let replaced = slot.yield_when_idle(move || state.unused_since());
+        let stop = async { drop(select(pin!(stopped), pin!(replaced.happens())).await) };
+        self.server.serve_watched(stream, (from, watch), grant.buffer_bytes(), stop).await;
     }
 
     /// The slot is dropped when the handshake has succeeded.

@@ -50,7 +50,7 @@ fn listen_addresses(proc: &Path, environment: &Environment) -> BTreeSet<String> 
 /// `None` unless this command line, whose arguments end with NUL, runs a server.
 fn listen_address(command_line: &str, environment: &Environment) -> Option<String> {
     let words = command_line.split_terminator('\0');
-    if !matches!(words.clone().next()?.rsplit('/').next()?, "basalt" | "minio") {
+    if !matches!(words.clone().next()?.rsplit('/').next()?, "basalt" | "minio" | "silo") {
         return None;
     }
     let Cli { command: Command::Server(server), global } = Cli::read(words).ok()? else {

@@ -3,6 +3,9 @@
 //! A batch of events is a system key with a payload, so it is coded and healed like an object. The
 //! keys have a reserved incarnation and no pending flag: they outlive their bucket, and neither
 //! record sync nor replication has to scan past them.
+//!
+//! Invariant: a batch sorts after every batch that was stored before it began and is still queued,
+//! whatever the nodes' clocks say.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -10,10 +13,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{ListAfter, Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn, WallMs};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Key, Keyspace, SetIndex};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_net::write_watch::WriteWatch;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -23,6 +27,7 @@ use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::layer::Layer;
 use crate::payload::PayloadState;
 use crate::register::cluster::{PayloadWriter, StagedValue};
+use crate::register::head::KeyRead;
 use crate::register::range::Range;
 use crate::register::skipped::SkippedItems;
 use crate::register::write::Write;
@@ -34,6 +39,11 @@ use crate::staging::StagerState;
 /// A drive with less free space counts as full.
 const FREE_BYTES_MIN: u64 = 4 << 20;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A batch's name begins with its position: a time in milliseconds, and a counter of so many bits.
+const COUNTER_BITS: u32 = 32;
+const POSITION_DIGITS: usize = 24;
+/// A random number follows.
+const NAME_DIGITS: usize = 48;
 
 /// Identifies a stored batch.
 #[derive(Clone, Debug)]
@@ -50,6 +60,14 @@ impl EventBatch {
         let events = <[u8; 8]>::try_from(&record.metadata()[..]).map_or(1, u64::from_le_bytes);
         Self { set, key, events, bytes: record.size(), stored_at: WallMs(record.modified_ms()) }
     }
+}
+
+/// A batch that has been read.
+pub struct OpenBatch {
+    pub batch: EventBatch,
+    /// Empty if the batch was removed, or if healing has recorded it as lost.
+    pub documents: Vec<Bytes>,
+    read: KeyRead,
 }
 
 /// Iterates over one queue, oldest batch first. It skips batches that cannot be listed.
@@ -79,6 +97,8 @@ pub struct EventQueueState {
     stager: Rc<StagerState>,
     /// By set.
     space: Vec<SpaceCheck>,
+    /// How far the fastest clock that has named a batch is ahead of this node's.
+    ahead_ms: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -100,6 +120,7 @@ impl EventQueueState {
             registers: registers.clone(),
             stager: stager.clone(),
             space: (0..sets.count()).map(|_| SpaceCheck::default()).collect(),
+            ahead_ms: Cell::new(0),
         })
     }
 }
@@ -113,65 +134,145 @@ impl EventQueue {
         self.lower_layer(&self.state.registers)
     }
 
-    /// Makes one or more single-line documents durable.
+    /// Makes one or more single-line documents durable at the end of a queue.
     pub fn add<'a>(
         &'a self,
         set: SetIndex,
-        target: &'a str,
+        queue: &'a str,
         documents: &'a [Bytes],
-    ) -> LocalBoxFuture<'a, Result<EventBatch>> {
+    ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let add = async |set| {
                 self.require_space(set).await?;
-                let (registers, runtime) = (self.registers(), self.sets().runtime());
-                let name = format!("{:016x}{:032x}", runtime.wall().0, runtime.random_u128());
-                let key = batch_key(target, &name);
-                let before = registers.read_key(set, &key).await?;
-
-                let count = Bytes::copy_from_slice(&(documents.len() as u64).to_le_bytes());
-                let fields = registers.system_record(count).fields();
-                let lines = Bytes::from(documents.join(&b'\n'));
-                let stager = self.lower_layer(&self.state.stager);
-                let staged =
-                    stager.stage_value((set, &key), fields.operation, lines, &before).await?;
-                let batch = EventBatch::new(set, key.clone(), &staged.record(fields.clone()));
-                let write =
-                    StagedValue::write(Some(staged), (key, fields), Condition::None, &before);
-                registers.write_key(set, write).await.map(|()| batch)
+                self.append(set, queue, documents).await
             };
             self.registers().store_task(set, add).await
         })
     }
 
-    pub fn scan(&self, set: SetIndex, target: &str) -> EventScan {
-        let skip_log = SkippedItems::new("events");
-        let range = Range::all(set, batch_key(target, "")).skipping_failures(Some(&skip_log));
+    /// As [`Self::add`], also on a full set: for documents that the caller then removes from another queue.
+    pub fn transfer<'a>(
+        &'a self,
+        set: SetIndex,
+        queue: &'a str,
+        documents: &'a [Bytes],
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        let append = async move |set| self.append(set, queue, documents).await;
+        Box::pin(async move { self.registers().store_task(set, append).await })
+    }
+
+    async fn append(&self, set: SetIndex, queue: &str, documents: &[Bytes]) -> Result<()> {
+        let (position, random) =
+            (self.end_of(set, queue).await?, self.sets().runtime().random_u128());
+        let key = batch_key(queue, &format!("{position:024x}{:024x}", random >> 32));
+        let before = self.registers().read_key(set, &key).await?;
+        self.write((set, key), documents, Condition::None, &before).await
+    }
+
+    /// A position after that of every batch in the queue. Only batches from a faster clock, or from
+    /// this millisecond, have to be listed for it.
+    async fn end_of(&self, set: SetIndex, queue: &str) -> Result<u128> {
+        let (now_ms, ahead_ms) = (self.sets().runtime().wall().0, &self.state.ahead_ms);
+        let mut end = u128::from(now_ms + ahead_ms.get()) << COUNTER_BITS;
+        let mut later = self.scan_from(set, queue, Some(batch_key(queue, &format!("{end:024x}"))));
+        while let Some(batch) = later.next_batch().await? {
+            end = end.max(position_of(&batch.key).map_or(0, |position| position + 1));
+        }
+        let end_ms = (end >> COUNTER_BITS) as u64;
+        let now_ms = self.sets().runtime().wall().0;
+        ahead_ms.update(|ahead| ahead.max(end_ms.saturating_sub(now_ms)));
+        Ok(end)
+    }
+
+    async fn write(
+        &self,
+        (set, key): (SetIndex, Key),
+        documents: &[Bytes],
+        condition: Condition,
+        before: &KeyRead,
+    ) -> Result<()> {
+        let count = Bytes::copy_from_slice(&(documents.len() as u64).to_le_bytes());
+        let fields = self.registers().system_record(count).fields();
+        let (lines, stager) = (documents.join(&b'\n').into(), self.lower_layer(&self.state.stager));
+        let staged = stager.stage_value((set, &key), fields.operation, lines, before).await?;
+        let write = StagedValue::write(Some(staged), (key, fields), condition, before);
+        self.registers().write_key(set, write).await
+    }
+
+    pub fn scan(&self, set: SetIndex, queue: &str) -> EventScan {
+        self.scan_from(set, queue, None)
+    }
+
+    pub fn scan_from(&self, set: SetIndex, queue: &str, after: Option<Key>) -> EventScan {
+        let range = Range::from(set, batch_key(queue, ""), after.map(ListAfter::Key));
+        let range = range.skipping_failures(Some(&SkippedItems::new("events")));
         EventScan { registers: self.registers(), set, range }
     }
 
-    /// Returns no documents if the batch was removed, or if healing has recorded it as lost.
-    pub fn read<'a>(&'a self, batch: &'a EventBatch) -> LocalBoxFuture<'a, Result<Vec<Bytes>>> {
+    /// Reports the writes to all queues whose names begin with `queue`.
+    pub fn watch(&self, set: SetIndex, queue: &str) -> WriteWatch {
+        let prefix = Key::new(Keyspace::System, EVENTS_INCARNATION, queue.as_bytes());
+        self.sets().mailbox().write_watches().watch(set, prefix)
+    }
+
+    pub fn read(&self, batch: EventBatch) -> LocalBoxFuture<'_, Result<OpenBatch>> {
         Box::pin(async move {
-            let read = self.registers().read_key(batch.set, &batch.key).await?;
-            let Some(record) = read.live() else { return Ok(Vec::new()) };
-            let Some(layout) = record.payloads().next().filter(|_| record.kind() == Kind::Data)
-            else {
-                tracing::error!(set = batch.set.0, key = ?batch.key, "queued events were lost with their drives");
-                return Ok(Vec::new());
+            let read =
+                self.registers().read_head(batch.set, &batch.key, DriveIndex(0), true).await?;
+            let text = match read.live().map(|record| (record.kind(), record.payloads().next())) {
+                None => Bytes::new(),
+                Some((Kind::Data, Some(layout))) => match read.copy.clone() {
+                    Some(copy) => copy,
+                    None => {
+                        let payload_io = self.lower_layer(&self.state.payload_io);
+                        payload_io.whole_payload(&batch.key, &layout).await?
+                    }
+                },
+                Some(_) => {
+                    tracing::error!(set = batch.set.0, key = ?batch.key, "queued events were lost with their drives");
+                    Bytes::new()
+                }
             };
-            let text =
-                self.lower_layer(&self.state.payload_io).whole_payload(&batch.key, &layout).await?;
-            Ok(text.split(|byte| *byte == b'\n').map(|line| text.slice_ref(line)).collect())
+            let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+            let documents = lines.map(|line| text.slice_ref(line)).collect();
+            Ok(OpenBatch { batch, documents, read })
+        })
+    }
+
+    /// Leaves only `documents` in the batch, or removes it if there are none. Does nothing if
+    /// another node has changed the batch since it was read.
+    pub fn retain<'a>(
+        &'a self,
+        OpenBatch { batch, read, .. }: &'a OpenBatch,
+        documents: &'a [Bytes],
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let Some(record) = read.live() else { return Ok(()) };
+            if documents.is_empty() {
+                return self.remove_after(batch, read).await;
+            }
+            let (place, unchanged) =
+                ((batch.set, batch.key.clone()), Condition::Record(record.operation()));
+            // Staging needs to know all drives that are online, and `read` has asked only a quorum.
+            let before = self.registers().read_key(batch.set, &batch.key).await?;
+            match self.write(place, documents, unchanged, &before).await {
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(()),
+                written => written,
+            }
         })
     }
 
     pub fn remove<'a>(&'a self, batch: &'a EventBatch) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let (registers, key) = (self.registers(), batch.key.clone());
-            let before = registers.read_key(batch.set, &key).await?;
-            let write = Write::tombstone(key, registers.tombstone(), Condition::None, &before);
-            registers.write_key(batch.set, write).await
+            let before = self.registers().read_key(batch.set, &batch.key).await?;
+            self.remove_after(batch, &before).await
         })
+    }
+
+    async fn remove_after(&self, batch: &EventBatch, before: &KeyRead) -> Result<()> {
+        let (registers, key) = (self.registers(), batch.key.clone());
+        let write = Write::tombstone(key, registers.tombstone(), Condition::None, before);
+        registers.write_key(batch.set, write).await
     }
 
     /// The number of nodes that have a drive in the set.
@@ -213,6 +314,16 @@ impl EventQueue {
     }
 }
 
-fn batch_key(target: &str, name: &str) -> Key {
-    Key::new(Keyspace::System, EVENTS_INCARNATION, format!("{target}/{name}").as_bytes())
+/// The name of the queue for a target's events that failed. No target has this name.
+pub fn set_aside_queue(target: &str) -> String {
+    format!("{target}!aside")
+}
+
+fn batch_key(queue: &str, name: &str) -> Key {
+    Key::new(Keyspace::System, EVENTS_INCARNATION, format!("{queue}/{name}").as_bytes())
+}
+
+fn position_of(key: &Key) -> Option<u128> {
+    let name = key.name().last_chunk::<NAME_DIGITS>()?;
+    u128::from_str_radix(str::from_utf8(&name[..POSITION_DIGITS]).ok()?, 16).ok()
 }

@@ -9,6 +9,7 @@
 mod cache;
 mod key_encryption_key;
 mod lost_keys;
+mod probe;
 mod rewrap;
 mod wrapped;
 

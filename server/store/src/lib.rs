@@ -43,7 +43,7 @@ mod value;
 pub use basalt_erasure::*;
 pub use bucket::watch::BucketWatch;
 pub use bucket::{Buckets, incarnation_of};
-pub use event_queue::{EventBatch, EventQueue, EventScan};
+pub use event_queue::{EventBatch, EventQueue, EventScan, OpenBatch, set_aside_queue};
 pub use keyring::{KeyTest, Keyring};
 pub use layer::Layer;
 pub use list::Lister;

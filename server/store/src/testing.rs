@@ -21,6 +21,7 @@ use basalt_engine::units::{
 };
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
+use basalt_net::write_watch::WriteWatches;
 
 use crate::format::set_keys::RESTRICTIONS;
 use crate::repair::lost::LOST_AFTER;
@@ -45,7 +46,7 @@ pub struct TestMailbox {
     pub off: Rc<RefCell<Vec<DriveIndex>>>,
     /// The one that gives back other bytes than it was given.
     pub wrong: Rc<Cell<Option<DriveIndex>>>,
-    /// Every read of a small shard fails.
+    /// Every read of a small shard or copy fails.
     pub has_corrupt_shards: Rc<Cell<bool>>,
     /// The longest that a request is on its way.
     pub way: Rc<Cell<Duration>>,
@@ -61,6 +62,7 @@ pub struct TestMailbox {
     pub rounds: Rc<RefCell<Vec<Moment>>>,
     /// The entries of all pages that drives have returned.
     pub listed: Rc<Cell<usize>>,
+    write_watches: Rc<WriteWatches>,
 }
 
 impl Store {
@@ -98,6 +100,7 @@ impl Mailbox for TestMailbox {
             {
                 self.pages.update(|pages| pages + 1);
             }
+            self.write_watches.observe(set, &request);
             let drive = Rc::clone(&self.drives[usize::from(number.0)]);
             let is_corrupt = self.has_corrupt_shards.get();
             let is_off = self.off.borrow().contains(&number);
@@ -125,7 +128,7 @@ impl Mailbox for TestMailbox {
                         shard.checksum ^= 1;
                         Reply::Small(shard)
                     }
-                    Reply::Digest(mut digest) if is_corrupt && digest.shard().is_some() => {
+                    Reply::Digest(mut digest) if is_corrupt => {
                         digest.copy.iter_mut().for_each(|shard| shard.checksum ^= 1);
                         Reply::Digest(digest)
                     }
@@ -143,6 +146,10 @@ impl Mailbox for TestMailbox {
     /// There is nobody to wait for: drives are switched on by the tests alone.
     fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         self.send(set, requests)
+    }
+
+    fn write_watches(&self) -> Rc<WriteWatches> {
+        Rc::clone(&self.write_watches)
     }
 }
 
@@ -270,6 +277,7 @@ impl TestStore {
             slow_set: Rc::default(),
             rounds: Rc::default(),
             listed: Rc::default(),
+            write_watches: Rc::default(),
         };
         let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
         let deployment = Deployment {

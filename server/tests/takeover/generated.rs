@@ -274,6 +274,27 @@ fn a_new_node_reads_minios_files_and_later_replaces_the_pool() {
 }
 
 #[test]
+fn a_decommission_is_refused_while_minios_uploads_can_be_completed() {
+    let mut generator = generate(testing::layout(&[(1, 4), (1, 4)]));
+    generator.upload("photos", "unfinished", &Put::multipart(vec![(1, body(0).into())]));
+    let cluster = &mut cluster_of(&generator);
+    cluster.serve(CONFIRM);
+    steps::convert(cluster);
+    let decommission = Request::new("POST", "minio", "admin/v3/pools/decommission")
+        .query(&[("by-id", "true"), ("pool", "0")]);
+    let refusal = String::from_utf8(cluster.call(&decommission).body).unwrap();
+    assert!(
+        refusal.contains("uploads that began in MinIO") && refusal.contains("24 h"),
+        "{refusal}"
+    );
+    for drive in 1..=4 {
+        let uploads = fs::read_dir(cluster.path(&format!("data/d{drive}/.minio.sys/multipart")));
+        uploads.unwrap().for_each(|upload| fs::remove_dir_all(upload.unwrap().path()).unwrap());
+    }
+    assert_eq!(cluster.call(&decommission).status, 200);
+}
+
+#[test]
 fn only_a_new_folder_becomes_a_bucket() {
     let mut generator = generate(testing::layout(&[(1, 1)]));
     generator.bucket("unused");

@@ -24,8 +24,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, ServerConfig,
-    SignatureScheme, WantsVerifier,
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig,
+    SignatureScheme,
 };
 
 pub use client::ClientCertificate;
@@ -188,11 +188,20 @@ impl TrustRoots {
 
     /// For connections that ask for `protocol` by ALPN.
     pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, CertificateLoadError> {
-        let provider = Arc::new(provider());
         let mut roots = RootCertStore::empty();
-        let mut known = Vec::new();
         // What cannot be read of the machine's own is for the other sources to make up for.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let mut config = self.finish(Arc::new(self.verifier(roots)?));
+        config.alpn_protocols = vec![protocol.to_vec()];
+        Ok(Arc::new(config))
+    }
+
+    /// Adds the certificates of the files to `roots`.
+    fn verifier(
+        &self,
+        mut roots: RootCertStore,
+    ) -> Result<CaOrPinnedVerifier, CertificateLoadError> {
+        let (provider, mut known) = (Arc::new(provider()), Vec::new());
         for file in self.files() {
             let bytes = read_pem(&file)?;
             for certificate in CertificateDer::pem_slice_iter(&bytes) {
@@ -209,13 +218,7 @@ impl TrustRoots {
             WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()
                 .map_err(|error| unusable(&error))?;
-        let verifier = CaOrPinnedVerifier { known, verifier, roots, algorithms };
-        let versions = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| unusable(&error))?;
-        let mut config = self.finish(versions, Arc::new(verifier));
-        config.alpn_protocols = vec![protocol.to_vec()];
-        Ok(Arc::new(config))
+        Ok(CaOrPinnedVerifier { known, verifier, roots, algorithms, checks_name: true })
     }
 
     /// For protocols without ALPN. If the operator `skips_verification`, an on-path attacker can
@@ -229,18 +232,22 @@ impl TrustRoots {
             config.alpn_protocols.clear();
             return Ok(config);
         }
-        let provider = Arc::new(provider());
-        let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .expect("the provider has cipher suites for the default versions");
-        Ok(self.finish(versions, Arc::new(AcceptAnyCertificate(provider))))
+        Ok(self.finish(Arc::new(AcceptAnyCertificate(Arc::new(provider())))))
     }
 
-    fn finish(
-        &self,
-        versions: ConfigBuilder<ClientConfig, WantsVerifier>,
-        verifier: Arc<dyn ServerCertVerifier>,
-    ) -> ClientConfig {
+    /// Accepts a certificate for any host, but only from the CAs of [`Self::with_ca`].
+    pub fn client_config_for_any_name(&self) -> Result<ClientConfig, CertificateLoadError> {
+        assert!(self.further.is_some(), "a CA was named");
+        let own = Self { directory: None, ..self.clone() };
+        let mut verifier = own.verifier(RootCertStore::empty())?;
+        verifier.checks_name = false;
+        Ok(self.finish(Arc::new(verifier)))
+    }
+
+    fn finish(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
+        let versions = ClientConfig::builder_with_provider(Arc::new(provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has cipher suites for the default versions");
         let builder = versions.dangerous().with_custom_certificate_verifier(verifier);
         match &self.client {
             Some(client) => builder.with_client_cert_resolver(Arc::new(client.clone())),
@@ -306,6 +313,7 @@ struct CaOrPinnedVerifier {
     verifier: Arc<WebPkiServerVerifier>,
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
+    checks_name: bool,
 }
 
 impl ServerCertVerifier for CaOrPinnedVerifier {
@@ -320,7 +328,7 @@ impl ServerCertVerifier for CaOrPinnedVerifier {
         if self.known.iter().any(|known| known == end_entity) {
             let certificate = webpki::EndEntityCert::try_from(end_entity);
             let named = certificate.and_then(|of| of.verify_is_valid_for_subject_name(server_name));
-            if named.is_ok() {
+            if named.is_ok() || !self.checks_name {
                 return Ok(ServerCertVerified::assertion());
             }
         }
@@ -331,11 +339,18 @@ impl ServerCertVerifier for CaOrPinnedVerifier {
             ocsp_response,
             now,
         );
-        verified.or_else(|error| {
+        let verified = verified.or_else(|error| {
             let trust = (&*self.roots, self.algorithms.all);
             let verified = ca_flag::verify((end_entity, intermediates), trust, server_name, now);
             verified.unwrap_or(Err(error)).map(|()| ServerCertVerified::assertion())
-        })
+        });
+        // The name is checked last, so this error means that the chain is valid.
+        match verified {
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
+            verified => verified,
+        }
     }
 
     fn verify_tls12_signature(

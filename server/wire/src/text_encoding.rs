@@ -4,6 +4,8 @@
 //! secret.
 
 use std::borrow::Cow;
+use std::path::Path;
+use std::{fs, io};
 
 pub const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -34,6 +36,14 @@ pub fn narrow(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Undecodable> {
         return Err(Undecodable::Utf16 { line: last_line(text.as_bytes()) });
     }
     Ok(text.trim_start_matches(BYTE_ORDER_MARK).as_bytes().to_vec().into())
+}
+
+/// The text of a file with a secret, without the white space around it. It must not be empty. Blocks.
+pub fn read_secret(file: &Path) -> io::Result<String> {
+    match decode(&fs::read(file)?).map_err(io::Error::other)?.trim() {
+        "" => Err(io::Error::other("it is empty")),
+        text => Ok(text.to_owned()),
+    }
 }
 
 pub fn is_utf16(bytes: &[u8]) -> bool {

@@ -57,6 +57,7 @@ fn hook(world: &World) -> impl Fn() -> Vec<Value> {
         Some(outbound::Response { status, headers, body: Bytes::new() })
     });
     world.adjust(&TARGET);
+    world.start_event_delivery();
     move || {
         world.simulation.run_for(Duration::from_secs(1));
         arrived.take()
@@ -161,6 +162,27 @@ fn a_document_tells_of_the_object_and_proves_nothing() {
         server.notifier().announce_expiry("bucket", &deletion, Deleted::default()).await;
     });
     assert_eq!(short(&arrived()), "Delete old");
+}
+
+#[test]
+fn a_document_has_the_storage_class_and_the_length_of_the_response() {
+    let world = world();
+    let arrived = hook(&world);
+    set(&world, &rule(ARN, ALL));
+    world.ask("PUT", "/bucket/a", &[("x-amz-storage-class", "REDUCED_REDUNDANCY")], b"content");
+    let copy = world.ask("PUT", "/bucket/b", &[("x-amz-copy-source", "bucket/a")], b"");
+    done(&world, "DELETE", "/bucket/b", "");
+    let mut documents = arrived();
+    world.ask("GET", "/bucket/a", &[("range", "bytes=1-3")], b"");
+    documents.extend(arrived());
+    let each =
+        |path| Value::from_iter(documents.iter().map(|it| it["Records"][0].pointer(path).cloned()));
+    assert_eq!(
+        each("/s3/object/userMetadata/x-amz-storage-class"),
+        json!(["REDUCED_REDUNDANCY", null, null, "REDUCED_REDUNDANCY"])
+    );
+    let copied = copy.body.len().to_string();
+    assert_eq!(each("/responseElements/content-length"), json!([null, copied, "0", "3"]));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod keep_alive;
 mod limits;
 mod memory;
 mod root_access;
+mod share_links;
 mod shared_memory;
 mod sign_out;
 mod sts;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_cluster::runner::{Ownership, Runner};
 use basalt_engine::seam::{Random, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
 use basalt_engine::units::{BlockCount, SetIndex};
@@ -34,10 +33,11 @@ const CLOCK: WallSkew = WallSkew { offset_ms: NOW_MS.cast_signed() - WALL_START_
 const NODES: usize = 8;
 const SEEDS: u64 = 8;
 
-/// The endpoint of target `a`. It rejects every event of the key `rejected`.
+/// The endpoint of target `a`. It fails on every event of the key `rejected`, until it is fixed.
 #[derive(Default)]
 struct Receiver {
     is_down: Cell<bool>,
+    is_fixed: Cell<bool>,
     records: RefCell<Vec<Value>>,
 }
 
@@ -81,8 +81,14 @@ impl Cluster {
     }
 
     fn start_node(&mut self) -> World {
+        let node = self.start_node_without_workers();
+        node.start_event_delivery();
+        node
+    }
+
+    fn start_node_without_workers(&mut self) -> World {
         let (store, runtime) = self.unstarted.pop().expect("enough nodes");
-        let node = self.drives.beside_on(store.clone(), runtime.clone());
+        let node = self.drives.beside_on(store, runtime);
         let receiver = Rc::clone(&self.receiver);
         node.connect_to_slow(move |request| {
             if request.to.host() == Some("hung.example") {
@@ -90,7 +96,9 @@ impl Cluster {
             }
             let mut document: Value = serde_json::from_slice(&request.body).expect("JSON");
             let mut status = StatusCode::INTERNAL_SERVER_ERROR;
-            if !receiver.is_down.get() && document["Key"] != "bucket/rejected" {
+            if !receiver.is_down.get()
+                && (receiver.is_fixed.get() || document["Key"] != "bucket/rejected")
+            {
                 receiver.records.borrow_mut().push(document["Records"][0].take());
                 status = StatusCode::OK;
             }
@@ -99,10 +107,6 @@ impl Cluster {
             std::future::ready(Some(response)).boxed_local()
         });
         node.adjust(&ENDPOINTS);
-        let (runner, notifier) = (Runner::new(runtime), node.server().notifier());
-        for set in store.sets().indexes() {
-            basalt_services::events::start(&runner, Ownership::Local, &store, set, &notifier);
-        }
         node
     }
 
@@ -119,15 +123,19 @@ impl Cluster {
 
     /// The type and key of each event received since the last call, sorted.
     fn received_after(&self, seconds: u64) -> Vec<String> {
+        let mut events = self.received_in_order_after(seconds);
+        events.sort();
+        events
+    }
+
+    fn received_in_order_after(&self, seconds: u64) -> Vec<String> {
         self.wait(seconds);
         let summary = |record: &Value| {
             let kind =
                 text(record, "/eventName").trim_end_matches(":*").rsplit(':').next().unwrap();
             format!("{kind} {}", text(record, "/s3/object/key")).trim().to_owned()
         };
-        let mut events: Vec<_> = self.receiver.records.take().iter().map(summary).collect();
-        events.sort();
-        events
+        self.receiver.records.take().iter().map(summary).collect()
     }
 
     fn settle_and_purge(&self) {
@@ -277,6 +285,43 @@ fn a_hung_target_and_a_rejected_event_delay_no_others() {
     assert_eq!(cluster.received_after(1), ["Put b"]);
     cluster.wait(5);
     assert_eq!(queue_length(&node), 1);
+}
+
+#[test]
+fn the_events_of_a_key_keep_their_order_through_an_outage_and_a_slow_clock() {
+    let mut cluster = Cluster::new();
+    let (node, slow) = (cluster.start_node(), cluster.start_node_without_workers());
+    slow.runtime.set_wall(WallSkew { offset_ms: CLOCK.offset_ms - 60_000, ..CLOCK });
+    cluster.receiver.is_down.set(true);
+    (0..50).for_each(|key| drop(done(&node, "PUT", &format!("/bucket/{key}"), "")));
+    cluster.wait(30);
+    cluster.receiver.is_down.set(false);
+    (0..50).for_each(|key| drop(done(&slow, "DELETE", &format!("/bucket/{key}"), "")));
+    let received = cluster.received_in_order_after(60);
+    for key in 0..50 {
+        let events = received.iter().filter_map(|it| it.strip_suffix(&format!(" {key}")));
+        assert_eq!(Vec::from_iter(events), ["Put", "Delete"], "{key}");
+    }
+}
+
+#[test]
+fn an_undeliverable_event_is_set_aside_and_kept_with_its_successors() {
+    let mut cluster = Cluster::new();
+    let node = cluster.start_node();
+    for (method, key) in [("PUT", "rejected"), ("PUT", "a"), ("DELETE", "rejected"), ("PUT", "b")] {
+        done(&node, method, &format!("/bucket/{key}"), "");
+    }
+    assert_eq!(cluster.received_after(5), ["Put a", "Put b"]);
+    assert!(cluster.received_after(600).is_empty());
+    assert_eq!(node.counts().events[TARGET].set_aside, 2);
+
+    let node = cluster.replace(&node);
+    cluster.wait(10);
+    done(&node, "PUT", "/bucket/rejected", "");
+    cluster.receiver.is_fixed.set(true);
+    let expected = ["Put rejected", "Delete rejected", "Put rejected"];
+    assert_eq!(cluster.received_in_order_after(120), expected);
+    assert_eq!(node.counts().events[TARGET].set_aside, 0);
 }
 
 #[test]

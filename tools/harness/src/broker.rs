@@ -72,6 +72,11 @@ pub struct Broker {
 impl Broker {
     /// The error names the program that is not installed.
     pub fn start(kind: Kind) -> Result<Self, String> {
+        Self::start_with(kind, |_| ())
+    }
+
+    /// `change` may edit the files of the configuration.
+    pub fn start_with(kind: Kind, change: impl FnOnce(&Self)) -> Result<Self, String> {
         kind.check_installed()?;
         let [address, plain, first, second] = [(); 4].map(|()| free_address().expect("a port"));
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -80,6 +85,7 @@ impl Broker {
             Self { kind, address, plain, internal, process: None, consumed, directory };
         broker.write_certificates();
         broker.configure();
+        change(&broker);
         broker.resume();
         broker.prepare();
         Ok(broker)
@@ -87,6 +93,26 @@ impl Broker {
 
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
+    }
+
+    /// Starts PgBouncer in front of PostgreSQL, with one connection that its clients share by transaction.
+    pub fn start_pool(&self) -> Pool {
+        let (address, port) = (free_address().expect("a port"), self.address.port());
+        self.write("pool-users", &format!("\"basalt\" \"{PASSWORD}\""));
+        let config = format!(
+            "[databases]\npostgres = host=127.0.0.1 port={port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {}\nunix_socket_dir =\nauth_type = trust\nauth_file = pool-users\n\
+             pool_mode = transaction\ndefault_pool_size = 1\n",
+            address.port()
+        );
+        self.write("pool.ini", &config);
+        let mut command = self.command("/usr/sbin/pgbouncer", "--quiet pool.ini");
+        let mut pool = Pool { address, process: command.spawn().expect("PgBouncer is installed") };
+        while TcpStream::connect(address).is_err() {
+            assert!(matches!(pool.process.try_wait(), Ok(None)), "PgBouncer has ended");
+            thread::sleep(Duration::from_millis(20));
+        }
+        pool
     }
 
     /// Makes the server with this certificate directory trust the broker.
@@ -179,6 +205,26 @@ impl Broker {
             command.uid(user).gid(user);
         }
         command
+    }
+}
+
+pub struct Pool {
+    pub address: SocketAddr,
+    process: Child,
+}
+
+impl Pool {
+    /// Runs a statement as another client of the pool.
+    pub fn query(&self, statement: &str) -> String {
+        let mut psql = Command::new(programs::postgres("psql"));
+        let url = format!("postgres://basalt@{}/postgres", self.address);
+        output(psql.args(["-XAt", &url, "-c", statement]))
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        let _ended = self.process.kill().and_then(|()| self.process.wait());
     }
 }
 

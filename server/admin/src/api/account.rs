@@ -64,6 +64,7 @@ impl AdminApi {
     ) -> Result<Value, S3Error> {
         let mut described = Vec::new();
         let buckets = Vec::from_iter(used.iter().map(|(bucket, _)| bucket));
+        self.auth.judge_as_s3_client(requester);
         let access = self.auth.access_to_each(requester, &buckets).await?;
         for ((bucket, usage), access) in used.into_iter().zip(access) {
             if !access.reads && !access.writes {

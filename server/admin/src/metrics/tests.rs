@@ -121,6 +121,7 @@ fn requests_are_counted_by_operation_and_bucket() {
         failures: 5,
         waiting: 1,
         skipped: 2,
+        set_aside: 3,
         sending: 0,
     };
     counts.events.insert("notify_webhook".to_owned(), sent);

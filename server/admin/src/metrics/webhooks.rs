@@ -12,6 +12,7 @@ const DOCUMENTS: &str = "Messages for the target.";
 const FAILURES: &str = "Failed message deliveries, counted per attempt.";
 const WAITING: &str = "Queued messages.";
 const SKIPPED: &str = "Messages dropped because the queue was full.";
+const SET_ASIDE: &str = "Queued events that have failed, and the later events of their keys.";
 const SENDING: &str = "Webhook requests in flight.";
 
 const MESSAGES: [(MetricSpec<DeliveryStats>, &str); 2] = [
@@ -81,7 +82,10 @@ pub(super) fn write_metrics(counts: &Counts, server: &str, text: &mut Text) {
             sent,
         )
     });
-    families("minio_notify_target", &OF_TARGET, &targets.collect::<Vec<_>>(), server, text);
+    let targets: Vec<Row<'_>> = targets.collect();
+    families("minio_notify_target", &OF_TARGET, &targets, server, text);
+    let set_aside: MetricSpec<DeliveryStats> = ("set_aside_events", SET_ASIDE, |one| one.set_aside);
+    families("basalt_notify_target", &[(set_aside, "gauge")], &targets, server, text);
     let mut all = DeliveryStats::default();
     counts.events.values().for_each(|sent| all.add(sent));
     for ((figure, help, value), kind) in OF_ALL_TARGETS {

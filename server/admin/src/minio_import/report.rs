@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use basalt_bench::units::number;
+use basalt_notify::webhook::Target;
 use serde::Serialize;
 
 use super::estimate::{PASSES, READS_AT_ONCE};
@@ -23,12 +24,15 @@ pub struct Report {
     pub time: TimeEstimate,
     /// Identities and settings that are not imported, and do not prevent the takeover.
     pub left_behind: Vec<Finding>,
-    /// Objects and uploads that cannot be carried over.
+    /// Objects and uploads that cannot be carried over, and targets that cannot be used.
     pub problems: Vec<Finding>,
     pub refusals: Vec<Finding>,
     pub differences: Vec<Difference>,
     pub root_access: bool,
     pub compression: bool,
+    /// The event and audit targets that a takeover would enable. The caller connects to them.
+    #[serde(skip)]
+    pub targets: Vec<Target>,
     #[serde(skip)]
     pub(super) is_refused: bool,
 }
@@ -41,6 +45,13 @@ impl Report {
             remedy,
             ..Finding::new(format!("{path} on {node}"), cause)
         }));
+    }
+
+    pub fn add_unusable_target(&mut self, target: &Target, cause: &str) {
+        self.problems.push(Finding {
+            remedy: Some("start it, or correct its settings or the rights of its user"),
+            ..Finding::new(&target.name, format!("cannot use {}: {cause}", target.origin()))
+        });
     }
 
     /// Whether a first start with the same arguments would refuse.

@@ -1,6 +1,6 @@
 //! Decides which of MinIO's server settings are imported.
 
-use basalt_config::catalog::{Effect, Section};
+use basalt_config::catalog::{Effect, LIKE_MINIO, Section};
 use basalt_config::stored::Stored;
 use basalt_config::stored::text::USUAL_OF_MINIO;
 use basalt_iam::providers::Providers;
@@ -10,12 +10,6 @@ use basalt_settings::{BaseConfig, DynamicConfig};
 use super::effective::{self, EffectiveSection};
 use super::findings::Findings;
 use super::{Setup, unsupported};
-
-/// The settings that a takeover turns on, so that clients keep getting MinIO's answers.
-const TURNED_ON: &[&str] = &[
-    "compat drop_leading_slash=on minio_policies=on",
-    "compat minio_metadata=on minio_responses=on",
-];
 
 pub(super) struct PlannedSettings {
     pub stored: Stored,
@@ -34,7 +28,7 @@ impl PlannedSettings {
     ) -> Self {
         let base = &*setup.base_config;
         let of_minio = effective::sections(sections, &base.environment);
-        let mut stored = Stored::default().with(&TURNED_ON.join("\n")).expect("valid settings");
+        let mut stored = Stored::default().with(LIKE_MINIO).expect("valid settings");
         sections.iter().for_each(|source| add_section(&mut stored, source));
         of_minio.iter().for_each(|source| keep_webhook_off(&mut stored, source, findings));
         drop_impossible_parity(&mut stored, base, findings);

@@ -30,11 +30,10 @@ const RETIRED_KEYS: [&str; 5] = [
 ];
 
 /// Variables without a stored setting that change responses or access, and the consequence.
-const VARIABLES: [(&str, &str); 9] = [
+const VARIABLES: [(&str, &str); 8] = [
     ("API_SECURE_CIPHERS", "clients that need old TLS ciphers cannot connect"),
     ("API_SELECT_PARQUET", "S3 Select is not supported"),
     ("AUDIT_LOGGER_HTTP_ENDPOINT", "it gets no audit entries; use MINIO_AUDIT_WEBHOOK_ENDPOINT"),
-    ("BROWSER_SESSION_DURATION", "console sessions have a fixed length"),
     ("CROSSDOMAIN_XML", "this document is not served"),
     ("DNS_WEBHOOK_ENDPOINT", "new buckets get no DNS records"),
     ("IDENTITY_LDAP_USERNAME_FORMAT", "LDAP users are found only by a search"),

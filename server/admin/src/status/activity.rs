@@ -111,6 +111,7 @@ fn describe_webhook((name, status): (&String, &WebhookStatus)) -> Value {
         "endpoint": status.origin,
         "failing": !webhook::is_online(name),
         "queued": status.stats.waiting,
+        "setAside": status.stats.set_aside,
         "delivered": status.stats.delivered,
         "dropped": status.stats.skipped,
         "errors": status.stats.failures,

@@ -13,7 +13,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
-use super::folders::is_empty_folder;
+use super::folders::{is_empty_folder, is_placeholder};
 use super::{
     DATA_FILE, DriveRequirements, Fault, NEW_ROOT_CREDENTIALS_FILE, REPLACE_MARKER_FILE,
     ROOT_CREDENTIALS_FILE, State, backup, mounts, notice, unreadable,
@@ -63,6 +63,7 @@ impl<'a> Contents<'a> {
                 LOST_AND_FOUND => {}
                 ROOT_CREDENTIALS_FILE | NEW_ROOT_CREDENTIALS_FILE if kind.is_file() => {}
                 _ if kind.is_file() && name.starts_with(SET_ASIDE_PREFIX) => {}
+                _ if kind.is_file() && is_placeholder(&name) => {}
                 _ if !kind.is_dir() && further_file_start(DATA_FILE, &name).is_some() => {
                     contents.further = Some(name)
                 }
@@ -76,11 +77,7 @@ impl<'a> Contents<'a> {
     pub(super) fn on_terms(mut self, terms: DriveRequirements) -> Self {
         self.accepts_minio |= terms.accepts_minio;
         if terms.accepts_folders {
-            let is_folder = |name: &mut String| {
-                name != MINIO_DIRECTORY
-                    && !is_reserved(name)
-                    && is_empty_folder(self.directory, name)
-            };
+            let is_folder = |name: &mut String| is_empty_stray(self.directory, name);
             self.folders = self.strays.extract_if(.., is_folder).collect();
         }
         self
@@ -127,7 +124,7 @@ impl<'a> Contents<'a> {
         if self.accepts_minio && self.holds_minio() {
             return None;
         }
-        let (directory, strays) = (self.directory.display(), self.named_strays()?);
+        let (directory, strays) = (self.directory.display(), named(&self.strays)?);
         Some(format!("{directory} holds {strays} beside {DATA_FILE}: not Basalt data, ignored"))
     }
 
@@ -154,6 +151,7 @@ impl<'a> Contents<'a> {
         if self.holds_minio() {
             return self.minio_fault();
         }
+        let first = self.strays.iter().position(|name| !is_empty_stray(self.directory, name))?;
         let holds = |name| self.strays.iter().any(|stray| stray == name);
         Some(if holds(DATA_FILE) {
             Fault::new(
@@ -167,7 +165,7 @@ impl<'a> Contents<'a> {
             )
         } else {
             Fault::new(
-                format!("it holds {}, which is not Basalt data", self.named_strays()?),
+                format!("it holds {}, which is not Basalt data", named(&self.strays[first..])?),
                 "name an empty directory, or move this directory's contents elsewhere",
             )
         })
@@ -175,14 +173,6 @@ impl<'a> Contents<'a> {
 
     fn drive_below(&self) -> Option<&String> {
         self.strays.iter().find(|name| self.directory.join(name).join(DATA_FILE).is_file())
-    }
-
-    fn named_strays(&self) -> Option<String> {
-        match &self.strays[..] {
-            [] => None,
-            [only] => Some(format!("{only:?}")),
-            [first, more @ ..] => Some(format!("{first:?} and {} more", more.len())),
-        }
     }
 
     /// Other errors are reported when it is opened.
@@ -203,6 +193,18 @@ impl<'a> Contents<'a> {
         let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
         Err(Fault::new(cause, permission_remedy(self.directory)))
     }
+}
+
+fn named(strays: &[String]) -> Option<String> {
+    match strays {
+        [] => None,
+        [only] => Some(format!("{only:?}")),
+        [first, more @ ..] => Some(format!("{first:?} and {} more", more.len())),
+    }
+}
+
+fn is_empty_stray(directory: &Path, name: &str) -> bool {
+    name != MINIO_DIRECTORY && !is_reserved(name) && is_empty_folder(directory, name)
 }
 
 /// Whether Basalt may need the name for a file.

@@ -74,7 +74,8 @@ fn files_devices_and_the_root_directory_are_no_drives() {
 fn one_bad_drive_stops_a_first_start_only() {
     let place = tempfile::tempdir().unwrap();
     let paths = ["d1", "d2", "d3"].map(|name| place.path().join(name));
-    fs::create_dir_all(paths[1].join("foreign")).unwrap();
+    fs::create_dir_all(&paths[1]).unwrap();
+    fs::write(paths[1].join("foreign"), b"").unwrap();
     assert!(examined(&paths).is_err());
     fs::create_dir_all(&paths[0]).unwrap();
     fs::write(paths[0].join(DATA_FILE), b"data").unwrap();
@@ -154,13 +155,17 @@ const SINGLE: DriveRequirements =
     DriveRequirements { accepts_folders: true, ..DriveRequirements::DEFAULT };
 
 #[test]
-fn only_a_single_drive_may_have_empty_folders() {
+fn empty_folders_stand_for_buckets_only_on_a_single_drive() {
     let place = tempfile::tempdir().unwrap();
     let paths = [place.path().to_owned()];
     for name in ["logs", "events", "lost+found"] {
         fs::create_dir(place.path().join(name)).unwrap();
     }
-    assert!(examined(&paths).err().unwrap().cause.contains("\"events\" and 1 more"));
+    let among_others = examined(&paths).unwrap();
+    assert_eq!(states(&among_others), [State::Blank]);
+    assert!(folders::list(&among_others.drives[0]).is_empty());
+    assert!(among_others.warnings.iter().any(|it| it.contains("\"events\" and 1 more")));
+    drop(among_others);
     let found = examine_with(&paths, SINGLE).unwrap();
     assert_eq!(states(&found), [State::Blank]);
     assert_eq!(folders::list(&found.drives[0]), ["events", "logs"]);
@@ -171,12 +176,30 @@ fn only_a_single_drive_may_have_empty_folders() {
 }
 
 #[test]
+fn placeholder_files_and_trees_of_empty_folders_count_as_empty() {
+    let place = tempfile::tempdir().unwrap();
+    let drive = place.path();
+    for folder in ["tree/a/b", "tree/c", "tracked/below"] {
+        fs::create_dir_all(drive.join(folder)).unwrap();
+    }
+    for file in [".gitignore", ".DS_Store", "tracked/below/.gitkeep"] {
+        fs::write(drive.join(file), b"*").unwrap();
+    }
+    assert_eq!(current_state(drive, DriveRequirements::DEFAULT), State::Blank);
+    let found = examine_with(&[drive.to_owned()], SINGLE).unwrap();
+    assert_eq!(folders::list(&found.drives[0]), ["tracked", "tree"]);
+
+    ["tracked", "tree"].into_iter().for_each(|name| folders::remove(drive, name).unwrap());
+    assert!(drive.join("tracked/below/.gitkeep").exists() && !drive.join("tree").exists());
+}
+
+#[test]
 fn other_folders_keep_a_single_drive_from_being_formatted() {
     let elsewhere = tempfile::tempdir().unwrap();
     type Make<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
     let makers: [Make<'_>; 5] = [
-        &|drive| fs::write(drive.join("events/.keep"), b""),
-        &|drive| fs::create_dir(drive.join("events/below")),
+        &|drive| fs::write(drive.join("events/.hidden"), b""),
+        &|drive| symlink(elsewhere.path(), drive.join("events/.gitkeep")),
         &|drive| symlink(elsewhere.path(), drive.join("link")),
         &|drive| fs::create_dir(drive.join(DATA_FILE)),
         &|drive| fs::create_dir(drive.join(".minio.sys")),

@@ -71,13 +71,24 @@ fn quoted<'a>(written: &'a str, quotes: &[(char, char)]) -> Option<&'a str> {
 }
 
 /// A comment begins at a `#` with a blank beside it; where values have blanks themselves, with one on both sides.
+/// In a value that may contain a password, it needs a blank before it, outside of single quotes.
 fn before_comment<'a>(name: &str, written: &'a str) -> &'a str {
     let has_blanks =
         ["_FILE", "_DIR", "_DN", "_FILTER", "_DISPLAY_NAME"].iter().any(|part| name.contains(part));
+    let may_have_password = ["_CONNECTION_STRING", "_TOKEN", "_URL", "_ENDPOINT", "_APPROLE_"]
+        .iter()
+        .any(|part| name.contains(part));
     let comment = written.match_indices('#').find(|(at, _)| {
         let before = written[..*at].ends_with(char::is_whitespace);
         let behind = written[at + 1..].starts_with(char::is_whitespace);
-        if has_blanks { (before || *at == 0) && behind } else { before || behind }
+        if has_blanks {
+            (before || *at == 0) && behind
+        } else if may_have_password {
+            let quotes = written[..*at].replace("\\'", "").matches('\'').count();
+            (before || (*at == 0 && behind)) && quotes.is_multiple_of(2)
+        } else {
+            before || behind
+        }
     });
     comment.map_or(written, |(at, _)| &written[..at])
 }
@@ -122,6 +133,15 @@ mod tests {
         }
         for (name, written) in [("MINIO_VOLUMES", "/a#1"), ("MINIO_USERS_FILE", "/site #2/users")] {
             assert_eq!(of_process(name, written).text, written);
+        }
+    }
+
+    #[test]
+    fn a_password_within_a_value_keeps_its_number_sign() {
+        let name = "MINIO_NOTIFY_POSTGRES_CONNECTION_STRING_a";
+        for text in ["password=Winter# sslmode=disable", "password='a # b' user=c", "password=a#"] {
+            assert_eq!(of_process(name, text).text, text);
+            assert_eq!(of_file(name, &format!("{text} # ours")).unwrap().text, text);
         }
     }
 

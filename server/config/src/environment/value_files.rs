@@ -1,8 +1,7 @@
 //! Reads the variables whose values are in files, as Docker and Kubernetes provide secrets:
 //! `NAME_FILE` names a file with the value of `NAME`.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use basalt_wire::text_encoding;
@@ -118,7 +117,7 @@ impl Environment {
         if IMAGE_DEFAULTS.contains(&path) && is_absent(&file) {
             return None;
         }
-        let text = match read(&file) {
+        let text = match text_encoding::read_secret(&file) {
             Ok(text) => text,
             Err(error) if given.is_none() && REQUIRED.contains(&name) => {
                 return Some(ProblemKind::Required { name, cause: error.to_string() });
@@ -132,8 +131,15 @@ impl Environment {
         }
         let has_several_lines = text.contains(['\n', '\r']);
         let prefix = PREFIXES.into_iter().find(|prefix| variable.starts_with(prefix))?;
-        self.values.insert(format!("{prefix}{name_in_effect}"), RawValue::of_file(variable, text));
+        self.values
+            .insert(format!("{prefix}{name_in_effect}"), RawValue::of_file((variable, file), text));
         has_several_lines.then_some(ProblemKind::SeveralLines)
+    }
+
+    /// The file from which the value of `name` was read, for a caller that follows its changes.
+    pub fn file_of(&self, name: &str) -> Option<&Path> {
+        let given = PREFIXES.iter().find_map(|prefix| self.values.get(&format!("{prefix}{name}")));
+        Some(&given?.source.as_ref()?.1)
     }
 
     /// As [`Self::get`], but fails if the value should have come from a file that is unusable.
@@ -212,17 +218,10 @@ fn is_clearly_a_path(path: &str, secrets: &Path) -> bool {
     directory.is_some_and(Path::is_dir) || locate(path, secrets).symlink_metadata().is_ok()
 }
 
-/// The trimmed text of the file, which must not be empty.
-fn read(file: &Path) -> io::Result<String> {
-    let bytes = fs::read(file)?;
-    match text_encoding::decode(&bytes).map_err(io::Error::other)?.trim() {
-        "" => Err(io::Error::other("it is empty")),
-        text => Ok(text.to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const FILES: [(&str, &str); 5] = [

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::Condition::{self, AsRootWith, NotOff, NotZero, Set, SetWith, SetWithout, ShorterThan};
 use super::{Rule, Stop};
 
-const CONSOLE_SESSION: Duration = Duration::from_hours(12);
 const LONGEST_TEMPORARY_CREDENTIALS: Duration = Duration::from_hours(365 * 24);
 
 const fn ignored(names: &'static [&'static str], reason: &'static str) -> Rule {
@@ -109,13 +108,6 @@ pub const RULES: &[Rule] = &[
         NotZero,
         "the console does not send Strict-Transport-Security",
         "add that header in a reverse proxy, and remove the variable",
-    )
-    .unless_off("BROWSER"),
-    stops(
-        &["BROWSER_SESSION_DURATION"],
-        ShorterThan(CONSOLE_SESSION),
-        "console sessions would last 12 hours",
-        "remove the variable, or disable the console with MINIO_BROWSER=off",
     )
     .unless_off("BROWSER"),
     stops(

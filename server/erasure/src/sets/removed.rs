@@ -12,6 +12,7 @@ use basalt_net::cross_set::Members;
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
 use basalt_net::queueing_delay::QueueingDelay;
+use basalt_net::write_watch::WriteWatches;
 
 use super::{ClassParity, ErasureSets};
 
@@ -133,6 +134,10 @@ impl Mailbox for WithUnlistedSets {
 
     fn queueing_delay(&self) -> Rc<QueueingDelay> {
         self.inner.queueing_delay()
+    }
+
+    fn write_watches(&self) -> Rc<WriteWatches> {
+        self.inner.write_watches()
     }
 }
 

@@ -34,7 +34,7 @@ const ASKED: [&str; 7] = [
     "transfer-encoding",
     "x-minio-force-delete",
 ];
-const ANSWERED: [&str; 7] = [
+pub(super) const ANSWERED: [&str; 7] = [
     "accept-ranges",
     "connection",
     "content-length",
@@ -103,7 +103,7 @@ impl ConsoleRequest {
         to.and_then(|to| to.parse().ok()).ok_or_else(|| unclear("target"))
     }
 
-    /// Signs and serves a request. This is the console's only path to the store.
+    /// Signs and serves a request.
     pub(super) async fn ask(
         &self,
         console_user: &ConsoleUser,
@@ -112,16 +112,25 @@ impl ConsoleRequest {
     ) -> Result<Reply, S3Error> {
         let mut request = Request::new(body);
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = head;
+        self.identify_browser(&mut request);
+        console_user.sign(&mut request, &self.server)?;
+        Ok(self.serve(request).await)
+    }
+
+    pub(super) fn identify_browser<B>(&self, request: &mut Request<B>) {
         if let Some(agent) = self.head.headers.get(USER_AGENT) {
             request.headers_mut().insert(USER_AGENT, agent.clone());
         }
         request.extensions_mut().insert(self.arrival);
-        console_user.sign(&mut request, &self.server)?;
+    }
+
+    /// The console's only path to the store.
+    pub(super) async fn serve(&self, request: Request<RawBody<'_>>) -> Reply {
         // The end of an earlier one, for the same archive, has made the connection seem idle.
         self.watch.request_begins();
         let (parts, body) = request.into_parts();
         let answer = self.server.respond(parts, body, self.arrival.peer, &self.watch).await;
-        Ok(answer.map(Content::of))
+        answer.map(Content::of)
     }
 
     async fn seal(&self, console_user: &ConsoleUser, plain: Bytes) -> Result<Vec<u8>, S3Error> {
@@ -162,7 +171,7 @@ fn forms(method: &Method, uri: &Uri) -> (BodyFormat, BodyFormat) {
 }
 
 /// Those that `called` has a name for, by that name.
-fn passed(headers: &HeaderMap, called: impl Fn(&str) -> Option<String>) -> HeaderMap {
+pub(super) fn passed(headers: &HeaderMap, called: impl Fn(&str) -> Option<String>) -> HeaderMap {
     let passed = headers.iter().filter_map(|(name, value)| {
         Some((HeaderName::try_from(called(name.as_str())?).ok()?, value.clone()))
     });

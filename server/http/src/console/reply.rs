@@ -29,6 +29,10 @@ const OF_ASSETS: &str = "default-src 'none'; script-src 'self'; style-src 'self'
     media-src 'self'; frame-src 'self' blob:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types s3-xml pdf-worker";
 
+/// A browser's own player loads the file again, from a document that has no origin.
+const OF_SHARED_MEDIA: &str =
+    "default-src 'none'; media-src *; img-src data:; style-src 'unsafe-inline'; sandbox";
+
 /// What holds of an answer that says nothing else.
 const USUAL: [(&str, &str); 7] = [
     ("content-security-policy", "default-src 'none'; frame-ancestors 'self'; sandbox"),
@@ -172,4 +176,10 @@ pub(super) fn no_session() -> Reply {
 /// Marks the response as a download.
 pub(super) fn attach(reply: &mut Reply, name: &str) {
     set(reply, CONTENT_DISPOSITION, &format!("attachment; filename*=UTF-8''{}", encoded(name)));
+}
+
+/// Names a response that the browser displays, in case the user saves it.
+pub(super) fn display(reply: &mut Reply, name: &str) {
+    set(reply, CONTENT_DISPOSITION, &format!("inline; filename*=UTF-8''{}", encoded(name)));
+    set(reply, CONTENT_SECURITY_POLICY, OF_SHARED_MEDIA);
 }

@@ -9,7 +9,8 @@
 //!
 //! A session holds no secret and is stored only after sign-out. It is therefore valid on every
 //! node, and root's session works even when all drives are offline. It ends when its access key
-//! becomes invalid or gets a new secret. Creating a session requires the secret.
+//! becomes invalid or gets a new secret. Creating a session requires the secret. Its start is
+//! derived from its expiry, so it also ends when the configured lifetime changes.
 
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -17,7 +18,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
-pub(crate) const SESSION_LIFETIME_SECONDS: u64 = 12 * 3600;
+use crate::console_endpoint::SessionLifetime;
+
 /// Browsers keep 4 KiB of a cookie, and a federated user's session token has up to 6 KiB.
 const PIECE_BYTES: usize = 3800;
 const PIECES: usize = 2;
@@ -55,12 +57,17 @@ impl PageToken {
 
     /// `Set-Cookie` values that store `value`, or clear it if it is empty. They set no path, so
     /// they work under any proxy prefix.
-    pub(crate) fn cookies(&self, mut value: &str, is_secure: bool) -> [String; PIECES] {
+    pub(crate) fn cookies(
+        &self,
+        mut value: &str,
+        lifetime: SessionLifetime,
+        is_secure: bool,
+    ) -> [String; PIECES] {
         let secure = if is_secure { "; Secure" } else { "" };
         self.cookie_names().map(|name| {
             let piece;
             (piece, value) = value.split_at(value.len().min(PIECE_BYTES));
-            let seconds = if piece.is_empty() { 0 } else { SESSION_LIFETIME_SECONDS };
+            let seconds = if piece.is_empty() { 0 } else { lifetime.seconds() };
             format!("{name}={piece}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
         })
     }
@@ -72,6 +79,7 @@ pub(crate) struct Session {
     /// Of temporary credentials.
     pub(crate) session_token: Option<String>,
     pub(crate) ends_ms: u64,
+    pub(crate) lifetime: SessionLifetime,
 }
 
 impl Session {
@@ -90,7 +98,7 @@ impl Session {
     fn mac(&self, page: &PageToken, secret: &Secret) -> Hmac<Sha256> {
         let key = format!("{} {}", page.purpose(), secret.reveal());
         let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("a key of any length");
-        mac.chain_update(self.text())
+        mac.chain_update(self.text()).chain_update(self.lifetime.suffix())
     }
 }
 
@@ -102,7 +110,11 @@ pub(crate) struct UnverifiedSession {
 
 impl UnverifiedSession {
     /// `cookies` is the value of the header.
-    pub(crate) fn among(cookies: &str, page: &PageToken) -> Option<Self> {
+    pub(crate) fn among(
+        cookies: &str,
+        page: &PageToken,
+        lifetime: SessionLifetime,
+    ) -> Option<Self> {
         let piece = |name: String| {
             let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
             pairs.find(|pair| pair.0 == name).unwrap_or_default().1
@@ -116,6 +128,7 @@ impl UnverifiedSession {
             access_key: String::from_utf8(BASE64.decode(access_key).ok()?).ok()?,
             session_token: (!token.is_empty()).then(|| token.to_owned()),
             ends_ms: ends_ms.parse().ok()?,
+            lifetime,
         };
         Some(Self { session, signature: BASE64.decode(signature).ok()? })
     }
@@ -135,16 +148,18 @@ impl UnverifiedSession {
 mod tests {
     use super::*;
 
+    const LIFETIME: SessionLifetime = SessionLifetime::DEFAULT;
+
     fn page(digit: &str) -> PageToken {
         PageToken::parse(&digit.repeat(64)).unwrap()
     }
 
     /// Through a browser, and back.
     fn brought(value: &str, page: &PageToken, secret: &str, now_ms: u64) -> Option<Session> {
-        let set = page.cookies(value, false);
+        let set = page.cookies(value, LIFETIME, false);
         assert!(set.iter().all(|cookie| cookie.len() < 4096));
         let sent = set.each_ref().map(|cookie| cookie.split(';').next().unwrap()).join("; ");
-        UnverifiedSession::among(&format!("other=1; {sent}"), page)?.verify(
+        UnverifiedSession::among(&format!("other=1; {sent}"), page, LIFETIME)?.verify(
             page,
             &Secret::new(secret),
             now_ms,
@@ -154,7 +169,12 @@ mod tests {
     #[test]
     fn a_session_is_good_with_its_page_and_secret_until_its_end() {
         for session_token in [None, Some("t".repeat(6 << 10))] {
-            let session = Session { access_key: "änn~;".into(), session_token, ends_ms: 100 };
+            let session = Session {
+                access_key: "änn~;".into(),
+                session_token,
+                ends_ms: 100,
+                lifetime: LIFETIME,
+            };
             let value = session.signed(&page("a"), &Secret::new("secret"));
             assert_eq!(brought(&value, &page("a"), "secret", 99), Some(session));
             assert_eq!(brought(&value, &page("a"), "secret", 100), None);
@@ -164,9 +184,19 @@ mod tests {
     }
 
     #[test]
+    fn a_session_ends_when_the_lifetime_changes() {
+        let lifetime = SessionLifetime::parse("7d").unwrap();
+        let session =
+            Session { access_key: "ann".into(), session_token: None, ends_ms: 100, lifetime };
+        let value = session.signed(&page("a"), &Secret::new("secret"));
+        assert_eq!(brought(&value, &page("a"), "secret", 0), None);
+    }
+
+    #[test]
     fn nothing_of_a_cookie_can_be_changed_or_cut_off() {
         let session_token = Some("token".to_owned());
-        let session = Session { access_key: "ann".into(), session_token, ends_ms: 100 };
+        let session =
+            Session { access_key: "ann".into(), session_token, ends_ms: 100, lifetime: LIFETIME };
         let value = session.signed(&page("a"), &Secret::new("secret"));
         for at in 0..value.len() {
             let other = if &value[at..=at] == "9" { "8" } else { "9" };

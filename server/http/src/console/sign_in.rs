@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::reply::{self, Reply};
-use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session, UnverifiedSession};
+use super::session::{PageToken, Session, UnverifiedSession};
 use super::signing::ConsoleUser;
 use super::{ConsoleRequest, unclear};
 use crate::sts::browser::CALLBACK_PATH;
@@ -65,7 +65,9 @@ impl ConsoleRequest {
     async fn verified(&self, page: &PageToken) -> Result<Option<(ConsoleUser, String)>, S3Error> {
         let lines = self.head.headers.get_all(COOKIE).iter();
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
-        let Some(claimed) = UnverifiedSession::among(&cookies.join(";"), page) else {
+        let Some(claimed) =
+            UnverifiedSession::among(&cookies.join(";"), page, self.console.site.session_lifetime)
+        else {
             return Ok(None);
         };
         let found = self.server.authorizer().secret_of(claimed.names()).await?;
@@ -86,7 +88,7 @@ impl ConsoleRequest {
         {
             return Ok(false);
         }
-        let began_ms = session.ends_ms.saturating_sub(SESSION_LIFETIME_SECONDS * 1000);
+        let began_ms = session.ends_ms.saturating_sub(session.lifetime.millis());
         let user = server.identities().read_even_if_locked::<User>(&session.access_key).await?;
         Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
@@ -169,8 +171,8 @@ impl ConsoleRequest {
             Some(_) | None => {
                 let shown = (name, shown.reveal());
                 let tokens = self.server.token_service();
-                let made =
-                    tokens.ldap_console_sign_in(shown, SESSION_LIFETIME_SECONDS, self.arrival);
+                let seconds = self.console.site.session_lifetime.seconds();
+                let made = tokens.ldap_console_sign_in(shown, seconds, self.arrival);
                 made.await?.map(|made| self.federated_user(made)).ok_or_else(wrong)
             }
         }
@@ -182,10 +184,12 @@ impl ConsoleRequest {
     }
 
     fn begin(&self, access_key: String, session_token: Option<String>) -> Session {
+        let lifetime = self.console.site.session_lifetime;
         Session {
             access_key,
             session_token,
-            ends_ms: self.arrival.now_ms + SESSION_LIFETIME_SECONDS * 1000,
+            ends_ms: self.arrival.now_ms + lifetime.millis(),
+            lifetime,
         }
     }
 
@@ -235,7 +239,7 @@ impl ConsoleRequest {
         let is_secure =
             self.server.endpoint().origin_asked(&self.head.headers).starts_with("https:");
         let mut reply = reply::json(&json!({}));
-        for cookie in page.cookies(value, is_secure) {
+        for cookie in page.cookies(value, self.console.site.session_lifetime, is_secure) {
             reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));
         }
         reply

@@ -19,7 +19,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::session::{PageToken, SESSION_LIFETIME_SECONDS, Session};
+use super::session::{PageToken, Session};
+use crate::console_endpoint::SessionLifetime;
 use crate::server::Server;
 
 /// Sessions in one record. One more ends all sessions that began no later than the oldest of these.
@@ -52,7 +53,7 @@ impl SignedOut {
         session.ends_ms <= self.all_until_ms || self.sessions.iter().any(is_it)
     }
 
-    fn merge(&mut self, other: &Self, now_ms: u64) {
+    fn merge(&mut self, other: &Self, now_ms: u64, lifetime: SessionLifetime) {
         self.all_until_ms = self.all_until_ms.max(other.all_until_ms);
         self.sessions.extend_from_slice(&other.sessions);
         self.sessions.retain(|(ends_ms, _)| *ends_ms > now_ms);
@@ -61,8 +62,7 @@ impl SignedOut {
         let surplus = self.sessions.len().saturating_sub(SESSIONS_MAX);
         if let Some((ends_ms, _)) = self.sessions.drain(..surplus).next_back() {
             // Any key of the user can sign a cookie with any expiry. That must not end the user's future sessions.
-            self.all_until_ms =
-                self.all_until_ms.max(ends_ms.min(now_ms + SESSION_LIFETIME_SECONDS * 1000));
+            self.all_until_ms = self.all_until_ms.max(ends_ms.min(now_ms + lifetime.millis()));
         }
     }
 }
@@ -71,25 +71,27 @@ impl SignedOut {
 pub(super) struct SignOuts {
     runtime: RuntimeHandle,
     auth: Rc<Authorizer>,
+    lifetime: SessionLifetime,
     /// Sign-outs that are not stored yet, by record name.
     unstored: RefCell<BTreeMap<String, SignedOut>>,
     /// Until then, root's requests do not wait for the record again.
     unreadable_until: Cell<Option<Moment>>,
 }
 
-/// A user's name may be longer than that of a record.
-fn record_name(user: &str) -> String {
-    BASE64.encode(Sha256::digest(user))
-}
-
 impl SignOuts {
-    pub(super) fn new(server: &Server) -> Self {
+    pub(super) fn new(server: &Server, lifetime: SessionLifetime) -> Self {
         Self {
             runtime: server.runtime().clone(),
             auth: Rc::clone(server.authorizer()),
+            lifetime,
             unstored: RefCell::default(),
             unreadable_until: Cell::default(),
         }
+    }
+
+    /// A user's name may be longer than that of a record. Expiry times order only the sessions of one lifetime.
+    fn record_name(&self, user: &str) -> String {
+        BASE64.encode(Sha256::digest(user)) + &self.lifetime.suffix()
     }
 
     pub(super) async fn contains(
@@ -98,7 +100,7 @@ impl SignOuts {
         page: &PageToken,
         session: &Session,
     ) -> Result<bool, S3Error> {
-        let name = record_name(user);
+        let name = self.record_name(user);
         let contains = |record: &SignedOut| record.contains(page, session);
         if self.unstored.borrow().get(&name).is_some_and(contains) {
             return Ok(true);
@@ -119,7 +121,7 @@ impl SignOuts {
     }
 
     pub(super) async fn add(self: &Rc<Self>, user: &str, page: &PageToken, session: &Session) {
-        let (name, added) = (record_name(user), SignedOut::of(page, session));
+        let (name, added) = (self.record_name(user), SignedOut::of(page, session));
         if self.store(&name, &added).await {
             return;
         }
@@ -131,7 +133,7 @@ impl SignOuts {
         if !unstored.contains_key(&name) {
             self.runtime.spawn(Rc::clone(self).store_later(name.clone()));
         }
-        unstored.entry(name).or_default().merge(&added, self.runtime.wall().0);
+        unstored.entry(name).or_default().merge(&added, self.runtime.wall().0, self.lifetime);
     }
 
     async fn store_later(self: Rc<Self>, name: String) {
@@ -151,7 +153,7 @@ impl SignOuts {
     async fn store(&self, name: &str, added: &SignedOut) -> bool {
         let add = |before: Option<SignedOut>| {
             let mut record = before.unwrap_or_default();
-            record.merge(added, self.runtime.wall().0);
+            record.merge(added, self.runtime.wall().0, self.lifetime);
             Ok::<_, Infallible>(Some(record))
         };
         matches!(self.in_time(self.auth.identities.change(name, add)).await, Some(Ok(())))

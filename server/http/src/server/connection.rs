@@ -8,9 +8,10 @@
 //! and Transfer-Encoding, and rejects obsolete line folding, conflicting lengths and malformed
 //! chunks.
 
-mod large_head;
+mod heads;
 mod suspension;
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -28,14 +29,15 @@ use basalt_s3::limits::timeouts::{
 use basalt_s3::stats::RequestCounters;
 use basalt_store::payload::pace::Pace;
 use basalt_transport::outbound::FIELDS_MAX;
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use hyper::server::conn::http1;
-use hyper::service::{HttpService, service_fn};
+use hyper::service::{Service, service_fn};
 
 use super::Server;
-use large_head::LargeHeadStream;
+use heads::HeadStream;
 use suspension::SuspendingStream;
 
 /// A longer head is not read to its end. The router enforces S3's own limits, which are lower.
@@ -56,7 +58,19 @@ impl Server {
     ) where
         S: Read + Write + Unpin + 'static,
     {
-        let watch = self.watch_connection(peer);
+        self.serve_watched(stream, (peer, self.watch_connection(peer)), buffer_bytes, stop).await;
+    }
+
+    /// As [`Self::serve_connection`], for a caller that follows the connection's state through `watch`.
+    pub async fn serve_watched<S>(
+        &self,
+        stream: S,
+        (peer, watch): (IpAddr, Rc<ConnectionWatchdog>),
+        buffer_bytes: usize,
+        stop: impl Future<Output = ()>,
+    ) where
+        S: Read + Write + Unpin + 'static,
+    {
         let service = service_fn(|request: http::Request<Incoming>| {
             // Now, and not when the future is first polled: hyper may read on before that.
             watch.request_begins();
@@ -77,7 +91,7 @@ impl Server {
         }
     }
 
-    pub(crate) fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
+    pub fn watch_connection(&self, peer: IpAddr) -> Rc<ConnectionWatchdog> {
         let memory = self.inner.request_memory.account(peer);
         Rc::new(
             ConnectionWatchdog::new(self.inner.runtime.clone(), self.inner.timeouts)
@@ -122,14 +136,16 @@ pub(crate) async fn serve<S, F, B>(
     stop: impl Future<Output = ()>,
 ) where
     S: Read + Write + Unpin,
-    F: HttpService<Incoming, ResBody = B, Error = Infallible>,
+    F: Service<http::Request<Incoming>, Response = http::Response<B>, Error = Infallible>,
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let StreamObservers { watch, counters, pace, lacks_room } = observers;
     let stream = MonitoredStream { stream, watch: Rc::clone(&watch), counters, is_shut: false };
     let stream = SuspendingStream::new(stream, Rc::clone(&watch), runtime.clone(), pace);
-    let stream = LargeHeadStream::new(stream, Rc::clone(&watch));
+    let has_new_head = &Cell::new(false);
+    let stream = HeadStream::new(stream, Rc::clone(&watch), has_new_head);
+    let service = service_fn(|request| service.call(request).inspect(|_| has_new_head.set(true)));
     // With more than 100 fields, hyper allocates two tables for each request, but touches only the entries in use.
     let mut connection = pin!(
         http1::Builder::new()
@@ -137,6 +153,7 @@ pub(crate) async fn serve<S, F, B>(
             .max_header_size(HEAD_BYTES_MAX)
             .max_headers(FIELDS_MAX)
             .auto_date_header(false)
+            .writev(true)
             .serve_connection(stream, service)
     );
     let mut stop = pin!(stop);

@@ -2,6 +2,9 @@
 //!
 //! ListBuckets and requests for these buckets wait for them at first. That wait is limited. After it,
 //! a request for a pending bucket gets status 503 in place of NoSuchBucket.
+//!
+//! A new deployment may first get the `compat` settings. They change the meaning of keys, so no
+//! bucket is created before they apply.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -21,17 +24,39 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The initial buckets of a node, each with whether it is still pending. Its cores share them.
+/// The initial buckets of a node. Its cores share them.
 #[derive(Debug)]
-pub struct InitialBuckets(Vec<(InitialBucket, AtomicBool)>);
+pub struct InitialBuckets {
+    /// Each with whether it is still pending.
+    buckets: Vec<(InitialBucket, AtomicBool)>,
+    is_compat_pending: AtomicBool,
+}
 
 impl InitialBuckets {
     pub fn new(buckets: Vec<InitialBucket>) -> Arc<Self> {
-        Arc::new(Self(buckets.into_iter().map(|bucket| (bucket, AtomicBool::new(true))).collect()))
+        let buckets = buckets.into_iter().map(|bucket| (bucket, AtomicBool::new(true))).collect();
+        Arc::new(Self { buckets, is_compat_pending: AtomicBool::new(false) })
+    }
+
+    /// Asks for the `compat` settings, if the deployment turns out to have no buckets.
+    pub fn set_compat_first(&self) {
+        self.is_compat_pending.store(true, SeqCst);
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.buckets.iter().map(|(bucket, _)| bucket.name.as_str())
+    }
+
+    fn is_compat_pending(&self) -> bool {
+        self.is_compat_pending.load(SeqCst)
+    }
+
+    fn are_done(&self) -> bool {
+        !self.is_compat_pending() && self.pending().next().is_none()
     }
 
     fn pending(&self) -> impl Iterator<Item = &(InitialBucket, AtomicBool)> {
-        self.0.iter().filter(|(_, is_pending)| is_pending.load(SeqCst))
+        self.buckets.iter().filter(|(_, is_pending)| is_pending.load(SeqCst))
     }
 }
 
@@ -55,13 +80,30 @@ impl Server {
         else {
             return;
         };
-        while buckets.pending().next().is_some() {
+        while !buckets.are_done() {
             if self.runtime().now() >= deadline {
                 return;
             }
             self.runtime().sleep(POLL_INTERVAL).await;
         }
         self.inner.awaited_buckets.take();
+    }
+
+    /// Returns when a client may create a bucket. Unlike other waits, this one also applies long
+    /// after the start, because a cluster forms only when its last node has started.
+    pub(super) async fn await_compat(&self) -> Result<(), S3Error> {
+        let Some(Awaited { buckets, .. }) = self.inner.awaited_buckets.borrow().clone() else {
+            return Ok(());
+        };
+        let deadline = self.runtime().now().plus(START_TIMEOUT);
+        while buckets.is_compat_pending() {
+            if self.runtime().now() >= deadline {
+                let text = "The server is storing its initial settings; try again later.";
+                return Err(S3Error::new(Code::ServiceUnavailable, text));
+            }
+            self.runtime().sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Whether the bucket of this name is pending; without a name, whether any is.
@@ -82,7 +124,16 @@ impl Server {
         let mut warn_at = runtime.now().plus(START_TIMEOUT);
         for retry in 0.. {
             let warns = runtime.now() >= warn_at;
-            for (bucket, is_pending) in buckets.pending() {
+            if buckets.is_compat_pending() {
+                match self.set_compat_if_new().await {
+                    Ok(()) => buckets.is_compat_pending.store(false, SeqCst),
+                    Err(error) if warns => {
+                        tracing::warn!(%error, "cannot store the compat settings yet; will retry");
+                    }
+                    Err(_) => {}
+                }
+            }
+            for (bucket, is_pending) in buckets.pending().filter(|_| !buckets.is_compat_pending()) {
                 match self.create_bucket(bucket, &remove_folder).await {
                     Ok(()) => is_pending.store(false, SeqCst),
                     Err(error) if warns => tracing::warn!(
@@ -93,7 +144,7 @@ impl Server {
                     Err(_) => {}
                 }
             }
-            if buckets.pending().next().is_none() {
+            if buckets.are_done() {
                 return;
             }
             if warns {
@@ -101,6 +152,20 @@ impl Server {
             }
             runtime.sleep(RETRY_PAUSES.delay(retry, runtime.random_u64())).await;
         }
+    }
+
+    /// A node with blank drives may also replace one of an existing cluster.
+    async fn set_compat_if_new(&self) -> Result<(), String> {
+        if self.inner.takeover.get().is_some() {
+            return Ok(());
+        }
+        if self.store().buckets().list().await.map_err(|error| error.to_string())?.is_empty() {
+            self.settings().behave_like_minio().await?;
+            tracing::info!(
+                "this new deployment behaves as MinIO does; see `mc admin config get ALIAS compat`"
+            );
+        }
+        Ok(())
     }
 
     async fn create_bucket(

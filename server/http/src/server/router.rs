@@ -293,6 +293,9 @@ impl Server {
         }
         self.inner.freeze.passes().await;
         let target = Target::of(hosted, uri)?;
+        if *method == Method::PUT && target.key.is_none() {
+            Box::pin(self.await_compat()).await?;
+        }
         if self.awaits_bucket(target.bucket.as_deref()) {
             Box::pin(self.await_buckets()).await;
         }

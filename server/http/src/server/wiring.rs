@@ -216,7 +216,7 @@ fn s3_api(
         Rc::clone(&endpoint),
         settings.clone(),
         Rc::clone(&node.poll_nodes),
-        targets(store, node, node.part.clone()),
+        targets(store, node, node.part.clone()).for_events(store.clone()),
         node.part.node.clone(),
     ));
     let replication = Rc::new(ReplicationConfig {

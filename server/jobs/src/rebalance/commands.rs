@@ -46,6 +46,10 @@ pub enum PoolError {
         "MinIO's objects are still being counted; try again when `basalt minio convert status` shows their total"
     )]
     NotSurveyed,
+    #[error(
+        "the pool has multipart uploads that began in MinIO and cannot be moved; they expire in {hours} h. Try again then, or discard them by deleting .minio.sys/multipart/* on the pool's drives"
+    )]
+    MinioUploads { hours: u64 },
     #[error(transparent)]
     Store(#[from] Error),
 }
@@ -96,12 +100,30 @@ impl Rebalancer {
                 }
             };
             let now = self.store.registers().current_assignment().await?;
-            if decide(&now)?.is_some() && self.store.minio().has_files().await? {
+            let is_new = decide(&now)?.is_some();
+            if is_new {
+                Box::pin(self.check_minio_uploads(sets.clone())).await?;
+            }
+            if is_new && self.store.minio().has_files().await? {
                 let what = "decommissioning before the conversion from MinIO has finished";
                 self.store.registers().exclude_older_releases(what).await?;
             }
             self.command(&decide).await
         })
+    }
+
+    /// MinIO stores neither the bucket nor the key of an upload, so only its client can find it.
+    async fn check_minio_uploads(&self, sets: Range<u16>) -> Result<(), PoolError> {
+        let minio = self.store.minio();
+        let Ok(deployment) = minio.deployment() else { return Ok(()) };
+        let Some(takeover) = minio.state().await? else { return Ok(()) };
+        let left_ms = takeover.uploads_expire_ms().saturating_sub(self.store.runtime().wall().0);
+        for set in sets.filter(|set| left_ms > 0 && *set < deployment.set_count()) {
+            if deployment.has_uploads(set).await.map_err(Error::from)? {
+                return Err(PoolError::MinioUploads { hours: left_ms.div_ceil(3_600_000) });
+            }
+        }
+        Ok(())
     }
 
     /// Cancels the decommission of the pool that has `set`.

@@ -244,14 +244,8 @@ fn versions_uploads_and_tasks_outlive_two_pools() {
             assert_eq!(client.replication().received(&bucket).await, (3, 500));
             let mut events = client.event_queue().scan(last, "hook");
             for expected in ["early", "late"] {
-                assert_eq!(
-                    client
-                        .event_queue()
-                        .read(&events.next_batch().await.unwrap().unwrap())
-                        .await
-                        .unwrap(),
-                    [expected]
-                );
+                let batch = events.next_batch().await.unwrap().unwrap();
+                assert_eq!(client.event_queue().read(batch).await.unwrap().documents, [expected]);
             }
             assert_eq!(client.values().get("test/long").await, Ok(Some(body(2))));
             client.buckets().create("later").await.unwrap();
@@ -393,9 +387,14 @@ fn a_core_that_starts_after_the_removal_queues_events() {
     let world = TestStore::with_pools(1, 2, LENGTH);
     let operator = world.store.clone();
     world.simulation.block_on(&world.runtime, async move { decommission(&operator, 0).await });
-    let queue = world.other_core().event_queue();
+    let (queue, sets) =
+        (world.other_core().event_queue(), Vec::from_iter(world.store.sets().indexes()));
     world.simulation.block_on(&world.runtime, async move {
-        let batch = queue.add(SetIndex(1), "hook", &["event".into()]).await.unwrap();
-        assert_eq!(queue.read(&batch).await.unwrap(), ["event"]);
+        queue.add(SetIndex(1), "hook", &["event".into()]).await.unwrap();
+        let mut found = Vec::new();
+        for set in sets {
+            found.extend(queue.scan(set, "hook").next_batch().await.unwrap());
+        }
+        assert_eq!(queue.read(found.remove(0)).await.unwrap().documents, ["event"]);
     });
 }

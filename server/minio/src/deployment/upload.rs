@@ -67,6 +67,11 @@ impl Deployment {
         })
     }
 
+    /// Whether the set has files of an upload. They stay when Basalt completes or aborts it.
+    pub async fn has_uploads(&self, set: u16) -> Result<bool> {
+        Ok(!system::list_in(self, "multipart/", Some(set)).await?.is_empty())
+    }
+
     /// The encryption of every upload, or why it is unreadable, by its directory in `.minio.sys`.
     pub async fn uploads(&self) -> Result<BTreeMap<String, Result<Option<Sse>>>> {
         let mut found = BTreeMap::new();

@@ -34,10 +34,12 @@ pub struct Address {
     pub port: u16,
 }
 
-/// Every connection also trusts the CAs of the system and of the certificate directory.
+/// A connection also trusts the CAs of the system and of the certificate directory.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Tls {
     pub skips_verification: bool,
+    /// Any certificate from `ca` is accepted, and none from another CA.
+    pub skips_host_name: bool,
     pub ca: Option<PathBuf>,
     /// The files of the certificate and its key.
     pub client: Option<(PathBuf, PathBuf)>,
@@ -247,6 +249,7 @@ impl Settings<'_> {
         let client = || Ok((self.required(certificate)?.into(), self.required(key)?.into()));
         Ok(Tls {
             skips_verification: self.switch("tls_skip_verify")?,
+            skips_host_name: false,
             ca: self.text("cert_authority").map(PathBuf::from),
             client: has_client.then(client).transpose()?,
         })

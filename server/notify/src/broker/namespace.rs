@@ -6,12 +6,15 @@
 //! Invariant: a deleted row is never revived. A write that found the object took its ticket before
 //! the deletion, and the deletion's event takes its own afterwards. No node's clock is involved.
 
+use std::collections::BTreeMap;
+
 use basalt_store::{Error, Store};
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream::{self, StreamExt};
 use serde_json::Value;
 
 use super::{BrokerClient, RowChange};
+use crate::attempt::{Attempt, Outcome};
 use crate::events::Kind;
 
 const READS_IN_FLIGHT: usize = 32;
@@ -51,11 +54,22 @@ pub(super) async fn update(
     store: &Store,
     client: &dyn BrokerClient,
     events: &[Bytes],
-) -> Result<(), String> {
+) -> Result<Attempt, String> {
     let ticket = client.ticket().await?;
-    let changes = stream::iter(events).map(|event| change_for(store, event, ticket));
-    let changes: Vec<_> = changes.buffered(READS_IN_FLIGHT).try_collect().await?;
-    client.update(changes.into_iter().flatten().collect()).await
+    let found = stream::iter(events).map(|event| change_for(store, event, ticket));
+    let found: Vec<_> = found.buffered(READS_IN_FLIGHT).collect().await;
+    // The last change of a row stands for the earlier ones.
+    let changes = found.iter().flatten().flatten();
+    let rows = BTreeMap::from_iter(changes.map(|change| (&change.key, change)));
+    let mut attempt = client.update(rows.values().copied().cloned().collect()).await?;
+    let of_row = BTreeMap::from_iter(rows.into_keys().zip(attempt.outcomes));
+    let outcomes = found.iter().map(|found| match found {
+        Ok(Some(change)) => of_row[&change.key].clone(),
+        Ok(None) => Outcome::Accepted,
+        Err(cause) => Outcome::Failed(cause.clone()),
+    });
+    attempt.outcomes = outcomes.collect();
+    Ok(attempt)
 }
 
 async fn change_for(

@@ -1,39 +1,23 @@
-//! Stores one core's events on erasure sets, and makes the first attempt to deliver them.
-//!
-//! Invariant: a batch is removed only after its target has accepted all of its events. The outbox
-//! may abandon a stored batch at any point, because the set's worker delivers every batch that is
-//! older than [`HANDOVER`].
+//! Stores one core's events on erasure sets, in batches. Each set's worker delivers them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::future::ready;
 use std::rc::Rc;
-use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::seam::Spawn;
 use basalt_engine::units::SetIndex;
-use basalt_store::{Error, EventBatch, Result, Store};
+use basalt_store::{Error, Result, Store};
 use bytes::Bytes;
 use futures_channel::{mpsc, oneshot};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 
-use crate::webhook::{ExitDelay, Webhooks};
+use crate::webhook::Webhooks;
 
-/// The age at which the set's worker takes over a batch. An overlap only causes duplicates.
-pub const HANDOVER: Duration = Duration::from_secs(10);
-/// The outbox does not begin to send an older batch, which the worker might send as well.
-const SEND_WITHIN: Duration = Duration::from_secs(4);
-/// For this long after a failed attempt, new batches are left to the worker.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const BATCH_EVENTS_MAX: usize = 64;
 /// Per set and target. Events that arrive meanwhile form the next batch.
 const WRITES_IN_FLIGHT: usize = 2;
-/// Per target.
-const POSTS_IN_FLIGHT: usize = 8;
-/// A broker takes the events that are waiting in one request, and a webhook one at a time.
-const EVENTS_PER_BROKER_POST: usize = 256;
-/// Per target.
-const BATCHES_IN_MEMORY_MAX: usize = 256;
+/// Per set and target. Only a forced delete has more events in flight than the core has requests.
+const EVENTS_WAITING_MAX: usize = 16_384;
 
 /// The events that one request has published and that may not be durable yet.
 #[derive(Default)]
@@ -71,15 +55,6 @@ struct NewEvent {
     stored: oneshot::Sender<Result<()>>,
 }
 
-/// A stored batch whose documents are still in memory.
-struct FirstAttempt {
-    batch: EventBatch,
-    documents: Vec<Bytes>,
-    start_by: Moment,
-    accepted: Cell<usize>,
-    _exit_delay: ExitDelay,
-}
-
 pub struct Outbox {
     store: Store,
     webhooks: Rc<Webhooks>,
@@ -95,29 +70,30 @@ impl Outbox {
     /// Begins to store an event on `set`, and continues even if `pending` is dropped.
     pub fn publish(&self, set: SetIndex, target: &str, document: Bytes, pending: &PendingEvents) {
         let mut targets = self.targets.borrow_mut();
-        let outbox = targets.entry(target.to_owned()).or_insert_with(|| self.start(target));
+        let outbox = targets.entry(target.to_owned()).or_insert_with(|| {
+            let (store, webhooks) = (self.store.clone(), Rc::clone(&self.webhooks));
+            let (writers, while_unknown) = Default::default();
+            Rc::new(TargetOutbox {
+                store,
+                webhooks,
+                target: target.to_owned(),
+                writers,
+                while_unknown,
+            })
+        });
+        if !outbox.admits_event() {
+            return;
+        }
         let mut writers = outbox.writers.borrow_mut();
         let writer = writers.entry(set).or_insert_with(|| {
-            let (writer, events) = mpsc::unbounded();
+            let (writer, events) = mpsc::channel(EVENTS_WAITING_MAX);
             self.store.runtime().spawn(Rc::clone(outbox).store_all(set, events));
             writer
         });
-        // If the task has ended, dropping the event fails its request.
-        let _ = writer.unbounded_send(NewEvent { document, stored: pending.add() });
-    }
-
-    fn start(&self, target: &str) -> Rc<TargetOutbox> {
-        let (sender, attempts) = mpsc::channel(BATCHES_IN_MEMORY_MAX);
-        let outbox = Rc::new(TargetOutbox {
-            store: self.store.clone(),
-            webhooks: Rc::clone(&self.webhooks),
-            target: target.to_owned(),
-            writers: RefCell::default(),
-            attempts: RefCell::new(sender),
-            paused_until: Cell::default(),
-        });
-        self.store.runtime().spawn(Rc::clone(&outbox).send_all(attempts));
-        outbox
+        // Dropping `stored` fails the request.
+        if let Err(refused) = writer.try_send(NewEvent { document, stored: pending.add() }) {
+            self.webhooks.send_to(target, refused.into_inner().document);
+        }
     }
 }
 
@@ -125,13 +101,28 @@ struct TargetOutbox {
     store: Store,
     webhooks: Rc<Webhooks>,
     target: String,
-    writers: RefCell<BTreeMap<SetIndex, mpsc::UnboundedSender<NewEvent>>>,
-    attempts: RefCell<mpsc::Sender<Rc<FirstAttempt>>>,
-    paused_until: Cell<Moment>,
+    writers: RefCell<BTreeMap<SetIndex, mpsc::Sender<NewEvent>>>,
+    /// The events since this node last knew the target's settings.
+    while_unknown: Cell<usize>,
 }
 
 impl TargetOutbox {
-    async fn store_all(self: Rc<Self>, set: SetIndex, events: mpsc::UnboundedReceiver<NewEvent>) {
+    /// No worker enforces the limit of a target whose settings it cannot read.
+    fn admits_event(&self) -> bool {
+        let count = if self.webhooks.have(&self.target) { 0 } else { self.while_unknown.get() + 1 };
+        self.while_unknown.set(count);
+        let limit = self.webhooks.default_limit_of_core();
+        if count == limit + 1 {
+            tracing::error!(
+                "{}: new events are dropped, because the queue is full and the target's settings \
+                 cannot be read",
+                self.target
+            );
+        }
+        count <= limit
+    }
+
+    async fn store_all(self: Rc<Self>, set: SetIndex, events: mpsc::Receiver<NewEvent>) {
         let batches = events.ready_chunks(BATCH_EVENTS_MAX);
         batches.for_each_concurrent(WRITES_IN_FLIGHT, |events| self.store_batch(set, events)).await;
     }
@@ -139,22 +130,9 @@ impl TargetOutbox {
     async fn store_batch(&self, set: SetIndex, events: Vec<NewEvent>) {
         let (documents, requests): (Vec<_>, Vec<_>) =
             events.into_iter().map(|event| (event.document, event.stored)).unzip();
-        let start_by = self.store.runtime().now().plus(SEND_WITHIN);
-        let added = self.store.event_queue().add(set, &self.target, &documents).await;
-        let result = match added {
-            Ok(batch) => {
-                if let Some(webhook) = self.webhooks.get(&self.target) {
-                    webhook.count_stored(batch.events);
-                }
-                let attempt = FirstAttempt {
-                    batch,
-                    documents,
-                    start_by,
-                    accepted: Cell::new(0),
-                    _exit_delay: self.webhooks.delay_exit(),
-                };
-                // If the channel is full, the worker delivers the batch.
-                let _ = self.attempts.borrow_mut().try_send(Rc::new(attempt));
+        let result = match self.store.event_queue().add(set, &self.target, &documents).await {
+            Ok(()) => {
+                self.webhooks.note_stored(&self.target, documents.len() as u64);
                 Ok(())
             }
             Err(error) => {
@@ -169,44 +147,6 @@ impl TargetOutbox {
         for request in requests {
             // The client may have disconnected.
             let _ = request.send(result.clone());
-        }
-    }
-
-    async fn send_all(self: Rc<Self>, attempts: mpsc::Receiver<Rc<FirstAttempt>>) {
-        let per_post = if super::is_broker(&self.target) { EVENTS_PER_BROKER_POST } else { 1 };
-        attempts
-            .filter(|attempt| ready(self.store.runtime().now() <= attempt.start_by))
-            .flat_map(|attempt| {
-                let count = attempt.documents.len();
-                stream::repeat(attempt).take(count).enumerate()
-            })
-            .ready_chunks(per_post)
-            .for_each_concurrent(POSTS_IN_FLIGHT, |events| self.send(events))
-            .await;
-    }
-
-    /// Each event is an index into its batch.
-    async fn send(&self, events: Vec<(usize, Rc<FirstAttempt>)>) {
-        let runtime = self.store.runtime();
-        let Some(webhook) = self.webhooks.get(&self.target) else { return };
-        if runtime.now() < self.paused_until.get() {
-            return;
-        }
-        let documents =
-            Vec::from_iter(events.iter().map(|(index, of)| of.documents[*index].clone()));
-        if !webhook.post_once(&documents).await {
-            return self.paused_until.set(runtime.now().plus(PAUSE_AFTER_FAILURE));
-        }
-        for (_, attempt) in events {
-            attempt.accepted.update(|accepted| accepted + 1);
-            if attempt.accepted.get() == attempt.documents.len() {
-                let queue = self.store.event_queue();
-                runtime.spawn(async move {
-                    if let Err(error) = queue.remove(&attempt.batch).await {
-                        tracing::debug!(%error, "delivered events stay queued and will be sent again");
-                    }
-                });
-            }
         }
     }
 }

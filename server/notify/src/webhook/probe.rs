@@ -6,7 +6,7 @@ use basalt_engine::seam::{Runtime, SpawnBlocking};
 use basalt_transport::outbound::Transport;
 use http::Uri;
 
-use super::delivery::{INVALID_SETTINGS, NO_BROKERS};
+use super::endpoint::{INVALID_SETTINGS, NO_BROKERS};
 use super::target::{Destination, Target};
 use super::{Webhooks, queue_dir};
 

@@ -18,7 +18,7 @@ use http::{HeaderValue, Uri};
 use crate::broker::config::BrokerConfig;
 
 const BROKER_BATCH: usize = 256;
-const QUEUE_DOCUMENTS: usize = 100_000;
+pub(super) const QUEUE_DOCUMENTS: usize = 100_000;
 /// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
 const QUEUE_BYTES_EACH: usize = 2 << 10;
 pub(super) const QUEUE_BYTES_MIN: usize = 16 << 20;

@@ -15,6 +15,11 @@ use crate::protocol::operation::Operation;
 use crate::protocol::request::Request;
 
 impl Authorizer {
+    /// Lets an admin API caller's access to buckets be decided as for its S3 requests.
+    pub fn judge_as_s3_client(&self, requester: &mut Requester) {
+        self.choose_dialect(requester, None);
+    }
+
     /// Must precede the loading of bucket policies. File users do not exist in MinIO, and keep S3's rules.
     pub(super) fn choose_dialect(&self, requester: &mut Requester, request: Option<&Request>) {
         let is_file_user =

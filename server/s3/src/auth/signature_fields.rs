@@ -210,6 +210,28 @@ pub(super) fn check_signed_headers(
     Err(denied(text).with("HeadersNotSigned", names.join(", ")))
 }
 
+/// Removes the headers that a presigned URL does not cover, if they would have no effect anyway. MinIO
+/// accepts them, and upload code for browsers often sends them.
+pub(crate) fn remove_unsigned_without_effect(query: &Query, headers: &mut HeaderMap) {
+    const WITHOUT_EFFECT: [(&str, Option<&str>); 7] = [
+        ("x-amz-acl", None),
+        ("x-amz-api-version", None),
+        ("x-amz-content-sha256", Some(sigv4::UNSIGNED_PAYLOAD)),
+        ("x-amz-date", None),
+        ("x-amz-request-payer", None),
+        ("x-amz-storage-class", Some("STANDARD")),
+        ("x-amz-user-agent", None),
+    ];
+    let Some(signed) = query.get("X-Amz-SignedHeaders") else { return };
+    for (name, only_value) in WITHOUT_EFFECT {
+        let has_effect =
+            only_value.is_some_and(|only| headers.get_all(name).iter().any(|it| it != only));
+        if !has_effect && !signed.split(';').any(|it| it == name) {
+            headers.remove(name);
+        }
+    }
+}
+
 /// What the query of a presigned URL says in place of headers.
 pub(super) fn hoisted_headers(query: &Query) -> Vec<(String, String)> {
     query

@@ -3,7 +3,7 @@
 
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderName, StatusCode};
 use http_body::Body;
 
 use super::{BucketApi, owner};
@@ -11,6 +11,7 @@ use crate::auth::Authorized;
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document;
+use crate::protocol::configuration::{is_grant_to_owner, is_owner};
 use crate::protocol::operation::UnsupportedConfiguration;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
 use crate::protocol::response::{self, S3Response};
@@ -38,7 +39,7 @@ impl BucketApi {
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 
-    /// Accepts only the private ACL, as a canned ACL or a document.
+    /// Accepts only the private ACL, as a canned ACL, as grants to the owner or as a document.
     pub(crate) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
@@ -50,9 +51,11 @@ impl BucketApi {
         let document = document(request, authorized, body, watch).await?;
         self.check_exists(request).await?;
         self.auth.check_acl(request.bucket(), &request.headers).await?;
+        let is_grant = |name: &HeaderName| is_grant_to_owner(&request.headers, name.as_str());
         let is_private = match canned.as_deref() {
             Some("private" | "bucket-owner-full-control") => true,
             Some(_) => false,
+            None if document.is_empty() && request.headers.keys().any(is_grant) => true,
             None => is_private_acl(&document)?,
         };
         if is_private {
@@ -134,7 +137,7 @@ fn private_acl() -> String {
     xml.finish()
 }
 
-/// Whether a document grants full control to the owner and nothing else.
+/// Whether a document grants full control to the owner, and nothing to others.
 fn is_private_acl(document: &[u8]) -> Result<bool, S3Error> {
     let root = xml::parse(document, "AccessControlPolicy")?;
     let list = root
@@ -142,9 +145,11 @@ fn is_private_acl(document: &[u8]) -> Result<bool, S3Error> {
         .ok_or_else(|| xml::malformed("it lacks an AccessControlList"))?;
     list.allow(&["Grant"])?;
     let is_owners = |grant: &xml::Element| {
-        grant.child("Grantee").and_then(|grantee| grantee.child_text("ID")).map(str::trim)
-            == Some(OWNER_ID)
-            && grant.child_text("Permission").map(str::trim) == Some("FULL_CONTROL")
+        let id = grant.child("Grantee").and_then(|grantee| grantee.child_text("ID"));
+        id.is_some_and(|id| is_owner(id.trim()))
     };
-    Ok(!list.children.is_empty() && list.children.iter().all(is_owners))
+    let is_full = |grant: &xml::Element| {
+        grant.child_text("Permission").map(str::trim) == Some("FULL_CONTROL")
+    };
+    Ok(list.children.iter().any(is_full) && list.children.iter().all(is_owners))
 }

@@ -94,6 +94,7 @@ pub struct ConnectionWatchdog {
     /// `None` on a connection whose requests are not served.
     memory: Option<MemoryAccount>,
     idle_since: Cell<Option<Moment>>,
+    has_served: Cell<bool>,
     head_since: Cell<Option<Moment>>,
     body_since: Cell<Option<Moment>>,
     /// The remaining timeout of this request body.
@@ -122,6 +123,7 @@ impl ConnectionWatchdog {
             timeouts,
             memory: None,
             idle_since,
+            has_served: Cell::new(false),
             head_since: Cell::new(None),
             body_since: Cell::new(None),
             body_allowance: Cell::new(timeouts.body),
@@ -190,6 +192,11 @@ impl ConnectionWatchdog {
         }
     }
 
+    /// Since when the connection has waited for its next request, with nothing left to send.
+    pub fn unused_since(&self) -> Option<Moment> {
+        self.idle_since.get().filter(|_| self.has_served.get() && self.write_since.get().is_none())
+    }
+
     /// Whether a request has begun and its response has not ended.
     pub fn is_serving(&self) -> bool {
         self.idle_since.get().is_none() && self.head_since.get().is_none()
@@ -242,6 +249,7 @@ impl ConnectionWatchdog {
 
     pub fn request_ends(&self) {
         self.keep_alive.replace(None);
+        self.has_served.set(true);
         self.idle_since.set(Some(self.runtime.now()));
     }
 

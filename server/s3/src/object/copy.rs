@@ -107,8 +107,9 @@ impl ObjectApi {
             Some(copied) => copied,
             None => self.copy_with_data(&copy, extension).await?,
         };
-        self.events.announce(request, Kind::Copy, || Version::written(&written, metadata));
         let mut answer = self.copied("CopyObjectResult", &written, &source);
+        let version = || Version::written(&written, class, metadata);
+        self.events.announce_response(request, Kind::Copy, &answer, version);
         set_written_version(&mut answer, written.name);
         encryption::set_encryption_headers(&mut answer, written.envelope.as_ref(), headers);
         self.set_write_expiration_header(&mut answer, request, &written).await;

@@ -97,14 +97,16 @@ impl ObjectApi {
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
                 if sent != ReadSelection::NotModified {
-                    self.events.announce(request, Kind::Get, || Version::read(&info));
+                    self.events
+                        .announce_response(request, Kind::Get, &answer, || Version::read(&info));
                 }
                 return Ok(answer);
             };
             let error = match S3ResponseBody::streamed(body, sent.length(&info)).await {
                 Ok(body) => {
                     *answer.body_mut() = body;
-                    self.events.announce(request, Kind::Get, || Version::read(&info));
+                    self.events
+                        .announce_response(request, Kind::Get, &answer, || Version::read(&info));
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -190,7 +192,7 @@ impl ObjectApi {
         self.set_lock_headers(&mut answer, request, &authorized, &info).await;
         self.set_expiration_header(&mut answer, request, &info).await;
         if sent != ReadSelection::NotModified {
-            self.events.announce(request, Kind::Head, || Version::read(&info));
+            self.events.announce_response(request, Kind::Head, &answer, || Version::read(&info));
         }
         Ok(answer)
     }
@@ -213,8 +215,8 @@ impl ObjectApi {
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         store.keyring().check_key(info.envelope.as_ref())?;
-        self.events.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = response::xml(wanted.document(&info, &parts));
+        self.events.announce_response(request, Kind::Attributes, &answer, || Version::read(&info));
         response::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
         set_version(&mut answer, info.version);
         Ok(answer)

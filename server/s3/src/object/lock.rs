@@ -42,8 +42,9 @@ impl ObjectApi {
             false => Code::NoSuchObjectLockConfiguration,
         };
         let document = document.ok_or_else(|| S3Error::of(missing))?;
-        self.events.announce(request, kind, || Version::read(&info));
-        Ok(response::xml(document))
+        let answer = response::xml(document);
+        self.events.announce_response(request, kind, &answer, || Version::read(&info));
+        Ok(answer)
     }
 
     /// PutObjectRetention and PutObjectLegalHold. Policies may ask about what the document says.

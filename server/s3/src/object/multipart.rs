@@ -130,17 +130,28 @@ impl ObjectApi {
         let document = body.document_within(COMPLETION_BYTES_MAX, too_long).await?;
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
+        // minio-java 8.5 cannot parse a completion with the checksum that S3 adds by default.
+        let shows_checksum = !self.auth.compat.get().minio_responses
+            || request.headers.keys().any(|name| name.as_str().starts_with("x-amz-checksum-"))
+            || parts.iter().any(|part| !part.checksums.is_empty())
+            || self
+                .store
+                .uploads()
+                .info(bucket, key, id)
+                .await
+                .is_ok_and(|it| it.checksum.is_some());
         let preview = Rc::default();
         let uploads = self.store.uploads().with_preview(&preview);
         let write = uploads.complete(bucket, key, id, &parts, condition, &claims);
         let head = async || self.early_headers(request, &preview).await;
-        let written = request.keep_alive.during(write, head).await?;
+        let mut written = request.keep_alive.during(write, head).await?;
+        written.checksums.retain(|_| shows_checksum);
         if claims.original_ms.is_some() {
             self.store.objects().make_latest_current(bucket, key).await?;
         }
-        self.events.announce_completion(request, &written).await;
         let location = self.endpoint.location(&request.headers, bucket, key);
         let mut answer = response::xml(completion(request, &location, &written));
+        self.events.announce_completion(request, &written, &answer).await;
         set_written_version(&mut answer, written.name);
         encryption::set_encryption_headers(
             &mut answer,

@@ -134,7 +134,7 @@ impl ObjectApi {
             tags,
             condition: Condition::None,
         };
-        let expected = expected.with_etag(self.random_etag(&headers));
+        let (class, expected) = (put.class, expected.with_etag(self.random_etag(&headers)));
         let mut source = RequestBody::new(&mut file, watch, expected);
         let written = store.uploads().put(put, extension, &mut source).await;
         drop(source);
@@ -146,6 +146,7 @@ impl ObjectApi {
                     || {
                         Version::written(
                             &written,
+                            class,
                             attributes::metadata(&headers, self.auth.compat.get())
                                 .unwrap_or_default(),
                         )

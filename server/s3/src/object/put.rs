@@ -36,6 +36,7 @@ impl ObjectApi {
             tags: tagging::of_headers(&request.headers)?,
             condition: attributes::write_condition(&request.headers)?,
         };
+        let class = put.class;
         let extension = self.requested_extension(&put.bucket, &request.headers).await?;
         let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let expected = expected.with_etag(self.random_etag(&request.headers));
@@ -61,6 +62,7 @@ impl ObjectApi {
         self.events.announce(request, Kind::Put, || {
             Version::written(
                 &written,
+                class,
                 attributes::metadata(&request.headers, self.auth.compat.get()).unwrap_or_default(),
             )
         });

@@ -222,13 +222,14 @@ impl ObjectApi {
             tags: tagging::of_headers(headers)?,
             condition: Condition::None,
         };
-        let extension = self.replica_extension(request).await?;
+        let (class, extension) = (put.class, self.replica_extension(request).await?);
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
         if let Some(written) =
             store.uploads().put_replica(put, extension, original, &mut body).await?
         {
-            self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
+            self.events
+                .announce(request, Kind::Put, || Version::written(&written, class, metadata));
             let mut answer = write_response(&written);
             crate::protocol::encryption::set_encryption_headers(
                 &mut answer,

@@ -164,7 +164,7 @@ impl ObjectApi {
         content: &mut impl Source,
     ) -> Result<(), Error> {
         let (Request { event_context, headers, .. }, key) = (plan.request, put.key.clone());
-        let what = (Kind::Put, plan.bucket, &key[..]);
+        let (what, class) = ((Kind::Put, plan.bucket, &key[..]), put.class);
         let metadata = if self.events.is_wanted(event_context, what) {
             put.metadata.clone()
         } else {
@@ -174,8 +174,9 @@ impl ObjectApi {
         let store = store.for_client(plan.request.is_anonymous);
         let extension = plan.extension().expect("that was checked before the first entry").clone();
         let written = store.objects().put_extended(put, extension, content).await?;
-        self.events
-            .announce_of((event_context, headers), what, || Version::written(&written, metadata));
+        self.events.announce_of((event_context, headers), what, || {
+            Version::written(&written, class, metadata)
+        });
         Ok(())
     }
 

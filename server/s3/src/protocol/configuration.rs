@@ -24,6 +24,26 @@ pub(crate) fn grants_to_others(headers: &HeaderMap) -> bool {
     acl.is_some_and(|acl| ACLS_OF_OTHERS.contains(&acl))
 }
 
+/// Whether `id` is the owner's, or the one that a program has kept from MinIO.
+pub(crate) fn is_owner(id: &str) -> bool {
+    const OF_MINIO: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
+    id == super::request::OWNER_ID || id == OF_MINIO
+}
+
+/// Whether the header is a grant that names only the owner, who has every permission already.
+pub(crate) fn is_grant_to_owner(headers: &HeaderMap, name: &str) -> bool {
+    let names_owner = |grantee: &str| {
+        let (kind, id) = grantee.split_once('=').unwrap_or_default();
+        kind.trim().eq_ignore_ascii_case("id") && is_owner(id.trim().trim_matches('"'))
+    };
+    let permission = name.strip_prefix("x-amz-grant-").unwrap_or_default();
+    ["full-control", "read", "read-acp", "write", "write-acp"].contains(&permission)
+        && headers
+            .get_all(name)
+            .iter()
+            .all(|value| value.to_str().is_ok_and(|it| it.split(',').all(names_owner)))
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Configuration {
     Cors,

@@ -1,12 +1,10 @@
-//! Rewraps key-encryption keys after a rotation or a change of the master key or service, and
-//! reports the state of the key services.
+//! Rewraps key-encryption keys after a rotation or a change of the master key or service.
 //!
 //! Invariant: a key leaves only a master key, service or default key that the operator has marked
 //! as old. One node with a stale or wrong configuration therefore cannot take it from the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -23,9 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Between two checks for rotated keys: after a move was refused, and otherwise.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(60);
 const ROTATION_INTERVAL: Duration = Duration::from_secs(3600);
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The context of data keys that only test a key.
-const TEST_CONTEXT: &[u8] = br#"{"basalt":"test"}"#;
+pub(super) const TEST_CONTEXT: &[u8] = br#"{"basalt":"test"}"#;
 
 /// The result of a test of one of the service's keys.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -288,34 +285,6 @@ impl Keyring {
                 Ok(KeyTest { decryption_error: Some(error.to_string()), ..KeyTest::default() })
             }
             Err(error) => Err(error),
-        }
-    }
-
-    async fn probe_forever(&self) {
-        let services = self.state.services.borrow().clone();
-        let mut offline = BTreeSet::new();
-        loop {
-            for service in &services.clients {
-                let (endpoints, service) = (service.probe().await, service.name());
-                let errors: Option<Vec<_>> =
-                    endpoints.into_iter().map(|it| it.version.err()).collect();
-                match errors {
-                    Some(errors) if offline.insert(service) => {
-                        let error = errors.join("; ");
-                        tracing::warn!(
-                            service,
-                            error,
-                            "key service is offline; requests for encrypted objects fail once their keys have left the cache"
-                        );
-                    }
-                    None if offline.remove(service) => {
-                        tracing::info!(service, "key service is online")
-                    }
-                    _ => {}
-                }
-            }
-            services.counters.is_online.store(offline.is_empty(), Relaxed);
-            self.runtime().sleep(PROBE_INTERVAL).await;
         }
     }
 }

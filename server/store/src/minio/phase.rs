@@ -43,6 +43,13 @@ fn refusal(action: &str, phase: Option<Phase>) -> Error {
     Error::Takeover(format!("cannot {action}: {reason}"))
 }
 
+impl Takeover {
+    /// Until then, clients can complete uploads that began in MinIO.
+    pub fn uploads_expire_ms(&self) -> u64 {
+        self.started_ms + crate::DAY_MS
+    }
+}
+
 impl Minio {
     /// `None` if the deployment was not taken over from MinIO.
     pub fn state(&self) -> LocalBoxFuture<'_, Result<Option<Takeover>>> {

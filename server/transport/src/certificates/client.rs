@@ -22,7 +22,7 @@ impl ClientCertificate {
     pub fn of_files(certificate: &Path, key: &Path) -> Result<Self, CertificateLoadError> {
         let remedy =
             "name a certificate and its unencrypted key, both in PEM and readable by this user";
-        let pair = Pair::of_files(certificate, key, &provider());
+        let pair = Pair::of_client(certificate, key, &provider());
         let Pair(first) = pair.map_err(|error| error.with_remedy(remedy))?;
         Ok(Self { first, files: Some((certificate.to_owned(), key.to_owned())) })
     }
@@ -40,7 +40,7 @@ impl ResolvesClientCert for ClientCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         // The files do not match while a renewal has replaced only one.
         let read = |(certificate, key): &(PathBuf, PathBuf)| {
-            Pair::of_files(certificate, key, &provider()).ok()
+            Pair::of_client(certificate, key, &provider()).ok()
         };
         Some(
             self.files

@@ -40,6 +40,27 @@ impl Pair {
         Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
     }
 
+    /// Also takes an X.509 version 1 certificate, since a client's needs no host names. webpki does
+    /// not parse that version, so its key is found among its bytes, and its chain stays in its order.
+    pub(super) fn of_client(
+        certificate: &Path,
+        key: &Path,
+        provider: &CryptoProvider,
+    ) -> Result<Self, CertificateLoadError> {
+        Self::of_files(certificate, key, provider).or_else(|error| {
+            let (mut chain, key) = (read_chain(certificate)?, read_key(key, provider)?);
+            let Some(public) = key.public_key() else { return Err(error) };
+            let is_of_key =
+                |one: &CertificateDer<'_>| one.windows(public.len()).any(|bytes| *bytes == *public);
+            let Some(own) = chain.iter().position(is_of_key) else {
+                let cause = "none of its certificates matches the private key";
+                return Err(CertificateLoadError::new(certificate, cause));
+            };
+            chain[..=own].rotate_right(1);
+            Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
+        })
+    }
+
     pub(super) fn covers(&self, name: &ServerName<'_>) -> bool {
         let certificate = self.0.end_entity_cert().ok();
         let parsed = certificate.and_then(|der| EndEntityCert::try_from(der).ok());

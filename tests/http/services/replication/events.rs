@@ -17,6 +17,7 @@ fn subscribe(sites: &Rc<Sites>, site: usize, name: &str) -> impl Fn() -> Value +
         Some(outbound::Response { status: http::StatusCode::OK, headers, body })
     });
     world.adjust(&[("MINIO_NOTIFY_WEBHOOK_ENDPOINT_hook", "http://hook.example")]);
+    world.start_event_delivery();
     let rules = format!(
         "<NotificationConfiguration><QueueConfiguration><Event>{name}</Event>\
          <Queue>arn:minio:sqs::hook:webhook</Queue></QueueConfiguration></NotificationConfiguration>"

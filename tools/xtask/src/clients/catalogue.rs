@@ -82,9 +82,24 @@ const ICEBERG_SPARK: Origin = Origin::Maven {
     client: &script("spark", "pyspark", "use_catalog_spark.py"),
 };
 
-static CLIENTS: [Client; 28] = [
+const MINIO_JAVA: Origin =
+    Origin::Maven { project: "minio", client: &script("aws", "minio", "use_minio_java.py") };
+const SAMTOOLS: Origin = Origin::Beside {
+    program: "/usr/bin/samtools",
+    package: "samtools",
+    client: &script("aws", "botocore", "use_samtools.py"),
+};
+const H5DUMP: Origin = Origin::Beside {
+    program: "/usr/bin/h5dump",
+    package: "hdf5-tools",
+    client: &script("aws", "botocore", "use_h5dump.py"),
+};
+
+static CLIENTS: [Client; 32] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
+    library("botocore-model", true, script("aws", "botocore", "use_every_operation.py")),
+    library("minio-java", true, MINIO_JAVA),
     library("minio-py", true, script("aws", "minio", "use_minio.py")),
     library("minio-admin", false, script("aws", "minio", "use_minio_admin.py")),
     library("oidc-provider", false, script("sign_in", "oidc-provider-mock", "use_provider.py")),
@@ -106,6 +121,8 @@ static CLIENTS: [Client; 28] = [
     library("deltalake", false, script("tables", "deltalake", "use_deltalake.py")),
     library("pyiceberg", true, script("tables", "pyiceberg", "use_pyiceberg.py")),
     library("zarr", false, script("tables", "zarr", "use_zarr.py")),
+    library("samtools", true, SAMTOOLS),
+    library("h5dump", true, H5DUMP),
     library("spark", false, SPARK),
     library("data-tools", true, script("tables", "pyarrow", "use_data_tools.py")),
     library("iceberg", true, script("tables", "pyiceberg", "use_catalog.py")),

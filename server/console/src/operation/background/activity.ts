@@ -39,6 +39,8 @@ export interface Webhook extends Queue {
   failing: boolean;
   delivered: number;
   dropped: number;
+  /** Older nodes do not report it. */
+  setAside?: number;
 }
 
 interface Tier extends Queue {

@@ -171,6 +171,7 @@ function Delivery({ all }: { all: Instance<Webhook>[] }) {
       total(all, (one) => one[name]),
       number,
     );
+  const setAside = total(all, (one) => one.setAside ?? 0);
   return (
     <>
       <Figures
@@ -184,6 +185,7 @@ function Delivery({ all }: { all: Instance<Webhook>[] }) {
           Delivered: sumOf("delivered"),
           Errors: sumOf("errors"),
           Dropped: sumOf("dropped"),
+          ...(setAside ? { "Set aside": number(setAside) } : {}),
         }}
       />
       <LastErrorOf all={all} />

@@ -313,7 +313,7 @@ fn stopping_finishes_the_request_in_progress() {
     setting.authenticator.set(true);
     assert!(settle(connection.as_mut()).is_ready());
     let answer = setting.pipe.receive();
-    assert!(answer.contains("connection: close") && answer.ends_with("/wait"), "{answer}");
+    assert!(answer.contains("Connection: close") && answer.ends_with("/wait"), "{answer}");
     assert!(setting.pipe.is_closed());
 
     let idle = Setting::new();
@@ -392,4 +392,71 @@ fn steady_slow_downloads_resume_at_different_times_and_bursts_at_once() {
     let delays = std::collections::BTreeSet::from_iter(delays);
     assert!(delays.len() >= 10 && delays.last() <= Some(&20), "{delays:?}");
     assert_eq!(resumption_delay(&runtime, 8 << 20), 0);
+}
+
+#[test]
+fn only_field_names_are_respelled_however_the_writes_are_cut() {
+    const BODY: &str = "\r\ncontent-length: 1\r\netag: body\r\n";
+    const HEAD: &str =
+        "HTTP/1.1 200 OK\r\nETag: a-b\r\nx-amz-meta-my-name: c\r\nContent-Length: 33\r\n\r\n";
+
+    /// Takes so many bytes in every other call.
+    struct Narrow(Pipe, usize, bool);
+    impl Read for Narrow {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            task: &mut Context<'_>,
+            buffer: ReadBufCursor<'_>,
+        ) -> Poll<io::Result<()>> {
+            Pin::new(&mut self.0).poll_read(task, buffer)
+        }
+    }
+    impl Write for Narrow {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            task: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            self.2 = !self.2;
+            if self.2 {
+                task.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            let count = self.1.min(bytes.len());
+            Pin::new(&mut self.0).poll_write(task, &bytes[..count])
+        }
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+        fn poll_shutdown(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+            self.poll_flush(task)
+        }
+    }
+
+    for width in [1, 2, 7, 19, 1000] {
+        let (pipe, runtime) = (Pipe::default(), TestRuntime::default());
+        let watch =
+            Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
+        let service = service_fn(async |_| {
+            let response =
+                http::Response::builder().header("etag", "a-b").header("x-amz-meta-my-name", "c");
+            let response = response.header("content-length", BODY.len());
+            Ok::<_, Infallible>(response.body(TestBody::whole(BODY.into())).unwrap())
+        });
+        let pace = Pace::new(&Admission::new(1), 1);
+        let observers = StreamObservers {
+            watch,
+            counters: Rc::default(),
+            pace,
+            lacks_room: Box::new(|| false),
+        };
+        for method in ["HEAD", "HEAD", "GET", "GET", "HEAD"] {
+            pipe.send(format!("{method} / HTTP/1.1\r\nhost: h\r\n\r\n").as_bytes());
+        }
+        let (stream, handle) = (Narrow(pipe.clone(), width, false), runtime.handle());
+        let mut connection =
+            pin!(serve(stream, &handle, observers, 1 << 20, service, std::future::pending()));
+        (0..1000).for_each(|_| assert!(settle(connection.as_mut()).is_pending()));
+        assert_eq!(pipe.receive(), [HEAD, HEAD, HEAD, BODY, HEAD, BODY, HEAD].concat(), "{width}");
+    }
 }

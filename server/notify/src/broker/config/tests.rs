@@ -66,14 +66,42 @@ fn both_forms_of_a_connection_string_mean_the_same() {
         r"host = db port=5432 user=u password='a \'b' dbname=lake sslmode=verify-full",
         "Lake.Events",
     );
-    let url = postgres("postgresql://u:a%20'b@db/lake?sslmode=verify-full", "lake.\"events\"");
+    let url = postgres("postgresql://u:a%20'b@db:5432/lake?sslmode=verify-full", "lake.\"events\"");
     assert_eq!(keywords, url);
     assert_eq!(
-        (url.parameters["password"].reveal(), &url.tickets_table[..]),
-        ("a 'b", r#""lake"."events_tickets""#)
+        (url.parameters["password"].reveal(), url.tickets_table.as_deref()),
+        ("a 'b", Some(r#""lake"."events_tickets""#))
     );
     assert_eq!(url.tls, Some(Tls::default()));
     assert!(
         postgres("host=db", "t").requires_tls && postgres("sslmode=disable", "t").tls.is_none()
     );
+}
+
+#[test]
+fn a_connection_string_means_what_it_means_to_libpq() {
+    let variables =
+        [("PGPASSWORD", "from # the environment"), ("PGPORT", "6432"), ("PGUSER", "no")];
+    let connection =
+        "user=u database=lake search_path=a,b app.tenant=7 sslmode=verify-ca sslrootcert=ca";
+    let stored = format!("notify_postgres table=t connection_string=\"{connection}\"");
+    let stored = Stored::default().with(&stored).unwrap();
+    let environment = Environment::of(&variables).over(stored.as_variables());
+    let decided = BrokerConfig::decide(&stored.sections().next().unwrap(), &environment);
+    let Ok(BrokerConfig::Postgres(config)) = decided else { panic!("{decided:?}") };
+    let shown = |map: &std::collections::BTreeMap<String, Secret>| {
+        Vec::from_iter(map.iter().map(|(name, value)| format!("{name}={}", value.reveal())))
+            .join("; ")
+    };
+    let expected =
+        "dbname=lake; host=localhost; password=from # the environment; port=6432; user=u";
+    assert_eq!(shown(&config.parameters), expected);
+    assert_eq!(shown(&config.settings), "app.tenant=7; search_path=a,b");
+    assert!(config.tls.as_ref().is_some_and(|tls| tls.skips_host_name && !tls.skips_verification));
+
+    let file = "other:*:*:*:no\r\nlocalhost:6432:*:u:a\\:b:c#\r\n*:*:*:*:later";
+    assert_eq!(config.password_in(file).unwrap().reveal(), "a:b:c#");
+    assert_eq!(postgres("postgresql://a:1,[::1]:2/db", "t").place(), "a,::1:1,2");
+    assert_eq!(postgres("postgresql:///db?host=/run/postgresql", "t").tls, None);
+    assert_eq!(postgres("host=db", &"t".repeat(63)).tickets_table, None);
 }

@@ -5,6 +5,7 @@ use http::{HeaderMap, Method};
 
 use super::{Operation, SUBRESOURCES};
 use crate::error::S3Error;
+use crate::protocol::configuration::is_grant_to_owner;
 use crate::protocol::encryption;
 use crate::protocol::target::{Parameter, Query, Target};
 use crate::protocol::version_id::parse_name;
@@ -52,8 +53,15 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 13] = [
     "x-minio-source-replication-*",
 ];
 /// Not implemented, with a value or without.
-const LATER_SUBRESOURCES: [&str; 6] =
-    ["abac", "annotation", "annotations", "lambdaArn", "metadataConfiguration", "renameObject"];
+const LATER_SUBRESOURCES: [&str; 7] = [
+    "abac",
+    "annotation",
+    "annotations",
+    "lambdaArn",
+    "max-directory-buckets",
+    "metadataConfiguration",
+    "renameObject",
+];
 
 /// Rejects an unknown parameter without a value, which may be a newer subresource. Ignoring it
 /// would read, change or delete the bucket or object itself. Object reads are exempt, because web
@@ -71,7 +79,9 @@ pub(super) fn refuse_unknown_subresource(
             || PARAMETERS.contains(&name)
             || (name == "suffix" && query.has("events"))
             || name.starts_with("response-");
-        if LATER_SUBRESOURCES.contains(&name) {
+        if LATER_SUBRESOURCES.contains(&name)
+            || (name == "x-id" && one.value == "ListDirectoryBuckets")
+        {
             return true;
         }
         one.value.is_empty() && !may_mean_nothing && !is_signature && !is_known
@@ -88,6 +98,7 @@ pub(crate) fn refuse_headers(headers: &HeaderMap) -> Result<(), S3Error> {
             Some(beginning) => name.starts_with(beginning),
             None => name == pattern,
         }) && !encryption::is_known(name)
+            && !is_grant_to_owner(headers, name)
     };
     match headers.keys().map(http::HeaderName::as_str).find(is_refused) {
         Some(name) => Err(S3Error::not_implemented(&format!("The header {name}"))),
