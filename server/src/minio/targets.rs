@@ -31,5 +31,5 @@ pub(super) async fn unusable(
         };
         Some((target.clone(), outcome.err()?))
     };
-    join_all(targets.iter().map(|target| check(target))).await.into_iter().flatten().collect()
+    join_all(targets.iter().map(check)).await.into_iter().flatten().collect()
 }

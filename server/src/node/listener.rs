@@ -203,7 +203,9 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let (grant, watch) = (self.buffers.grant(), self.server.watch_connection(from));
         let state = Rc::clone(&watch);
         let replaced = slot.yield_when_idle(move || state.unused_since());
-        let stop = async { drop(select(pin!(stopped), pin!(replaced.happens())).await) };
+        let stop = async {
+            select(pin!(stopped), pin!(replaced.happens())).await;
+        };
         self.server.serve_watched(stream, (from, watch), grant.buffer_bytes(), stop).await;
     }
 

@@ -510,6 +510,12 @@ fn account_info_shows_each_caller_its_permissions() {
     assert_eq!((name, &info["Server"]), ("ann".into(), &json!({"Type": 2})));
     assert_eq!(info["Policy"]["Statement"][0]["Action"], json!(["s3:ListBucket"]));
     assert_eq!(buckets, [("bucket".into(), json!({"read": true, "write": false}))]);
+    let open = json!({"Statement": [{
+        "Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::other"}]});
+    assert_eq!(world.ask("PUT", "/other?policy", &[], open.to_string().as_bytes()).status, 204);
+    assert_eq!(account(ANN).2.len(), 2);
+    world.adjust(&[("MINIO_COMPAT_MINIO_POLICIES", "on")]);
+    assert_eq!(account(ANN).2, buckets, "in MinIO, a bucket policy is for anonymous clients");
     assert_eq!(account(ALICE).1["Policy"]["Statement"], json!([]));
     let unsigned = world.ask_unsigned("GET", "/minio/admin/v3/accountinfo", &[], b"");
     assert_eq!(unsigned.status, 403);

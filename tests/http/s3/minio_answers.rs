@@ -2,6 +2,7 @@
 
 use basalt_fixture::requests::{begin, complete, keyed, locked, put_part};
 use basalt_fixture::world::{World, etag, world};
+use basalt_s3::testing::TestRequest;
 
 fn like_minio(world: &World) {
     world.adjust(&[("MINIO_COMPAT_MINIO_METADATA", "on"), ("MINIO_COMPAT_MINIO_RESPONSES", "on")]);
@@ -123,4 +124,53 @@ fn the_expiration_header_names_the_last_rule_and_is_sent_for_the_current_id() {
     assert_eq!(named(), [None, None, Some('a')]);
     like_minio(&world);
     assert_eq!(named(), [None, Some('b'), Some('b')]);
+}
+
+#[test]
+fn a_completion_names_no_checksum_that_was_not_asked_for() {
+    let world = world();
+    let names_checksum = || {
+        let id = begin(&world, "key", &[]);
+        assert_eq!(put_part(&world, "key", &id, 1, b"part").status, 200);
+        complete(&world, "key", &id, &[(1, &etag(b"part"))]).text().contains("<Checksum")
+    };
+    assert!(names_checksum());
+    like_minio(&world);
+    assert!(!names_checksum());
+}
+
+#[test]
+fn a_presigned_put_may_have_unsigned_headers_that_change_nothing() {
+    let world = world();
+    let put = |name, value| {
+        let request = TestRequest::new("PUT", "/bucket/key", "").presign("60");
+        world.send(&request.with(name, value), b"data").status
+    };
+    assert_eq!(put("x-amz-acl", "private"), 403);
+    like_minio(&world);
+    assert_eq!([put("x-amz-acl", "private"), put("x-amz-storage-class", "STANDARD")], [200; 2]);
+    assert_eq!(put("x-amz-storage-class", "REDUCED_REDUNDANCY"), 403);
+    assert_eq!([put("x-amz-tagging", "a=b"), put("x-amz-copy-source", "bucket/key")], [403; 2]);
+}
+
+#[test]
+fn only_grants_to_the_owner_are_accepted() {
+    let world = world();
+    let owner = world.ask("GET", "/bucket?acl", &[], b"").element("ID").to_owned();
+    for (grantees, status) in [
+        (format!("id=\"{owner}\""), 200),
+        (format!("id={owner}, id=other"), 501),
+        ("uri=\"http://acs.amazonaws.com/groups/global/AllUsers\"".to_owned(), 501),
+    ] {
+        let grant = [("x-amz-grant-full-control", grantees.as_str())];
+        for (method, target) in
+            [("PUT", "/bucket/key"), ("POST", "/bucket/key?uploads"), ("PUT", "/bucket/key?acl")]
+        {
+            assert_eq!(
+                world.ask(method, target, &grant, b"").status,
+                status,
+                "{target} {grantees}"
+            );
+        }
+    }
 }

@@ -59,6 +59,12 @@ def java_trust():
     return f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword={password}"
 
 
+def with_system_trust(*command: str) -> list[str]:
+    """For a program that trusts only the system's certificates. Its process sees the test's CA in their place."""
+    replace = 'mount --bind "$0" /etc/ssl/certs/ca-certificates.crt && exec "$@"'
+    return ["unshare", "--map-root-user", "--mount", "sh", "-c", replace, AUTHORITY, *command] if AUTHORITY else [*command]
+
+
 def run(*checks):
     for check in checks:
         name = check.__name__.replace("_", " ")

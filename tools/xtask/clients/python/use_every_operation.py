@@ -28,13 +28,14 @@ SERVED = set("""
 """.split())
 # The server answers these as S3 does for a bucket without that configuration.
 NEVER_SET = set("""
-    DeleteBucketAnalyticsConfiguration DeleteBucketIntelligentTieringConfiguration DeleteBucketInventoryConfiguration
-    DeleteBucketMetricsConfiguration DeleteBucketWebsite GetBucketAccelerateConfiguration
+    DeleteBucketWebsite GetBucketAccelerateConfiguration
     GetBucketAnalyticsConfiguration GetBucketIntelligentTieringConfiguration GetBucketInventoryConfiguration
     GetBucketLogging GetBucketMetricsConfiguration GetBucketRequestPayment GetBucketWebsite
     ListBucketAnalyticsConfigurations ListBucketIntelligentTieringConfigurations ListBucketInventoryConfigurations
     ListBucketMetricsConfigurations
 """.split())
+# botocore signs these for other services, so their signatures are refused.
+OF_OTHER_SERVICES = {"ListDirectoryBuckets": 400, "WriteGetObjectResponse": 400}
 
 s3 = aws_client("s3", config=botocore.config.Config(inject_host_prefix=False, retries={"total_max_attempts": 1}))
 model = s3.meta.service_model
@@ -71,7 +72,8 @@ def state() -> tuple[Any, ...]:
 def other_operations_are_refused() -> None:
     before = state()
     statuses = {name: status_of(name) for name in sorted(set(model.operation_names) - SERVED - NEVER_SET)}
-    assert statuses and set(statuses.values()) == {501}, {name: it for name, it in statuses.items() if it != 501}
+    others = {name: status for name, status in statuses.items() if status != 501}
+    assert others == OF_OTHER_SERVICES, others
     assert state() == before
 
 

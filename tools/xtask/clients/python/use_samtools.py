@@ -4,17 +4,15 @@ import random
 import subprocess
 from pathlib import Path
 
-from checks import AUTHORITY, BUCKET, HOST, MIB, SECURE, aws_client, run
+from checks import BUCKET, HOST, MIB, SECURE, aws_client, run, with_system_trust
 
 READS, READ_LENGTH = 100_000, 100
 BASE = f"{'s3' if SECURE else 's3+http'}://{BUCKET}"
 ENVIRONMENT = {**os.environ, "HTS_S3_HOST": HOST, "HTS_S3_ADDRESS_STYLE": "path"}
-if AUTHORITY:
-    ENVIRONMENT["CURL_CA_BUNDLE"] = AUTHORITY
 
 
 def samtools(*arguments: str) -> bytes:
-    done = subprocess.run(["samtools", *arguments], env=ENVIRONMENT, capture_output=True, check=False)
+    done = subprocess.run(with_system_trust("samtools", *arguments), env=ENVIRONMENT, capture_output=True, check=False)
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout
 
