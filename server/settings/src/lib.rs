@@ -175,10 +175,14 @@ impl Settings {
         })
     }
 
-    /// Turns on MinIO's behaviour, without a history entry. The error is the cause.
+    /// Turns on MinIO's behaviour, unless any setting is stored. The error is the cause.
     pub fn behave_like_minio(&self) -> LocalBoxFuture<'_, std::result::Result<(), String>> {
         Box::pin(async move {
-            match self.change(|stored| stored.with(basalt_config::catalog::LIKE_MINIO)).await {
+            let change = |stored: &Stored| match *stored == Stored::default() {
+                true => stored.with(basalt_config::catalog::LIKE_MINIO),
+                false => Ok(stored.clone()),
+            };
+            match self.change(change).await {
                 Ok(()) => Ok(()),
                 Err(Error::Store(error)) => Err(error.to_string()),
                 Err(Error::Refused(cause)) => Err(cause),

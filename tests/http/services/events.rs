@@ -33,7 +33,8 @@ const CLOCK: WallSkew = WallSkew { offset_ms: NOW_MS.cast_signed() - WALL_START_
 const NODES: usize = 8;
 const SEEDS: u64 = 8;
 
-/// The endpoint of target `a`. It fails on every event of the key `rejected`, until it is fixed.
+/// The endpoint of target `a`. It fails on every event of the key `rejected`, until it is fixed,
+/// and forbids the keys below `forbidden/`.
 #[derive(Default)]
 struct Receiver {
     is_down: Cell<bool>,
@@ -96,7 +97,9 @@ impl Cluster {
             }
             let mut document: Value = serde_json::from_slice(&request.body).expect("JSON");
             let mut status = StatusCode::INTERNAL_SERVER_ERROR;
-            if !receiver.is_down.get()
+            if text(&document, "/Key").starts_with("bucket/forbidden/") {
+                status = StatusCode::FORBIDDEN;
+            } else if !receiver.is_down.get()
                 && (receiver.is_fixed.get() || document["Key"] != "bucket/rejected")
             {
                 receiver.records.borrow_mut().push(document["Records"][0].take());
@@ -322,6 +325,15 @@ fn an_undeliverable_event_is_set_aside_and_kept_with_its_successors() {
     let expected = ["Put rejected", "Delete rejected", "Put rejected"];
     assert_eq!(cluster.received_in_order_after(120), expected);
     assert_eq!(node.counts().events[TARGET].set_aside, 0);
+}
+
+#[test]
+fn events_that_look_like_an_outage_do_not_block_the_queue() {
+    let mut cluster = Cluster::new();
+    let node = cluster.start_node();
+    (0..20).for_each(|key| drop(done(&node, "PUT", &format!("/bucket/forbidden/{key}"), "")));
+    done(&node, "PUT", "/bucket/a", "");
+    assert_eq!(cluster.received_after(60), ["Put a"]);
 }
 
 #[test]

@@ -161,9 +161,6 @@ impl Server {
         }
         if self.store().buckets().list().await.map_err(|error| error.to_string())?.is_empty() {
             self.settings().behave_like_minio().await?;
-            tracing::info!(
-                "this new deployment behaves as MinIO does; see `mc admin config get ALIAS compat`"
-            );
         }
         Ok(())
     }

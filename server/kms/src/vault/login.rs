@@ -232,11 +232,14 @@ impl Vault {
         let reply = self.send_as(None, &mut request).await.map_err(|error| (error, RETRY_MS))?;
         let auth = &reply.json()["auth"];
         let Some(secret) = auth["client_token"].as_str().map(Secret::new) else {
-            let error = self.rejection(&format!("the login at auth/{mount} ({})", reply.reason()));
+            let mut error =
+                self.rejection(&format!("the login at auth/{mount} ({})", reply.reason()));
             // Vault denies a locked role with another status, and does not count that.
             let Some(secret_id) = secret_id.filter(|_| reply.status == 400) else {
                 return Err((error, RETRY_REFUSED_MS));
             };
+            error.message +=
+                ". The same secret ID is tried again only on the full hour, or after a restart";
             let until_ms = (now_ms + RETRY_REJECTED_MS.1).next_multiple_of(RETRY_REJECTED_MS.0);
             self.session().rejected = Some((secret_id, error.clone(), until_ms));
             return Err((error, RETRY_MS));

@@ -53,6 +53,8 @@ pub struct Endpoint {
     outage: FailureState,
     set_aside: FailureState,
     posts_in_flight: Cell<usize>,
+    /// The keys that the next attempt posts last. Some keys' events may look like an outage.
+    keys_deferred: Cell<usize>,
     /// Without `backlog`.
     stats: Cell<DeliveryStats>,
     last_error: RefCell<Option<LastError>>,
@@ -86,6 +88,7 @@ impl Endpoint {
             outage: FailureState::new(target.name.clone()),
             set_aside: FailureState::new(format!("events of {}", target.name)),
             posts_in_flight: Cell::new(POSTS_IN_FLIGHT.0),
+            keys_deferred: Cell::new(0),
             stats: Cell::default(),
             last_error: RefCell::default(),
             backlog: RefCell::default(),
@@ -211,13 +214,18 @@ impl Endpoint {
             .for_each(|(index, key)| of_key.entry(*key).or_default().push(index));
         let mut of_key = Vec::from_iter(of_key.into_values());
         of_key.sort_unstable();
+        let deferred = self.keys_deferred.get() % of_key.len().max(1);
+        of_key.rotate_left(deferred);
 
         let all = RefCell::new(Attempt::all(documents.len(), Outcome::Pending));
         let (unanswered, start_by) =
             (RefCell::new(Vec::new()), self.runtime.now().plus(POSTS_START_WITHIN));
+        // These are posted however soon the first of them fails.
+        let probes = Vec::from_iter(of_key.iter().take(POSTS_IN_FLIGHT.0).map(|it| it[0]));
         let post_in_order = async |indexes: Vec<usize>| {
             for index in indexes {
-                if all.borrow().outage.is_some() || self.runtime.now() > start_by {
+                let has_ended = all.borrow().outage.is_some() || self.runtime.now() > start_by;
+                if has_ended && !probes.contains(&index) {
                     return;
                 }
                 let mut one = self.request(&documents[index..=index]).await;
@@ -241,6 +249,11 @@ impl Endpoint {
         self.posts_in_flight.set(match all.outage {
             Some(_) => POSTS_IN_FLIGHT.0,
             None => POSTS_IN_FLIGHT.1.min(in_flight << usize::from(is_limiting)),
+        });
+        self.keys_deferred.set(if all.accepted() == 0 {
+            deferred + unanswered.borrow().len()
+        } else {
+            0
         });
         // The webhook has accepted other events, so these may be the cause themselves.
         if all.accepted() > 0 && all.retry_after.is_zero() && all.outage.take().is_some() {

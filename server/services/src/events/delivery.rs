@@ -4,8 +4,8 @@
 //! its own pace. Invariant: an event leaves a queue only after the target has accepted it, or after it
 //! is durable in the second queue.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,6 +40,7 @@ const DROPS_IN_FLIGHT: usize = 512;
 const ROUND_BATCHES: u64 = 256;
 const ROUND_EVENTS: u64 = 1024;
 const ROUND_BYTES: u64 = 2 << 20;
+const UNREADABLE_RETRY: Duration = Duration::from_secs(10);
 const SET_ASIDE_BATCH_EVENTS: usize = 64;
 
 pub(super) struct TargetQueues {
@@ -51,6 +52,8 @@ pub(super) struct TargetQueues {
     reporter: Reporter,
     /// At the last count.
     backlog: Cell<Backlog>,
+    /// The damaged batches, and until when listings leave them out.
+    unreadable: RefCell<BTreeMap<Key, Moment>>,
     has_ended: Cell<bool>,
 }
 
@@ -91,8 +94,8 @@ impl TargetQueues {
         reporter: Reporter,
     ) -> Self {
         let (target, set_aside) = (target.to_owned(), set_aside_queue(target));
-        let (backlog, has_ended) = Default::default();
-        Self { store, set, target, set_aside, endpoint, reporter, backlog, has_ended }
+        let (backlog, unreadable, has_ended) = Default::default();
+        Self { store, set, target, set_aside, endpoint, reporter, backlog, unreadable, has_ended }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -218,8 +221,11 @@ impl TargetQueues {
         let disposals = dispose(&round.keys, &attempt.outcomes, failed);
         let holds = |disposal: &Disposal| matches!(disposal, Disposal::Keep | Disposal::Hold);
         failed.extend(round.keys.iter().zip(&disposals).filter(|it| holds(it.1)).map(|it| it.0));
-        let has_failed = attempt.accepted() == 0 && (is_last || attempt.cause().is_some());
-        self.schedule(&mut progress.set_aside, Some(&attempt).filter(|_| has_failed));
+        let must_wait = is_last || attempt.outage.is_some() || !attempt.retry_after.is_zero();
+        if must_wait || attempt.accepted() > 0 {
+            let failed = Some(&attempt).filter(|it| it.accepted() == 0);
+            self.schedule(&mut progress.set_aside, failed);
+        }
         self.retain(&round, |index| disposals[index] != Disposal::Remove).await?;
 
         *after = last.filter(|_| !is_last);
@@ -241,11 +247,14 @@ impl TargetQueues {
         let (mut scan, mut size) =
             (self.store.event_queue().scan_from(self.set, queue, after), Size::default());
         let mut batches = Vec::new();
+        self.unreadable.borrow_mut().retain(|_, until| self.now() < *until);
         while !size.fills(rounds)
             && let Some(batch) = scan.next_batch().await?
         {
-            size.add(&batch);
-            batches.push(batch);
+            if !self.unreadable.borrow().contains_key(&batch.key) {
+                size.add(&batch);
+                batches.push(batch);
+            }
         }
         Ok(batches)
     }
@@ -253,9 +262,15 @@ impl TargetQueues {
     /// Leaves out a damaged batch, which would stop all others.
     async fn read(&self, batches: Vec<EventBatch>) -> Result<Round> {
         let (queue, mut open) = (self.store.event_queue(), Vec::new());
-        for read in join_all(batches.into_iter().map(|batch| queue.read(batch))).await {
+        let reads = join_all(batches.iter().map(|batch| queue.read(batch.clone()))).await;
+        for (batch, read) in batches.into_iter().zip(reads) {
             match read {
-                Err(error @ Error::Unreadable { .. }) => self.report(&error),
+                Err(error @ Error::Unreadable { .. }) => {
+                    self.report(&error);
+                    self.unreadable
+                        .borrow_mut()
+                        .insert(batch.key, self.now().plus(UNREADABLE_RETRY));
+                }
                 read => open.push(read?),
             }
         }

@@ -6,34 +6,35 @@ import botocore.config
 import botocore.exceptions
 from botocore import xform_name
 from botocore.model import Shape
-
 from checks import BUCKET, aws_client, run
 
 KEY, CONTENT = "object", b"content"
 # Other tests check what these do.
-SERVED = set("""
-    AbortMultipartUpload CompleteMultipartUpload CopyObject CreateBucket CreateMultipartUpload DeleteBucket
-    DeleteBucketCors DeleteBucketEncryption DeleteBucketLifecycle DeleteBucketOwnershipControls DeleteBucketPolicy
-    DeleteBucketReplication DeleteBucketTagging DeleteObject DeleteObjectTagging DeleteObjects
-    DeletePublicAccessBlock GetBucketAcl GetBucketCors GetBucketEncryption GetBucketLifecycle
-    GetBucketLifecycleConfiguration GetBucketLocation GetBucketNotification GetBucketNotificationConfiguration
-    GetBucketOwnershipControls GetBucketPolicy GetBucketPolicyStatus GetBucketReplication GetBucketTagging
-    GetBucketVersioning GetObject GetObjectAcl GetObjectAttributes GetObjectLegalHold GetObjectLockConfiguration
-    GetObjectRetention GetObjectTagging GetPublicAccessBlock HeadBucket HeadObject ListBuckets ListMultipartUploads
-    ListObjectVersions ListObjects ListObjectsV2 ListParts PutBucketAcl PutBucketCors PutBucketEncryption
-    PutBucketLifecycle PutBucketLifecycleConfiguration PutBucketNotification PutBucketNotificationConfiguration
-    PutBucketOwnershipControls PutBucketPolicy PutBucketReplication PutBucketTagging PutBucketVersioning PutObject
-    PutObjectAcl PutObjectLegalHold PutObjectLockConfiguration PutObjectRetention PutObjectTagging
-    PutPublicAccessBlock RestoreObject UploadPart UploadPartCopy
-""".split())
+SERVED = {
+    "AbortMultipartUpload", "CompleteMultipartUpload", "CopyObject", "CreateBucket", "CreateMultipartUpload",
+    "DeleteBucket", "DeleteBucketCors", "DeleteBucketEncryption", "DeleteBucketLifecycle",
+    "DeleteBucketOwnershipControls", "DeleteBucketPolicy", "DeleteBucketReplication", "DeleteBucketTagging",
+    "DeleteObject", "DeleteObjectTagging", "DeleteObjects", "DeletePublicAccessBlock", "GetBucketAcl",
+    "GetBucketCors", "GetBucketEncryption", "GetBucketLifecycle", "GetBucketLifecycleConfiguration",
+    "GetBucketLocation", "GetBucketNotification", "GetBucketNotificationConfiguration", "GetBucketOwnershipControls",
+    "GetBucketPolicy", "GetBucketPolicyStatus", "GetBucketReplication", "GetBucketTagging", "GetBucketVersioning",
+    "GetObject", "GetObjectAcl", "GetObjectAttributes", "GetObjectLegalHold", "GetObjectLockConfiguration",
+    "GetObjectRetention", "GetObjectTagging", "GetPublicAccessBlock", "HeadBucket", "HeadObject", "ListBuckets",
+    "ListMultipartUploads", "ListObjectVersions", "ListObjects", "ListObjectsV2", "ListParts", "PutBucketAcl",
+    "PutBucketCors", "PutBucketEncryption", "PutBucketLifecycle", "PutBucketLifecycleConfiguration",
+    "PutBucketNotification", "PutBucketNotificationConfiguration", "PutBucketOwnershipControls", "PutBucketPolicy",
+    "PutBucketReplication", "PutBucketTagging", "PutBucketVersioning", "PutObject", "PutObjectAcl",
+    "PutObjectLegalHold", "PutObjectLockConfiguration", "PutObjectRetention", "PutObjectTagging",
+    "PutPublicAccessBlock", "RestoreObject", "UploadPart", "UploadPartCopy",
+}
 # The server answers these as S3 does for a bucket without that configuration.
-NEVER_SET = set("""
-    DeleteBucketWebsite GetBucketAccelerateConfiguration
-    GetBucketAnalyticsConfiguration GetBucketIntelligentTieringConfiguration GetBucketInventoryConfiguration
-    GetBucketLogging GetBucketMetricsConfiguration GetBucketRequestPayment GetBucketWebsite
-    ListBucketAnalyticsConfigurations ListBucketIntelligentTieringConfigurations ListBucketInventoryConfigurations
-    ListBucketMetricsConfigurations
-""".split())
+NEVER_SET = {
+    "DeleteBucketWebsite", "GetBucketAccelerateConfiguration", "GetBucketAnalyticsConfiguration",
+    "GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration", "GetBucketLogging",
+    "GetBucketMetricsConfiguration", "GetBucketRequestPayment", "GetBucketWebsite",
+    "ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations",
+    "ListBucketInventoryConfigurations", "ListBucketMetricsConfigurations",
+}
 # botocore signs these for other services, so their signatures are refused.
 OF_OTHER_SERVICES = {"ListDirectoryBuckets": 400, "WriteGetObjectResponse": 400}
 

@@ -4,10 +4,9 @@ import sys
 from pathlib import Path
 
 import urllib3
+from checks import ACCESS, AUTHORITY, BUCKET, ENDPOINT, HOST, SECRET, SECURE, java_trust
 from minio import MinioAdmin
 from minio.credentials import StaticProvider
-
-from checks import ACCESS, AUTHORITY, BUCKET, ENDPOINT, HOST, SECRET, SECURE, java_trust
 
 JARS = Path(sys.prefix).parent / "maven-minio" / "*"
 SOURCE = Path(__file__).parent.parent / "java" / "MinioJava.java"
