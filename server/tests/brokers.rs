@@ -302,9 +302,11 @@ fn redis_needs_rights_only_to_the_key_of_the_target() {
     let Some(mut setup) = Setup::new(Kind::Redis) else { return };
     setup.broker.kill();
     let config = fs::read_to_string(setup.broker.path("config")).unwrap();
-    let limited = config.replace("~* +@all", "~objects +ping +type +hset +hdel");
+    let limited = config.replace("~* +@all", "~objects +ping +type +hset +hdel")
+        + &format!("user reader on >{PASSWORD} ~* +@all -@write\n");
     fs::write(setup.broker.path("config"), limited).unwrap();
     setup.broker.resume();
+    setup.assert_refused(&setup.own_line("user=reader"), "rpush");
     check_namespace(&mut setup, "key=objects");
 }
 

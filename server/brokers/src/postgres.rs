@@ -4,6 +4,7 @@
 //! Invariant: no setting outlives a transaction, because a pool may hand the session to another client.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -98,8 +99,12 @@ async fn connect(config: &PostgresConfig, trust: &TrustRoots) -> Result<(Client,
         .map(|(name, value)| format!("{name}='{}' ", quoted(value.reveal())));
     let mut options: Config = String::from_iter(parameters).parse()?;
     if let Some(file) = config.password_file.clone() {
-        // As in libpq, a file that cannot be read has no password.
-        let text = tokio::task::spawn_blocking(move || text_encoding::read_secret(&file)).await?;
+        // As in libpq, a file that cannot be read, or that others can access, has no password.
+        let read = move || {
+            let is_private = std::fs::metadata(&file).ok()?.mode() & 0o077 == 0;
+            text_encoding::read_secret(&file).ok().filter(|_| is_private)
+        };
+        let text = tokio::task::spawn_blocking(read).await?;
         if let Some(password) = config.password_in(&text.unwrap_or_default()) {
             options.password(password.reveal());
         }

@@ -39,6 +39,7 @@ redis.call('ZREMRANGEBYSCORE', KEYS[2], '-inf', string.format('%.0f', oldest))
 pub(crate) struct Redis {
     connection: MultiplexedConnection,
     key: String,
+    is_namespace: bool,
     /// Whether the user may run [`UPDATE`]. MinIO needs no such rights.
     has_tickets: bool,
     _driver: Driver,
@@ -90,6 +91,7 @@ async fn log_in(
     Ok(Redis {
         connection,
         key: config.key.clone(),
+        is_namespace: config.is_namespace,
         has_tickets: false,
         _driver: Driver::spawn(driver),
     })
@@ -145,6 +147,20 @@ impl Redis {
 
 #[async_trait(?Send)]
 impl Connection for Redis {
+    /// Redis checks the user's rights when it queues a command, and discards the transaction when the connection ends.
+    async fn check(&mut self) -> Result<()> {
+        match cmd("MULTI").exec_async(&mut self.connection).await {
+            Err(error) if matches!(error.code(), Some("NOPERM" | "ERR")) => return Ok(()),
+            begun => begun?,
+        }
+        let mut writes = pipe();
+        match self.is_namespace {
+            true => writes.hset(&self.key, "", "").hdel(&self.key, ""),
+            false => writes.rpush(&self.key, ""),
+        };
+        Ok(writes.exec_async(&mut self.connection).await?)
+    }
+
     async fn publish(&mut self, documents: &[Bytes], outcomes: &mut [Outcome]) -> Result<()> {
         let entries =
             documents.iter().map(|document| Event::parse(document).access_entry().to_string());

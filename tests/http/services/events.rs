@@ -34,7 +34,7 @@ const NODES: usize = 8;
 const SEEDS: u64 = 8;
 
 /// The endpoint of target `a`. It fails on every event of the key `rejected`, until it is fixed,
-/// and forbids the keys below `forbidden/`.
+/// forbids the keys below `forbidden/`, and never responds to the key `hung`.
 #[derive(Default)]
 struct Receiver {
     is_down: Cell<bool>,
@@ -96,6 +96,9 @@ impl Cluster {
                 return std::future::pending().boxed_local();
             }
             let mut document: Value = serde_json::from_slice(&request.body).expect("JSON");
+            if document["Key"] == "bucket/hung" {
+                return std::future::pending().boxed_local();
+            }
             let mut status = StatusCode::INTERNAL_SERVER_ERROR;
             if text(&document, "/Key").starts_with("bucket/forbidden/") {
                 status = StatusCode::FORBIDDEN;
@@ -334,6 +337,19 @@ fn events_that_look_like_an_outage_do_not_block_the_queue() {
     (0..20).for_each(|key| drop(done(&node, "PUT", &format!("/bucket/forbidden/{key}"), "")));
     done(&node, "PUT", "/bucket/a", "");
     assert_eq!(cluster.received_after(60), ["Put a"]);
+}
+
+#[test]
+fn the_retries_of_an_event_without_a_response_delay_no_others() {
+    let mut cluster = Cluster::new();
+    let node = cluster.start_node();
+    done(&node, "PUT", "/bucket/hung", "");
+    done(&node, "PUT", "/bucket/a", "");
+    assert_eq!(cluster.received_after(60), ["Put a"]);
+    for second in 0..150 {
+        done(&node, "PUT", "/bucket/a", "");
+        assert_eq!(cluster.received_after(1), ["Put a"], "after {second} s");
+    }
 }
 
 #[test]

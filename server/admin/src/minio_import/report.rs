@@ -100,7 +100,7 @@ impl Display for Report {
         }
         for (title, findings) in [
             ("Left behind", &self.left_behind),
-            ("Objects and uploads that cannot be carried over", &self.problems),
+            ("Objects, uploads and targets with problems", &self.problems),
             ("Items that prevent the takeover", &self.refusals),
         ] {
             if !findings.is_empty() {

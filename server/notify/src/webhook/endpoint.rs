@@ -312,9 +312,7 @@ impl Endpoint {
     fn record(&self, attempt: &Attempt, are_set_aside: bool) {
         if attempt.accepted() > 0 && attempt.outage.is_none() {
             self.outage.ends("delivery has resumed");
-        } else if let Some(cause) =
-            attempt.cause().filter(|_| !are_set_aside || attempt.outage.is_some())
-        {
+        } else if let Some(cause) = attempt.cause().filter(|_| !are_set_aside) {
             let place = self.target().place();
             self.outage
                 .begins(&format!("cannot deliver to {place}, so entries stay queued: {cause}"));

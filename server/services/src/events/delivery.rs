@@ -18,7 +18,8 @@ use basalt_notify::events::Subject;
 use basalt_notify::webhook::{Backlog, Endpoint};
 use basalt_store::{Error, EventBatch, OpenBatch, Result, Store, set_aside_queue};
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::FutureExt;
+use futures_util::future::{join, join_all, try_join_all};
 
 use super::order::{Disposal, dispose, removal_steps};
 
@@ -28,6 +29,7 @@ const HANDOVER: Duration = Duration::from_secs(3);
 const OUTAGE_DOUBLINGS_MAX: u32 = 2;
 /// After a write to the queue it is listed at the first interval, which then doubles up to the second.
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(2));
+const POLL_DURING_RETRY: Duration = Duration::from_millis(50);
 /// The queues are counted at the first interval while they are in use, and otherwise at the second.
 const COUNT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 /// A long queue is counted less often: 100,000 batches every 20 seconds.
@@ -71,12 +73,21 @@ struct Progress {
     listed: BTreeSet<Key>,
     /// The keys whose new events are set aside behind an earlier one. `None` until they are read.
     held: Option<BTreeSet<u64>>,
-    /// The position of the pass over the events that are set aside, and the keys that have failed in it.
-    pass: (Option<Key>, BTreeSet<u64>),
+    /// The keys of the events that were held since the pass last listed its queue.
+    newly_held: BTreeSet<u64>,
+    pass: Pass,
     queued: Retry,
     set_aside: Retry,
     counted: Option<(Moment, Duration)>,
     is_in_use: bool,
+}
+
+/// A pass over the events that are set aside.
+#[derive(Default)]
+struct Pass {
+    after: Option<Key>,
+    /// The keys whose later events this pass does not send.
+    failed: BTreeSet<u64>,
 }
 
 /// Batches that were read, and their events in order.
@@ -187,6 +198,7 @@ impl TargetQueues {
         for (index, disposal) in disposals.iter().enumerate() {
             if *disposal == Disposal::Hold {
                 held.insert(round.keys[index]);
+                progress.newly_held.insert(round.keys[index]);
             }
             if matches!(disposal, Disposal::Hold | Disposal::Reject) {
                 self.endpoint.report_set_aside(&round.documents[index], &attempt.outcomes[index]);
@@ -209,30 +221,47 @@ impl TargetQueues {
         Ok(true)
     }
 
-    /// Continues the pass over the events that are set aside.
+    /// Continues the pass over the events that are set aside. The target may take long to fail them,
+    /// so new events are delivered meanwhile.
     async fn retry_set_aside(&self, progress: &mut Progress) -> Result<()> {
-        let (after, failed) = &mut progress.pass;
-        let mut batches = self.list(&self.set_aside, after.clone(), 2).await?;
-        let is_last = round_length(&batches) == batches.len();
-        batches.truncate(round_length(&batches));
-        let last = batches.last().map(|batch| batch.key.clone());
-        let round = self.read(batches).await?;
-        let attempt = self.send(&round, failed, true).await;
-        let disposals = dispose(&round.keys, &attempt.outcomes, failed);
-        let holds = |disposal: &Disposal| matches!(disposal, Disposal::Keep | Disposal::Hold);
-        failed.extend(round.keys.iter().zip(&disposals).filter(|it| holds(it.1)).map(|it| it.0));
+        let (mut pass, has_ended) = (std::mem::take(&mut progress.pass), Cell::new(false));
+        progress.newly_held.clear();
+        let retry = self.retry_round(&mut pass).inspect(|_| has_ended.set(true));
+        let deliver = async {
+            while !has_ended.get() {
+                if self.now() < progress.queued.at || !self.deliver_queued(progress).await? {
+                    self.store.runtime().sleep(POLL_DURING_RETRY).await;
+                }
+            }
+            Ok(())
+        };
+        let (attempt, delivered) = join(retry, deliver).await;
+        // After an error the pass starts again.
+        let (attempt, is_last) = (attempt?, pass.after.is_none());
         let must_wait = is_last || attempt.outage.is_some() || !attempt.retry_after.is_zero();
         if must_wait || attempt.accepted() > 0 {
             let failed = Some(&attempt).filter(|it| it.accepted() == 0);
             self.schedule(&mut progress.set_aside, failed);
         }
-        self.retain(&round, |index| disposals[index] != Disposal::Remove).await?;
-
-        *after = last.filter(|_| !is_last);
-        if is_last {
-            progress.held = Some(std::mem::take(failed));
+        match is_last {
+            true => progress.held = Some(&pass.failed | &progress.newly_held),
+            false => progress.pass = pass,
         }
-        Ok(())
+        delivered
+    }
+
+    async fn retry_round(&self, Pass { after, failed }: &mut Pass) -> Result<Attempt> {
+        let mut batches = self.list(&self.set_aside, after.clone(), 2).await?;
+        let is_last = round_length(&batches) == batches.len();
+        batches.truncate(round_length(&batches));
+        *after = batches.last().filter(|_| !is_last).map(|batch| batch.key.clone());
+        let round = self.read(batches).await?;
+        let attempt = self.send(&round, failed, true).await;
+        let disposals = dispose(&round.keys, &attempt.outcomes, failed);
+        let holds = |disposal: &Disposal| matches!(disposal, Disposal::Keep | Disposal::Hold);
+        failed.extend(round.keys.iter().zip(&disposals).filter(|it| holds(it.1)).map(|it| it.0));
+        self.retain(&round, |index| disposals[index] != Disposal::Remove).await?;
+        Ok(attempt)
     }
 
     fn schedule(&self, retry: &mut Retry, failed: Option<&Attempt>) {
@@ -336,7 +365,8 @@ impl TargetQueues {
             (self.enforce_limit(&self.target).await?, self.enforce_limit(&self.set_aside).await?);
         self.set_backlog(Backlog { queued: queued.events, set_aside: set_aside.events });
         if set_aside.batches == 0 {
-            (progress.held, progress.pass) = (Some(BTreeSet::new()), Default::default());
+            (progress.held, progress.pass) = (Some(BTreeSet::new()), Pass::default());
+            progress.newly_held.clear();
         }
         let least = COUNT_PAUSE_PER_BATCH * (queued.batches + set_aside.batches) as u32;
         (progress.counted, progress.is_in_use) = (Some((self.now(), least)), false);
