@@ -15,8 +15,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 
 use crate::support::{
-    EPOCH, SEGMENT_BLOCKS, SEGMENTS_START, SimDrive, audit, format, in_world, key, layout, record,
-    request, settle, small, stage_run,
+    EPOCH, JOURNAL_BLOCKS, SEGMENT_BLOCKS, SEGMENTS_START, SimDrive, audit, format, in_world, key,
+    layout, record, request, settle, small, stage_run,
 };
 
 /// Empty objects until one is refused, with names that have nothing in common and any of these lengths.
@@ -61,9 +61,12 @@ fn all_keys_of_a_full_drive_are_deleted_in_any_order() {
             (90, &[800]),
             (300, &[800]),
         ][seed as usize % 5];
-        let disk = SimDisk::new(seed, BlockCount(SEGMENTS_START + segments * SEGMENT_BLOCKS));
+        // A purge of long keys needs a sixth of 48 blocks, and the superblock's far copy takes one.
+        let format =
+            FormatOptions { journal_blocks: Some(BlockCount(JOURNAL_BLOCKS + 1)), ..format() };
+        let disk = SimDisk::new(seed, BlockCount(SEGMENTS_START + 1 + segments * SEGMENT_BLOCKS));
         in_world(&disk, seed, |storage, runtime| async move {
-            Drive::format(&runtime, &storage, &format()).await.expect("the disk is well");
+            Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
             let memory = [256 << 10, u64::MAX][prng.index(2)];
             let opened = Drive::open_within(runtime.clone(), storage, SetCount::default(), memory);
             let drive = opened.await.expect("it opens");
