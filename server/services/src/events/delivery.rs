@@ -133,8 +133,8 @@ impl TargetQueues {
         }
         let mut watch = self.store.event_queue().watch(self.set, &self.target);
         let (mut progress, mut pause) = (Progress::default(), POLL.0);
-        while !self.endpoint.is_removed() && ownership.is_owner().await {
-            match self.step(&mut progress).await {
+        while self.may_deliver(&ownership).await {
+            match self.step(&mut progress, &ownership).await {
                 Ok(true) => pause = POLL.0,
                 Ok(false) if self.now() < progress.queued.at => {
                     runtime.sleep(progress.queued.at.since(self.now()).min(POLL.1)).await;
@@ -154,12 +154,16 @@ impl TargetQueues {
         self.has_ended.set(true);
     }
 
+    async fn may_deliver(&self, ownership: &Ownership) -> bool {
+        !self.endpoint.is_removed() && ownership.is_owner().await
+    }
+
     fn report(&self, error: &Error) {
         self.reporter.error(&format_args!("{}: {error}", self.target));
     }
 
     /// Returns whether there is more to do at once.
-    async fn step(&self, progress: &mut Progress) -> Result<bool> {
+    async fn step(&self, progress: &mut Progress, ownership: &Ownership) -> Result<bool> {
         self.count_if_due(progress).await?;
         if progress.held.is_none() {
             progress.held = Some(self.keys_set_aside().await?);
@@ -167,11 +171,11 @@ impl TargetQueues {
         if self.now() < progress.queued.at {
             return Ok(false);
         }
-        let is_due = self.backlog.get().set_aside > 0 && self.now() >= progress.set_aside.at;
-        if is_due {
-            self.retry_set_aside(progress).await?;
+        if self.backlog.get().set_aside > 0 && self.now() >= progress.set_aside.at {
+            self.retry_set_aside(progress, ownership).await?;
+            return Ok(true);
         }
-        Ok(self.deliver_queued(progress).await? || is_due)
+        self.deliver_queued(progress).await
     }
 
     async fn deliver_queued(&self, progress: &mut Progress) -> Result<bool> {
@@ -223,13 +227,20 @@ impl TargetQueues {
 
     /// Continues the pass over the events that are set aside. The target may take long to fail them,
     /// so new events are delivered meanwhile.
-    async fn retry_set_aside(&self, progress: &mut Progress) -> Result<()> {
+    async fn retry_set_aside(&self, progress: &mut Progress, ownership: &Ownership) -> Result<()> {
         let (mut pass, has_ended) = (std::mem::take(&mut progress.pass), Cell::new(false));
         progress.newly_held.clear();
-        let retry = self.retry_round(&mut pass).inspect(|_| has_ended.set(true));
+        // A listing beside a transfer could show a batch without its predecessor.
+        let batches = self.list(&self.set_aside, pass.after.clone(), 2).await?;
+        let retry = self.retry_round(batches, &mut pass).inspect(|_| has_ended.set(true));
         let deliver = async {
-            while !has_ended.get() {
-                if self.now() < progress.queued.at || !self.deliver_queued(progress).await? {
+            while self.may_deliver(ownership).await {
+                let has_more =
+                    self.now() >= progress.queued.at && self.deliver_queued(progress).await?;
+                if has_ended.get() {
+                    break;
+                }
+                if !has_more {
                     self.store.runtime().sleep(POLL_DURING_RETRY).await;
                 }
             }
@@ -250,8 +261,11 @@ impl TargetQueues {
         delivered
     }
 
-    async fn retry_round(&self, Pass { after, failed }: &mut Pass) -> Result<Attempt> {
-        let mut batches = self.list(&self.set_aside, after.clone(), 2).await?;
+    async fn retry_round(
+        &self,
+        mut batches: Vec<EventBatch>,
+        Pass { after, failed }: &mut Pass,
+    ) -> Result<Attempt> {
         let is_last = round_length(&batches) == batches.len();
         batches.truncate(round_length(&batches));
         *after = batches.last().filter(|_| !is_last).map(|batch| batch.key.clone());
