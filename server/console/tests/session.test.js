@@ -319,7 +319,10 @@ test("a stored page runs nothing in the console, and has no use of its cookie", 
   await person.sees(script);
   await person.press("Share");
   const { page } = person;
-  await page.goto(await person.field("Link").inputValue());
+  const link = await person.field("Link").inputValue();
+  await assert.rejects(page.goto(link), /Download is starting/);
+  // The link wraps a URL of the S3 port, where the page does run.
+  await page.goto(Buffer.from(link.split("/").pop(), "base64url").toString());
   assert.equal(await page.title(), "ran");
   assert.deepEqual(await page.evaluate(() => [document.cookie, localStorage.length]), ["", 0]);
   const answered = page.waitForResponse(/api\/relay/);
