@@ -183,14 +183,14 @@ impl Scrubber {
         let Some((next, _pin)) = self.next_read(drive).await? else {
             if let Some(bytes) = self.verify_next_piece(drive).await? {
                 let took = drive.runtime.now().since(now);
-                let rest = drive.state.borrow().rest(bytes, took, pace);
+                let rest = pace.rest(bytes, took, drive.state.borrow().index.payload_bytes());
                 return Ok(ScrubOutcome::nothing(rest));
             }
             return Ok(self.end_pass(&mut drive.state.borrow_mut(), began));
         };
         let read = next.verify(drive).await;
         let took = drive.runtime.now().since(now);
-        let rest = drive.state.borrow().rest(next.bytes, took, pace);
+        let rest = pace.rest(next.bytes, took, drive.state.borrow().index.payload_bytes());
         drive.load_payload_row(next.payload).await?;
         let corrupt = self.note_verified(&mut drive.state.borrow_mut(), &next, read)?;
         // Only a checkpoint stores the position, and an idle drive writes none by itself.
@@ -360,12 +360,11 @@ impl ScrubTarget {
     }
 }
 
-impl State {
-    /// How long to sleep after reading `bytes` in the time `took`.
-    fn rest(&self, bytes: u64, took: Duration, pace: ScrubRate) -> Duration {
-        let all = self.index.payload_bytes().max(bytes) as f64;
-        let evenly = pace.pass.mul_f64(bytes as f64 / all).min(REST_MAX);
-        let within = Duration::from_secs_f64(bytes as f64 / pace.bytes_per_second as f64);
-        evenly.max(within).max(took * MAKE_WAY)
+impl ScrubRate {
+    /// How long to sleep after reading `bytes` in the time `took`, on a drive with `stored_bytes`.
+    pub fn rest(self, bytes: u64, took: Duration, stored_bytes: u64) -> Duration {
+        let evenly = self.pass.mul_f64(bytes as f64 / stored_bytes.max(bytes) as f64);
+        let within = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        evenly.saturating_sub(took).min(REST_MAX).max(within).max(took * MAKE_WAY)
     }
 }

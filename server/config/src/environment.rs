@@ -98,7 +98,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("IO_BACKEND", "`io_uring` or `epoll` [default: auto, which is io_uring where it works]"),
     ("MEMORY", "Memory budget, such as 16GiB [default: half of the machine's memory]"),
     ("FILE_SIZE_MAX", "Maximum size of a drive's data file [default: file system limit]"),
-    ("SCRUB_BANDWIDTH", "Maximum scrub read rate per drive, in MiB/s [default: 16]"),
+    ("SCRUB_BANDWIDTH", "Maximum scrub read rate per drive, in MiB/s [default: 512]"),
     ("SCRUB_PASS", "Minimum duration of a full scrub of a drive [default: 7d]"),
     ("HEAL_BITROTSCAN", "Used if SCRUB_PASS is not set: `on`, `off`, or months, such as 12m"),
     ("AUDIT_WEBHOOK_…", "Targets for audit entries; see docs/operating/logging.md"),

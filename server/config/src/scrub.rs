@@ -11,27 +11,27 @@ use crate::parse::parse_or_warn;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A pass a week, at 16 MiB/s at most: drives of more than 10 TB take longer, 40 TB a month.
-const USUAL: (u64, u32) = (16, 7 * 24);
+const USUAL_PASS_HOURS: u32 = 7 * 24;
+/// A drive reads only as fast as its pass needs. This limit allows for 300 TB in a week.
+const USUAL_MIB_PER_SECOND: u64 = 512;
 
-/// MiB per second and the hours of a pass, by MinIO's words for its scanner.
-fn speed(word: &str) -> Option<(u64, u32)> {
+/// The hours of a pass, by MinIO's words for its scanner.
+fn pass_hours(word: &str) -> Option<u32> {
     Some(match word {
-        "fastest" => (256, 1),
-        "fast" => (64, 24),
-        "default" => USUAL,
-        "slow" => (8, 14 * 24),
-        "slowest" => (4, 28 * 24),
+        "fastest" => 1,
+        "fast" => 24,
+        "default" => USUAL_PASS_HOURS,
+        "slow" => 14 * 24,
+        "slowest" => 28 * 24,
         _ => return None,
     })
 }
 
 /// Returns `None` if scrubbing is disabled. An explicit value overrides the speed preset.
 pub fn pace(environment: &Environment) -> Result<Option<ScrubRate>, CommandError> {
-    let (mib_per_second, hours) =
-        parse_or_warn(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
+    let hours = parse_or_warn(environment, "SCANNER_SPEED", pass_hours).unwrap_or(USUAL_PASS_HOURS);
     let bandwidth = environment.get("SCRUB_BANDWIDTH");
-    let mib_per_second = bandwidth.map_or(Ok(mib_per_second), |variable| {
+    let mib_per_second = bandwidth.map_or(Ok(USUAL_MIB_PER_SECOND), |variable| {
         let number = variable.value.trim().parse().ok().filter(|number| *number <= 1 << 20);
         number.ok_or_else(|| {
             let remedy =
@@ -83,31 +83,44 @@ mod tests {
 
     #[test]
     fn a_pass_takes_a_week_by_default() {
-        assert_eq!(rate_of(&[]), Some(Some((16, 7))));
+        assert_eq!(rate_of(&[]), Some(Some((512, 7))));
         assert_eq!(rate_of(&[("BASALT_SCRUB_BANDWIDTH", "100")]), Some(Some((100, 7))));
         assert_eq!(rate_of(&[("BASALT_SCRUB_BANDWIDTH", "0")]), Some(None));
-        assert_eq!(rate_of(&[("BASALT_SCRUB_PASS", "30d")]), Some(Some((16, 30))));
+        assert_eq!(rate_of(&[("BASALT_SCRUB_PASS", "30d")]), Some(Some((512, 30))));
         for (name, value) in [("BASALT_SCRUB_BANDWIDTH", "fast"), ("BASALT_SCRUB_PASS", "0s")] {
             assert_eq!(rate_of(&[(name, value)]), None, "{name}={value}");
         }
     }
 
     #[test]
+    fn a_drive_of_30_tb_is_scrubbed_within_its_pass_at_every_speed_up_to_fast() {
+        let (stored, run, took) = (30_000_000_000_000u64, 1 << 20, Duration::from_micros(300));
+        for speed in ["slowest", "slow", "default", "fast"] {
+            let rate = pace(&Environment::of(&[("MINIO_SCANNER_SPEED", speed)])).unwrap().unwrap();
+            let pass = (took + rate.rest(run, took, stored)) * (stored / run) as u32;
+            assert!(pass.abs_diff(rate.pass) < Duration::from_secs(1), "{speed}: {pass:?}");
+        }
+    }
+
+    #[test]
     fn minio_counts_in_months() {
         let scan = |value| rate_of(&[("MINIO_HEAL_BITROTSCAN", value)]);
-        assert_eq!(scan("on"), Some(Some((16, 7))));
+        assert_eq!(scan("on"), Some(Some((512, 7))));
         assert_eq!(scan("off"), Some(None));
-        assert_eq!(scan("12m"), Some(Some((16, 360))));
+        assert_eq!(scan("12m"), Some(Some((512, 360))));
         assert_eq!((scan("0m"), scan("12h")), (None, None));
     }
 
     #[test]
     fn the_speed_of_the_scanner_says_what_nothing_else_does() {
         let speed = |word| ("MINIO_SCANNER_SPEED", word);
-        assert_eq!(rate_of(&[speed("slowest")]), Some(Some((4, 28))));
-        assert_eq!(rate_of(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]), Some(Some((64, 1))));
+        assert_eq!(rate_of(&[speed("slowest")]), Some(Some((512, 28))));
+        assert_eq!(
+            rate_of(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]),
+            Some(Some((512, 1)))
+        );
         assert_eq!(rate_of(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "off")]), Some(None));
-        assert_eq!(rate_of(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((64, 3))));
+        assert_eq!(rate_of(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((512, 3))));
         assert_eq!(rate_of(&[speed("warp")]), rate_of(&[]), "the first release started with it");
     }
 }
