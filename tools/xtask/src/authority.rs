@@ -15,7 +15,7 @@ use crate::s3::Trust;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Authority {
-    /// Holds `public.crt` and `private.key`, as `--certs-dir` wants them.
+    /// Holds `public.crt`, `private.key` and `CAs`, as `--certs-dir` wants them.
     pub(crate) server_folder: PathBuf,
     /// The authority's own certificate, in PEM, for clients.
     pub(crate) certificate: PathBuf,
@@ -25,7 +25,7 @@ pub(crate) struct Authority {
 impl Authority {
     pub(crate) fn create(folder: &Path, server: IpAddr) -> Result<Self> {
         let server_folder = folder.join("server");
-        fs::create_dir_all(&server_folder)
+        fs::create_dir_all(server_folder.join("CAs"))
             .with_context(|| format!("creating {}", server_folder.display()))?;
         let key = KeyPair::generate()?;
         let params = authority_params()?;
@@ -37,6 +37,7 @@ impl Authority {
         fs::write(server_folder.join("private.key"), server_key.serialize_pem())?;
         let certificate = folder.join("authority.crt");
         fs::write(&certificate, own.pem())?;
+        fs::write(server_folder.join("CAs/authority.crt"), own.pem())?;
         Ok(Self { server_folder, certificate, trust: Trust::in_authority(own.der())? })
     }
 }

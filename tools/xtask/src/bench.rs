@@ -1,4 +1,5 @@
-//! `cargo xtask bench`: parses the options and chooses the measurement. The default compares servers.
+//! `cargo xtask bench`: parses the options and chooses the measurement. The default compares a
+//! cluster of four nodes, with four drives each and TLS, with MinIO's.
 //!
 //! Results are medians over the rounds. CPU is the server's user and system time over all threads.
 
@@ -54,7 +55,7 @@ pub(crate) struct Options {
     #[arg(long)]
     short: bool,
     /// Write the chart and tables into docs/reference/performance.md
-    #[arg(long, requires = "beside", conflicts_with_all = ["short", "drives"])]
+    #[arg(long, conflicts_with_all = ["short", "drives"])]
     record: bool,
     /// 4 directories (2+2) or 16 (12+4) [default: 16; with --memory and --rebuild: both]
     #[arg(long, value_name = "4|16")]
@@ -100,7 +101,7 @@ pub(crate) struct Options {
     /// With --objects and --space: how long to wait for deleted keys to be purged
     #[arg(long, default_value_t = 300)]
     purge_seconds: u64,
-    /// Instead of sizes, compare only these workloads
+    /// Instead, compare only these workloads
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
     /// Parent directory of the drives [default: a folder under target]
@@ -114,17 +115,18 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives"])]
     nodes: bool,
-    /// Programs to compare by turns: minio, weed (SeaweedFS), nginx, or other builds of this server.
+    /// Programs to compare by turns: minio, weed (SeaweedFS), nginx, or other builds of this server
+    /// [default for the cluster: the MinIO that `cargo xtask ci` installs].
     /// With --nodes: one binary, on the same layout. With --rebuild: another build of this server.
     /// With --identities: replaces this build
     #[arg(long, value_name = "PROGRAM", conflicts_with = "memory")]
     beside: Vec<PathBuf>,
-    /// The object sizes; 4KiB is also read over one connection
+    /// Instead, compare one node by object size; 4KiB is also read over one connection
     #[arg(long, value_delimiter = ',', value_parser = basalt_bench::units::parse_size)]
-    #[arg(default_value = "4KiB,256KiB,10MiB")]
+    #[arg(num_args = 0.., default_missing_value = "4KiB,256KiB,10MiB")]
     #[arg(conflicts_with_all = ["work", "scenarios", "own_servers", "crowd", "memory"])]
     sizes: Vec<u64>,
-    /// Instead of sizes, compare the workloads of --work, such as TLS and lost drives
+    /// Instead, compare the workloads of --work on one node, such as listings and lost drives
     #[arg(long, conflicts_with_all = ["own_servers", "crowd", "memory"])]
     scenarios: bool,
     /// Instead, compare the workloads of analytics and training jobs [default: all parts]
@@ -189,7 +191,13 @@ impl Options {
     }
 
     fn is_by_size(&self) -> bool {
-        !self.scenarios && self.work.is_empty()
+        !self.sizes.is_empty()
+    }
+
+    /// Whether the comparison is the default one, or has some of its rows.
+    fn is_of_cluster(&self) -> bool {
+        let is_default = !self.is_by_size() && !self.scenarios && self.work.is_empty();
+        is_default || self.work.iter().any(|work| work.case(1).setup.is_cluster())
     }
 
     fn window(&self) -> Duration {

@@ -35,7 +35,7 @@ use crate::verdict::Verdict;
 
 pub(crate) use drives::{remove, sum_of};
 pub(crate) use faults::Fault;
-pub(crate) use ground::{Ground, is_apart, run_apart};
+pub(crate) use ground::{BandwidthLimit, Ground, is_apart, run_apart};
 
 #[derive(Args)]
 pub(crate) struct Options {

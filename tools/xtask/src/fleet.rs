@@ -71,6 +71,18 @@ impl Fleet {
         Ok(Self { shape, ground, launches, servers })
     }
 
+    /// Makes the nodes use TLS. They must have one address, for which they share a certificate.
+    pub(crate) fn secure(&mut self) -> Result<()> {
+        let authority = self.launches[0].clone().secured()?.authority;
+        for launch in &mut self.launches {
+            launch.authority.clone_from(&authority);
+            for drive in &mut launch.drives {
+                *drive = drive.replacen("http://", "https://", 1);
+            }
+        }
+        Ok(())
+    }
+
     /// Puts every second node on the epoll backend. The seed chooses which half.
     pub(crate) fn with_both_backends(mut self, seed: u64) -> Self {
         for launch in self.launches.iter_mut().skip(usize::from(seed.is_multiple_of(2))).step_by(2)

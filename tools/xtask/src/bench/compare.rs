@@ -1,4 +1,5 @@
-//! `cargo xtask bench`: compares the CPU time and rate of servers, by object size or by scenario.
+//! `cargo xtask bench`: compares the CPU time and rate of servers: as a cluster, or on one node by
+//! object size or by scenario.
 //!
 //! The servers take turns, and every second round reverses the order to cancel machine drift. Each
 //! size or group of scenarios gets new servers whose drives are removed afterwards, so groups do not
@@ -10,31 +11,42 @@ pub(super) mod servers;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use basalt_bench::probe::drive::keep_busy;
 
-use super::load::alongside;
+use super::load::{Target, alongside};
 use super::profile::Recording;
 use super::program::{Kind, Program};
 use super::work::{Case, Setup, Verb, Work, Workload};
 use super::{Options, flush};
+use crate::chaos::{BandwidthLimit, run_apart};
 use crate::server::Layout;
 use crate::verdict::Verdict;
 use results::{Results, Turn};
 use servers::{Confinement, Running};
 
+/// The rows of the default comparison.
+const CLUSTER_GROUPS: [&[Work]; 5] = [
+    &[Work::NodesGet, Work::NodesRange, Work::NodesSample, Work::NodesGetSmall],
+    &[Work::NodesPut],
+    &[Work::NodesPutSigned],
+    &[Work::NodesPutSmall],
+    &[Work::BusyFooter, Work::BusySample],
+];
 /// The scenarios in the order of the tables. Degraded erasure sets take turns with a healthy one.
-const GROUPS: [&[Work]; 10] = [
+const GROUPS: [&[Work]; 9] = [
     &[Work::GetLarge, Work::GetBusy, Work::GetRanges, Work::GetOneLost, Work::GetFourLost],
     &[Work::GetTls],
     &[Work::PutLarge],
     &[Work::PutLargeSigned],
     &[Work::PutStream],
     &[Work::GetStream],
-    &[Work::NodesGet, Work::NodesPut],
     &ON_REQUEST,
     &[Work::PutSmall],
     &[Work::GetSmall, Work::Head, Work::List],
@@ -45,6 +57,11 @@ const WINDOW: Duration = Duration::from_secs(6);
 const SMOKE_WINDOW: Duration = Duration::from_millis(1500);
 /// Before its turn, a server allocates the memory again that it released while it was idle.
 pub(super) const WARM_UP: Duration = Duration::from_millis(300);
+
+/// The bandwidth that all nodes and clients share in the turns with downloads.
+pub(super) const SLOW_NETWORK_MBIT: u32 = 240;
+/// The downloads need about this long to fill the queues of the slow network.
+const FILLING: Duration = Duration::from_secs(3);
 
 struct Comparison<'a> {
     options: &'a Options,
@@ -72,10 +89,20 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         results::pages()?;
     }
     let programs = Program::all(options)?;
+    ensure!(
+        !options.record || 1 < programs.len(),
+        "--record needs a program to compare: add --beside"
+    );
+    // The server has been built by now, which may need the network.
+    if options.is_of_cluster()
+        && let Some(verdict) = run_apart()?
+    {
+        return Ok(verdict);
+    }
     for Program { name, kind, .. } in &programs {
         ensure!(
             options.is_by_size() || *kind == Kind::ErasureCoded,
-            "{name} is compared only by size: leave out --scenarios and --work"
+            "{name} is compared only by size: add --sizes"
         );
     }
     let versions = programs.iter().map(Program::version).collect::<Result<Vec<_>>>()?;
@@ -95,6 +122,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     } else if options.is_by_size() && verdict.is_success() {
         results.write_chart(&crate::command::target())?;
     }
+    println!("{verdict}");
     Ok(verdict)
 }
 
@@ -108,7 +136,9 @@ fn groups(options: &Options) -> Vec<Vec<Case>> {
         let keys = keys.filter(|_| case.verb == Verb::List).unwrap_or(case.keys);
         is_chosen(*kind, work).then_some(Case { keys, ..case })
     };
-    GROUPS.iter().map(|group| group.iter().filter_map(chosen).collect()).collect()
+    let cluster = CLUSTER_GROUPS.iter().filter(|_| options.is_of_cluster());
+    let one_node = GROUPS.iter().filter(|_| options.scenarios || !work.is_empty());
+    cluster.chain(one_node).map(|group| group.iter().filter_map(chosen).collect()).collect()
 }
 
 fn is_chosen(kind: Work, asked: &[Work]) -> bool {
@@ -171,15 +201,21 @@ impl Comparison<'_> {
         let Self { folder, rounds, window, .. } = *self;
         let (case, target, name) = (workload.case, running.target(), &self.programs[server].name);
         flush(folder)?;
+        let [warm_up, numbers] = requests(case, round, rounds);
         if case != Work::PutStream.case(1) {
-            workload.measure(target, WARM_UP)?;
+            workload.measure_some(target, warm_up, WARM_UP)?;
         }
         let before = running.windows()?;
         let is_profiled = self.options.profile && server == 0 && round == rounds;
         let recording = is_profiled.then(|| Recording::start(&target.pids)).transpose()?;
         let (_, measured) = alongside(
             |_| case.is_busy.then(|| keep_busy(folder, window)).transpose(),
-            || workload.measure(target, window),
+            || match case.downloads() {
+                Some(downloads) => {
+                    beside(downloads, target, || workload.measure_some(target, numbers, window))
+                }
+                None => workload.measure_some(target, numbers, window),
+            },
         )?;
         println!("round {round} of {rounds}, {name:<16} {}", case.summary(&measured));
         if let Some(recording) = recording {
@@ -191,6 +227,34 @@ impl Comparison<'_> {
     }
 }
 
+/// The numbers of the requests that the warm-up and the measurement of a round may send.
+fn requests(case: Case, round: u32, rounds: u32) -> [Range<u64>; 2] {
+    if case.verb != Verb::GetOnce {
+        return [0..u64::MAX, 0..u64::MAX];
+    }
+    let share = case.keys / u64::from(rounds);
+    let end = u64::from(round) * share;
+    let measured = end - share * 9 / 10;
+    [end - share..measured, measured..end]
+}
+
+/// Runs `work` while `downloads` fill a slow network.
+fn beside<T>(downloads: Case, target: &Target, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let (downloads, limit) = (Workload::new(downloads), BandwidthLimit::set(SLOW_NETWORK_MBIT)?);
+    let download = |is_over: &AtomicBool| {
+        target.run(downloads.case.connections, Duration::MAX, &|client, connection, _| {
+            let is_wanted = !is_over.load(Ordering::Relaxed);
+            is_wanted.then(|| downloads.send(Verb::Get, client, connection as u64)).transpose()
+        })
+    };
+    let (_, result) = alongside(download, move || {
+        let _limit = limit;
+        thread::sleep(FILLING);
+        work()
+    })?;
+    Ok(result)
+}
+
 #[cfg(test)]
 mod tests {
     use clap::ValueEnum;
@@ -198,9 +262,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_object_of_a_first_read_is_read_twice() {
+        let case = Work::NodesSample.case(16);
+        let numbers = (1..=7).flat_map(|round| requests(case, round, 7)).flatten();
+        assert!(numbers.eq(0..case.keys / 7 * 7));
+    }
+
+    #[test]
     fn each_kind_can_be_chosen_and_a_loss_brings_the_whole_set_along() {
         for &asked in Work::value_variants() {
-            let mut chosen = GROUPS.concat();
+            let mut chosen = [CLUSTER_GROUPS.concat(), GROUPS.concat()].concat();
             chosen.retain(|kind| is_chosen(*kind, &[asked]));
             match asked {
                 Work::GetOneLost | Work::GetFourLost => assert_eq!(chosen, [Work::GetLarge, asked]),

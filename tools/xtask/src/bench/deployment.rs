@@ -29,10 +29,10 @@ pub(super) struct Deployment {
     pub(super) is_basalt: bool,
 }
 
-/// Prepares nodes on loopback ports that share one erasure set.
+/// Prepares nodes on ports of one address that share one erasure set.
 pub(super) fn plan(program: &Path, folder: &Path, nodes: usize, layout: Layout) -> Result<Fleet> {
     let shape = Shape { nodes, drives: layout.drives / nodes, parity: layout.parity };
-    let mut fleet = Fleet::new(program, folder, shape, Ground::of_ports(nodes)?)?;
+    let mut fleet = Fleet::new(program, folder, shape, Ground::of_one_address(nodes)?)?;
     for launch in &mut fleet.launches {
         launch.environment.extend(ENVIRONMENT.map(|(name, value)| (name, value.to_owned())));
         // In a container, MinIO needs this variable to identify itself among the loopback nodes.

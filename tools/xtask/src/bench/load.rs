@@ -50,7 +50,7 @@ impl Target {
         self.connect(&self.addresses[0])
     }
 
-    fn connect(&self, address: &SocketAddr) -> Client {
+    pub(super) fn connect(&self, address: &SocketAddr) -> Client {
         Client::with_access(&address.to_string(), &self.access, TIMEOUT)
     }
 

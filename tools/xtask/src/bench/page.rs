@@ -10,7 +10,8 @@ use anyhow::{Context, Result};
 use crate::command::repository;
 
 pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
-pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
+pub(super) const CLUSTER: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
+pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record --sizes` -->";
 pub(super) const SCENARIOS: &str =
     "<!-- tables: written by `cargo xtask bench --record --scenarios` -->";
 const END: &str = "<!-- end of tables -->";

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use super::Options;
+use crate::clients::minio;
 use crate::server;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,14 +24,21 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// This build, then the programs of `--beside`.
+    /// This build, then the programs of `--beside`. A cluster is compared with MinIO by default.
     pub(super) fn all(options: &Options) -> Result<Vec<Self>> {
         let mut all = vec![Self {
             path: options.program()?,
             name: "Basalt".to_owned(),
             kind: Kind::ErasureCoded,
         }];
-        for path in &options.beside {
+        let mut beside = options.beside.clone();
+        if beside.is_empty() && options.is_of_cluster() {
+            if let Some(remedy) = minio::missing(true) {
+                bail!("{remedy}, or name another program with --beside");
+            }
+            beside.push(minio::newest_program());
+        }
+        for path in &beside {
             let other = Self::of(std::path::absolute(server::program(Some(path))?)?);
             ensure!(
                 all.iter().all(|known| known.name != other.name),

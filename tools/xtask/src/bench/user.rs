@@ -36,8 +36,9 @@ pub(super) fn create(target: &mut Target) -> Result<()> {
     target.access.credentials = user;
     let start = Instant::now();
     loop {
-        let result = send_once(&mut root, &import)
-            .and_then(|()| send_once(&mut target.client(), &Request::new("GET", "", "")));
+        let list = |address| send_once(&mut target.connect(address), &Request::new("GET", "", ""));
+        let result =
+            send_once(&mut root, &import).and_then(|()| target.addresses.iter().try_for_each(list));
         if result.is_ok() || LIMIT < start.elapsed() {
             return result.context("creating a user");
         }

@@ -1,6 +1,7 @@
 //! Defines the measured cases and sends their requests, with the PUTs and GETs of `basalt bench`.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ pub(super) const SMALL_BYTES: u64 = 4 << 10;
 pub(super) const LARGE_BYTES: u64 = 10 << 20;
 /// The PUTs of a comparison by size overwrite their keys beyond this amount of data.
 const DATA_BYTES: u64 = 480 << 20;
+const SAMPLE_BYTES: u64 = 110 << 10;
+const RANGE_BYTES: u64 = 1 << 20;
+/// The number of downloads that fill a slow network.
+pub(super) const DOWNLOADS: u64 = 8;
 const READ_KEYS_MAX: u64 = 250;
 /// The length of a range is that of its object, halved up to this many times.
 const RANGE_HALVINGS: f64 = 8.0;
@@ -53,20 +58,38 @@ pub(super) enum Work {
     GetOneLost,
     /// get-large without four of the drives
     GetFourLost,
-    /// get-large on four nodes
+    /// get-large on four nodes with TLS, on half the connections
     NodesGet,
-    /// put-large on four nodes
+    /// Ranges of 1 MiB, on four nodes with TLS
+    NodesRange,
+    /// The first GET of objects of 110 KiB, on four nodes with TLS
+    NodesSample,
+    /// get-small on four nodes with TLS
+    NodesGetSmall,
+    /// put-large on four nodes with TLS, on half the connections
     NodesPut,
+    /// put-small on four nodes with TLS
+    NodesPutSmall,
+    /// put-large-signed on four nodes without TLS, on half the connections
+    NodesPutSigned,
+    /// The last 8 bytes of large objects, while downloads fill the network of four nodes
+    BusyFooter,
+    /// nodes-sample while downloads fill the network
+    BusySample,
 }
 
 impl Work {
     pub(super) fn case(self, connections: usize) -> Case {
-        use Verb::{Get, GetRange, Head, List, Put, PutSigned};
+        use Verb::{Get, GetFooter, GetMebibyte, GetOnce, GetRange, Head, List, Put, PutSigned};
         let large = Case::new(Get, LARGE_BYTES, 48, connections);
         let medium = Case { bytes: 1 << 20, ..large };
         let small = Case::new(Get, SMALL_BYTES, 2_000, connections);
         let stream = Case::new(Get, 1 << 30, 1, 1);
         let on = |setup| Case { setup, ..large };
+        let nodes = on(Setup::Nodes(Links::Tls));
+        let nodes_large = Case { connections: connections.div_ceil(2), ..nodes };
+        let nodes_small = Case { setup: nodes.setup, keys: READ_KEYS_MAX, ..small };
+        let busy = Case { connections: 1, keys: 2 * DOWNLOADS, ..on(Setup::Nodes(Links::Full)) };
         let (title, verb, case) = match self {
             Self::PutLarge => ("PUT 10 MiB unsigned", Put, large),
             Self::PutLargeSigned => ("PUT 10 MiB signed", PutSigned, large),
@@ -86,8 +109,22 @@ impl Work {
             Self::GetTls => ("GET 10 MiB over TLS", Get, on(Setup::Tls)),
             Self::GetOneLost => ("GET 10 MiB, one drive lost", Get, on(Setup::Lost(1))),
             Self::GetFourLost => ("GET 10 MiB, four drives lost", Get, on(Setup::Lost(4))),
-            Self::NodesGet => ("GET 10 MiB, four nodes", Get, on(Setup::Nodes)),
-            Self::NodesPut => ("PUT 10 MiB, four nodes", Put, on(Setup::Nodes)),
+            Self::NodesGet => ("GET 10 MiB", Get, nodes_large),
+            Self::NodesRange => ("GET of a 1 MiB range", GetMebibyte, nodes),
+            Self::NodesSample => {
+                ("First GET 110 KiB", GetOnce, Case { bytes: SAMPLE_BYTES, keys: 3_000, ..nodes })
+            }
+            Self::NodesGetSmall => ("GET 4 KiB", Get, nodes_small),
+            Self::NodesPut => ("PUT 10 MiB", Put, nodes_large),
+            Self::NodesPutSmall => ("PUT 4 KiB", Put, Case { keys: u64::MAX, ..nodes_small }),
+            Self::NodesPutSigned => {
+                let setup = Setup::Nodes(Links::Plain);
+                ("PUT 10 MiB, signed, without TLS", PutSigned, Case { setup, ..nodes_large })
+            }
+            Self::BusyFooter => ("Parquet footer", GetFooter, busy),
+            Self::BusySample => {
+                ("First GET 110 KiB", GetOnce, Case { bytes: SAMPLE_BYTES, keys: 300, ..busy })
+            }
         };
         Case { scenario: Some(title), verb, ..case }
     }
@@ -96,7 +133,12 @@ impl Work {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Verb {
     Get,
+    /// Each turn reads objects that have not been read before.
+    GetOnce,
     GetRange,
+    GetMebibyte,
+    /// The last 8 bytes of the objects that no download reads.
+    GetFooter,
     Head,
     List,
     Put,
@@ -107,10 +149,24 @@ pub(super) enum Verb {
 pub(super) enum Setup {
     Plain,
     Tls,
-    /// Four nodes share the drives, and the clients use the first.
-    Nodes,
+    /// Four nodes share the drives.
+    Nodes(Links),
     /// This many drives are removed after the objects have been written.
     Lost(usize),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Links {
+    Plain,
+    Tls,
+    /// With TLS. Downloads through the only core of the first node fill a slow network.
+    Full,
+}
+
+impl Setup {
+    pub(super) fn is_cluster(self) -> bool {
+        matches!(self, Self::Nodes(_))
+    }
 }
 
 /// One row of a comparison. The order of the fields sorts a comparison by size.
@@ -159,7 +215,13 @@ impl Case {
     }
 
     fn counts_bytes(self) -> bool {
-        self.scenario.is_some() && SMALL_BYTES < self.bytes
+        self.scenario.is_some() && !self.setup.is_cluster() && SMALL_BYTES < self.bytes
+    }
+
+    /// The downloads that run during its turns.
+    pub(super) fn downloads(self) -> Option<Self> {
+        let large = Self::new(Verb::Get, LARGE_BYTES, 2 * DOWNLOADS, DOWNLOADS as usize);
+        (self.setup == Setup::Nodes(Links::Full)).then_some(Self { setup: self.setup, ..large })
     }
 
     /// The units of [`Case::figures`].
@@ -229,7 +291,17 @@ impl Workload {
     }
 
     pub(super) fn measure(&self, target: &Target, window: Duration) -> Result<Measured> {
-        target.for_each(0..u64::MAX, self.case.connections, window, |client, mut number| {
+        self.measure_some(target, 0..u64::MAX, window)
+    }
+
+    /// Ends early when the requests with these numbers have been sent.
+    pub(super) fn measure_some(
+        &self,
+        target: &Target,
+        numbers: Range<u64>,
+        window: Duration,
+    ) -> Result<Measured> {
+        target.for_each(numbers, self.case.connections, window, |client, mut number| {
             if self.case.writes() {
                 number = target.written.fetch_add(1, Ordering::Relaxed);
             }
@@ -241,21 +313,28 @@ impl Workload {
     pub(super) fn send(&self, verb: Verb, client: &mut Client, number: u64) -> Result<u64> {
         let Self { case, objects, body, hash } = self;
         let mut length = case.bytes;
+        let get_range = |client: &mut Client, number, first: u64, length: u64| {
+            let (key, range) =
+                (objects.key(number), format!("bytes={first}-{}", first + length - 1));
+            client
+                .transfer(&Request::new("GET", BUCKET, &key).headers(&[("range", &range)]), length)
+        };
+        // Every server gets the same sequence of ranges.
+        let mut random = Random::new(0, number);
         let retries = match verb {
             Verb::Put => objects.put(client, number, Payload::Unsigned(body)),
             Verb::PutSigned => objects.put(client, number, Payload::Hashed(body, hash)),
-            Verb::Get => objects.get(client, number),
+            Verb::Get | Verb::GetOnce => objects.get(client, number),
             Verb::Head => client.transfer(&Request::new("HEAD", BUCKET, &objects.key(number)), 0),
             Verb::GetRange => {
-                // Every server gets the same sequence of ranges.
-                let mut random = Random::new(0, number);
                 let halvings = RANGE_HALVINGS * random.next() as f64 / u64::MAX as f64;
                 length = (case.bytes as f64 / halvings.exp2()) as u64;
-                let (key, first) = (objects.key(number), random.below(case.bytes - length + 1));
-                let range = format!("bytes={first}-{}", first + length - 1);
-                let request = Request::new("GET", BUCKET, &key);
-                client.transfer(&request.headers(&[("range", &range)]), length)
+                get_range(client, number, random.below(case.bytes - length + 1), length)
             }
+            Verb::GetMebibyte => {
+                get_range(client, number, random.below(case.bytes - RANGE_BYTES), RANGE_BYTES)
+            }
+            Verb::GetFooter => get_range(client, DOWNLOADS + number % DOWNLOADS, case.bytes - 8, 8),
             Verb::List => return list_bucket(client, case.keys),
         }?;
         let allowed = if matches!(verb, Verb::Put | Verb::PutSigned) { 3 } else { 0 };

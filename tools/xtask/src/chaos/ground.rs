@@ -29,6 +29,7 @@ const BRIDGE: &str = "nodes";
 /// Without one of its own it has that of a port, and changes it when a former network ends at last.
 const BRIDGE_HARDWARE: &str = "02:00:00:00:00:fe";
 const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+const SHARED_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 1);
 const PORT: u16 = 9000;
 /// More than any layout has.
 const NODES_MAX: usize = 32;
@@ -116,6 +117,17 @@ impl Ground {
     /// Loopback ports, for nodes that are never cut off.
     pub(crate) fn of_ports(nodes: usize) -> Result<Self> {
         Ok(Self::Loopback((0..nodes).map(|_| free_address()).collect::<Result<_>>()?))
+    }
+
+    /// Ports of one address. Within the namespaces that is no loopback address, because MinIO rejects
+    /// such peers in a container.
+    pub(crate) fn of_one_address(nodes: usize) -> Result<Self> {
+        if !is_apart() {
+            return Self::of_ports(nodes);
+        }
+        ip(&["address", "replace", &format!("{SHARED_ADDRESS}/32"), "dev", "lo"])?;
+        let address = |_| Ok(SocketAddr::from((SHARED_ADDRESS, free_address()?.port())));
+        Ok(Self::Loopback((0..nodes).map(address).collect::<Result<_>>()?))
     }
 
     pub(crate) fn can_be_cut(&self) -> bool {
@@ -230,6 +242,40 @@ impl Network {
         command.arg(&enter[1]).arg("ip").args(arguments);
         command::output(&mut command, LIMIT).map(|_| ())
     }
+}
+
+/// Limits all traffic of [`Ground::of_one_address`] together, until this is dropped.
+pub(crate) struct BandwidthLimit(());
+
+impl BandwidthLimit {
+    pub(crate) fn set(mbit_per_second: u32) -> Result<Self> {
+        ensure!(
+            is_apart(),
+            "a bandwidth limit needs a network namespace; run as root, with iproute2"
+        );
+        // The filter drops packets that are larger than its burst.
+        run("ip link set lo mtu 9000 gso_max_size 18000")?;
+        let limit = Self(());
+        run(&format!(
+            "tc qdisc add dev lo root tbf rate {mbit_per_second}mbit burst 128k limit 1500k"
+        ))?;
+        Ok(limit)
+    }
+}
+
+impl Drop for BandwidthLimit {
+    fn drop(&mut self) {
+        for line in ["tc qdisc delete dev lo root", "ip link set lo mtu 65536 gso_max_size 65536"] {
+            if let Err(error) = run(line) {
+                println!("the bandwidth limit was not removed: {error:#}");
+            }
+        }
+    }
+}
+
+fn run(line: &str) -> Result<()> {
+    let (program, arguments) = line.split_once(' ').expect("the command has arguments");
+    command::output(Command::new(program).args(arguments.split(' ')), LIMIT).map(drop)
 }
 
 fn own_address(node: usize) -> [u8; 4] {

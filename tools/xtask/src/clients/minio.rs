@@ -48,7 +48,7 @@ fn prefix(release: &str) -> PathBuf {
     command::repository().join(format!("target/toolchains/minio-{release}"))
 }
 
-pub(super) fn newest_program() -> PathBuf {
+pub(crate) fn newest_program() -> PathBuf {
     prefix(RELEASES[0].0).join("bin/minio")
 }
 

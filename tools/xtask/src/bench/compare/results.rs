@@ -7,9 +7,10 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use super::SLOW_NETWORK_MBIT;
 use super::chart::{self, Panel};
 use crate::bench::MIB;
-use crate::bench::page::{PERFORMANCE, Page, SCENARIOS, SIZES};
+use crate::bench::page::{CLUSTER, PERFORMANCE, Page, SCENARIOS, SIZES};
 use crate::bench::table::{Table, median};
 use crate::bench::work::{Case, Setup, Work};
 use crate::{command, proc};
@@ -39,8 +40,9 @@ pub(super) struct Results {
     cells: Vec<Turn>,
 }
 
-pub(super) fn pages() -> Result<[Page; 2]> {
-    Ok([Page::open(PERFORMANCE, SIZES)?, Page::open(PERFORMANCE, SCENARIOS)?])
+pub(super) fn pages() -> Result<[Page; 3]> {
+    let open = |marker| Page::open(PERFORMANCE, marker);
+    Ok([open(CLUSTER)?, open(SIZES)?, open(SCENARIOS)?])
 }
 
 impl Results {
@@ -61,12 +63,16 @@ impl Results {
         Self { names, connections, is_by_size, cells }
     }
 
+    fn is_of_cluster(&self) -> bool {
+        self.cells.iter().all(|cell| cell.case.setup.is_cluster())
+    }
+
     fn figure(&self, case: Case, server: usize, at: usize) -> Option<f64> {
         Some(self.cells.iter().find(|cell| (cell.case, cell.server) == (case, server))?.figures[at])
     }
 
     pub(super) fn tables(&self) -> String {
-        let (mut degraded, mut hedged) = (Table::default(), Table::default());
+        let [mut degraded, mut hedged, mut latency] = [(); 3].map(|()| Table::default());
         for cell in self.cells.iter().filter(|_| !self.is_by_size) {
             let Turn { case, server, figures, windows: [read, rebuilt] } = *cell;
             let name = &self.names[server];
@@ -76,7 +82,10 @@ impl Results {
                     degraded.add(&format!("{case}, {}", FIGURES[at]), name, figures[at] / healthy);
                 }
             }
-            if 0.0 < read {
+            if case.downloads().is_some() {
+                latency.add(&case.to_string(), name, 1e3 / figures[RATE]);
+            }
+            if 0.0 < read && !case.setup.is_cluster() {
                 hedged.add(&case.to_string(), &format!("{name}, read"), read);
                 hedged.add(
                     &case.to_string(),
@@ -86,16 +95,20 @@ impl Results {
             }
         }
         let degraded = degraded.text("Relative to a healthy erasure set");
-        [self.table(CPU), self.table(RATE), degraded, hedged.text("Windows")].concat()
+        let title = format!("Mean latency while downloads fill {SLOW_NETWORK_MBIT} Mbit/s, ms");
+        let latency = latency.with_ratios().text(&title);
+        [self.table(CPU), self.table(RATE), latency, degraded, hedged.text("Windows")].concat()
     }
 
     fn table(&self, at: usize) -> String {
         let mut table = Table::default();
-        for Turn { case, server, figures, .. } in &self.cells {
-            let with_unit = case.scenario.map(|title| format!("{title}, {}", case.units()[at]));
+        let has_unit = |case: &Case| case.scenario.is_some() && !self.is_of_cluster();
+        let cells = self.cells.iter().filter(|cell| cell.case.downloads().is_none());
+        for Turn { case, server, figures, .. } in cells {
+            let with_unit = has_unit(case).then(|| format!("{case}, {}", case.units()[at]));
             table.add(&with_unit.unwrap_or(case.to_string()), &self.names[*server], figures[at]);
         }
-        let titles = match self.is_by_size {
+        let titles = match self.is_by_size || self.is_of_cluster() {
             true => ["Server CPU per request, us", "Requests per second"],
             false => ["Server CPU", "Rate"],
         };
@@ -134,11 +147,11 @@ impl Results {
     /// Replaces the published tables.
     pub(super) fn record(&self, schedule: &str, versions: &[String]) -> Result<()> {
         let (machine, versions) = (proc::machine(), versions.join("\n- "));
-        let ([sizes, scenarios], tables) = (pages()?, self.tables());
+        let ([cluster, sizes, scenarios], tables) = (pages()?, self.tables());
         if !self.is_by_size {
             let method = format!("{machine}.\nA non-root user; 16 directories, 12+4; {schedule}.");
-            return scenarios
-                .write(&format!("{}\n{method}\n\n- {versions}\n", tables.trim_start()));
+            let page = if self.is_of_cluster() { cluster } else { scenarios };
+            return page.write(&format!("{}\n{method}\n\n- {versions}\n", tables.trim_start()));
         }
         self.write_chart(&command::repository().join(CHART_FOLDER))?;
         let image = "![Server CPU time and rate of GET and PUT, by object size]";

@@ -1,4 +1,4 @@
-//! Starts each kind of server on loopback, with the objects that the GETs read.
+//! Starts each kind of server on this machine, with the objects that the GETs read.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,12 +15,14 @@ use crate::bench::deployment::{self, Deployment};
 use crate::bench::load::Target;
 use crate::bench::program::{Kind, Program};
 use crate::bench::user;
-use crate::bench::work::{BUCKET, Setup, Workload};
+use crate::bench::work::{BUCKET, LARGE_BYTES, Links, Setup, Workload};
 use crate::chaos::sum_of;
 use crate::s3::{Client, Credentials, Request};
 use crate::server::{Layout, command_within, free_address};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
+/// The default budget would give each of four nodes most of the machine's memory.
+const NODE_MEMORY: &str = "4GiB";
 /// SeaweedFS fails some concurrent PUTs with status 500, which SDKs retry.
 const SEAWEEDFS_REPEATS: u32 = 10;
 
@@ -72,6 +74,9 @@ impl Running {
     /// Writes the objects that the workload reads, and puts the server into the state of its case.
     pub(in crate::bench) fn prepare(&mut self, workload: &Workload) -> Result<()> {
         let case = workload.case;
+        if let Some(downloads) = case.downloads().filter(|downloads| *downloads != case) {
+            self.prepare(&Workload::new(downloads))?;
+        }
         let is_missing = !case.writes() && self.filled.insert(case.bytes);
         match &mut self.server {
             Server::ErasureCoded(nodes) if is_missing || case.is_just_written => {
@@ -79,7 +84,8 @@ impl Running {
                 if let Setup::Lost(count) = case.setup {
                     nodes.lose_drives(count)?;
                 }
-                if case.scenario.is_none() && !case.is_just_written {
+                let is_small_in_cluster = case.setup.is_cluster() && case.bytes < LARGE_BYTES;
+                if is_small_in_cluster || (case.scenario.is_none() && !case.is_just_written) {
                     self.restart_if_basalt()?;
                 }
             }
@@ -103,8 +109,9 @@ impl Running {
     pub(in crate::bench) fn restart_if_basalt(&mut self) -> Result<()> {
         match &mut self.server {
             Server::ErasureCoded(nodes) if nodes.is_basalt => {
-                nodes.fleet.stop([0])?;
-                nodes.resume(START_LIMIT)
+                nodes.fleet.stop(nodes.fleet.nodes())?;
+                nodes.resume(START_LIMIT)?;
+                nodes.fleet.await_whole(START_LIMIT).map(drop)
             }
             _ => Ok(()),
         }
@@ -136,19 +143,26 @@ fn erasure_coded(
     layout: Layout,
     Confinement { launcher, budget, flags }: &Confinement,
 ) -> Result<Deployment> {
-    let count = if setup == Setup::Nodes { 4 } else { 1 };
+    let count = if setup.is_cluster() { 4 } else { 1 };
     let mut fleet = deployment::plan(program, folder, count, layout)?;
     for launch in &mut fleet.launches {
         launch.within.clone_from(launcher);
         launch.flags.clone_from(flags);
+        let budget = budget.or(setup.is_cluster().then_some(NODE_MEMORY));
         launch.environment.extend(budget.map(|budget| ("BASALT_MEMORY", budget.to_owned())));
+        if setup == Setup::Nodes(Links::Full) {
+            launch.environment.push(("BASALT_CORES", "1".to_owned()));
+        }
     }
     match setup {
-        Setup::Tls => fleet.launches[0] = fleet.launches[0].clone().secured()?,
+        Setup::Tls | Setup::Nodes(Links::Tls | Links::Full) => fleet.secure()?,
         Setup::Lost(lost) => ensure!(lost <= layout.parity, "{layout} cannot lose {lost} drives"),
-        Setup::Plain | Setup::Nodes => {}
+        Setup::Plain | Setup::Nodes(Links::Plain) => {}
     }
     let mut nodes = Deployment::start(fleet)?;
+    if setup != Setup::Nodes(Links::Full) {
+        nodes.target.addresses = nodes.fleet.launches.iter().map(|launch| launch.address).collect();
+    }
     user::create(&mut nodes.target)?;
     Ok(nodes)
 }
