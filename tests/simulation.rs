@@ -44,6 +44,7 @@ const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
 const SLOW_CLIENTS: u64 = 40;
 const READ_COPIES: u64 = 100;
+const SHARED_READS: u64 = 30;
 const COMPRESSION: u64 = 60;
 const NEARLY_FULL: u64 = 4;
 const RIGHTS: u64 = 60;
@@ -238,6 +239,30 @@ fn read_copies_return_only_current_data() {
     let totals = hold("read_copies_return_only_current_data", READ_COPIES, read_copies);
     let hits = totals.all.read_copy_hits;
     assert!(totals.seeds < 10 || hits >= totals.seeds, "read copies served only {hits} GETs");
+}
+
+/// Groups of clients download one object while others overwrite it. Memory is short, so windows are evicted.
+fn shared_reads(seed: u64) -> Ran {
+    let shape = |options: &mut world::Options| {
+        let workload = &mut options.workload;
+        (workload.reads_in_groups, workload.bytes_max) = (true, 3 << 20);
+        (workload.keys, workload.clients, workload.operations) = (2, 2, 12);
+        workload.weights.get = 12;
+        if seed.is_multiple_of(3) {
+            workload.rest_max = Duration::from_millis(100);
+        }
+    };
+    match seed.is_multiple_of(2) {
+        true => world::run_with(seed, None, Quorums::of, shape),
+        false => world::run_cluster_with(seed, None, Quorums::of, shape),
+    }
+}
+
+#[test]
+fn shared_reads_return_only_current_data() {
+    let totals = hold("shared_reads_return_only_current_data", SHARED_READS, shared_reads);
+    let count = totals.all.shared_reads;
+    assert!(totals.seeds < 10 || count >= totals.seeds, "only {count} GETs shared a read");
 }
 
 /// Alternates between bodies of several windows, slow clients with little memory, added pools and a
@@ -436,6 +461,7 @@ fn seeds_that_were_found_stay_good() {
             "besieged" => besieged(seed),
             "node-faults" => node_faults::run(seed),
             "read-copies" => read_copies(seed),
+            "shared-reads" => shared_reads(seed),
             "growing" => growing(seed),
             "decommission" => decommission::run(seed),
             "churning" => churning(seed),

@@ -127,6 +127,7 @@ fn run(state: State) -> Latencies {
     };
     let machine = Machine {
         admitted_bytes_max: node::ADMITTED_BYTES_MAX,
+        credit_bytes: basalt_world::peering::CREDIT_BYTES,
         minio: None,
         places: Rc::new(vec![(0..DRIVES).map(place).collect()]),
         cores: 1,

@@ -23,7 +23,7 @@ mod storage;
 pub use basalt_kernels::prng::Prng;
 pub use disk::{IoCounts, SimDisk};
 pub use executor::{RunEnd, Simulation};
-pub use faults::{Faults, Latency};
+pub use faults::{Bandwidth, Faults, Latency, TransferQueue};
 pub use recording::{Recording, RecordingCursor};
 pub use runtime::{SimRuntime, WallSkew};
 pub use seeds::{check_seeds, check_seeds_on_all_cores, scaled};

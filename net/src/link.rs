@@ -86,7 +86,7 @@ pub trait Stream: 'static {
 }
 
 /// Fills `buffer`, or fails if the stream ends first.
-pub(crate) async fn read_exact(stream: &impl Stream, mut buffer: &mut [u8]) -> io::Result<()> {
+pub async fn read_exact(stream: &impl Stream, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match stream.read(buffer).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),

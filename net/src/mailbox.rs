@@ -79,6 +79,8 @@ struct ReplyChannel(RefCell<ReplyChannelState>);
 
 struct ReplyChannelState {
     replies: VecDeque<(DriveIndex, Reply)>,
+    /// The number of drives that were asked, on all nodes.
+    drives_asked: usize,
     /// The number of live senders.
     answerers: usize,
     waiting: Option<Waker>,
@@ -130,6 +132,11 @@ impl ReplySender {
         self.0.0.borrow().abandoned
     }
 
+    /// The number of requests in the caller's batch, of which a node may get only some.
+    pub fn drives_asked(&self) -> usize {
+        self.0.0.borrow().drives_asked
+    }
+
     /// Whether a waiting caller requires these replies; see [`Mailbox::send_required`].
     pub fn are_required(&self) -> bool {
         let arrived = self.0.0.borrow();
@@ -173,6 +180,7 @@ impl Replies {
         let replies = VecDeque::with_capacity(count);
         let arrived = ReplyChannelState {
             replies,
+            drives_asked: count,
             answerers: 1,
             waiting: None,
             needed,

@@ -17,6 +17,7 @@
 
 mod connect;
 mod credit;
+mod sizes;
 mod stepwise;
 
 use std::cell::{Cell, RefCell};
@@ -30,10 +31,9 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::backoff::Backoff;
 use basalt_engine::level::FeatureLevel;
-use basalt_engine::record::{COPY_BYTES_MAX, SMALL_SHARD_BYTES_MAX};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
-use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
+use basalt_engine::units::{DriveIndex, SetIndex};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
@@ -51,6 +51,7 @@ use crate::wire::handshake::{ChannelKind, Identity, Negotiated};
 use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
 use connect::Connection;
 use credit::{Charge, Credit};
+use sizes::{channel_for, cost};
 use stepwise::LaterSteps;
 
 /// Requests to a node that has been silent for this long are no longer awaited.
@@ -98,10 +99,10 @@ struct Shared<R: Runtime, D> {
     logs_changes: bool,
 }
 
-/// The two connections to one node: `steps` for small protocol messages, `payload` for bulk data.
+/// The connections to one node.
 struct PeerChannels<R: Runtime> {
-    steps: PeerChannel<R>,
-    payload: PeerChannel<R>,
+    /// In the order of [`ChannelKind::ALL`].
+    by_kind: [PeerChannel<R>; ChannelKind::ALL.len()],
     /// The most recent reason why the node is not connected.
     connect_error: RefCell<Option<String>>,
     /// When the steps channel was lost, or first failed to connect.
@@ -171,8 +172,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         logs_changes: bool,
     ) -> Self {
         let peer = |node| PeerChannels {
-            steps: PeerChannel::new(&reach, node),
-            payload: PeerChannel::new(&reach, node),
+            by_kind: ChannelKind::ALL.map(|_| PeerChannel::new(&reach, node)),
             connect_error: RefCell::new(None),
             lost: Cell::new(runtime.now()),
             is_logged: Cell::new(false),
@@ -212,8 +212,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
 
     /// Whether requests to the node can be sent now.
     pub fn is_connected(&self, node: NodeIndex) -> bool {
-        let peer = &self.shared.channels[usize::from(node.0)];
-        matches!(*peer.steps.state.borrow(), State::Up(_))
+        matches!(*self.line(node, ChannelKind::Steps).state.borrow(), State::Up(_))
     }
 
     /// The highest feature level that all nodes support; the initial level if any is disconnected.
@@ -253,10 +252,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         requests: Vec<(DriveIndex, Request)>,
         answers: ReplySender,
     ) {
-        let channel = match requests.iter().any(|(_, request)| carries_payload(request)) {
-            true => ChannelKind::Payload,
-            false => ChannelKind::Steps,
-        };
+        let channel = channel_for(&requests, answers.drives_asked());
         self.line(node, channel).ask(QueuedBatch { set, requests, answers });
     }
 
@@ -264,10 +260,10 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     /// connected, or if the connection ends first.
     pub async fn call(&self, node: NodeIndex, call: &Call) -> Option<CallAnswer> {
         // Reads of MinIO's files are large and must not delay protocol steps, so they use the
-        // payload channel if it is connected. A starting node has none.
-        let is_payload = matches!(call, Call::Minio(_))
-            && matches!(*self.line(node, ChannelKind::Payload).state.borrow(), State::Up(_));
-        let channel = if is_payload { ChannelKind::Payload } else { ChannelKind::Steps };
+        // bulk channel if it is connected. A starting node has none.
+        let is_bulk = matches!(call, Call::Minio(_))
+            && matches!(*self.line(node, ChannelKind::Bulk).state.borrow(), State::Up(_));
+        let channel = if is_bulk { ChannelKind::Bulk } else { ChannelKind::Steps };
         let (answer, view) = match &mut *self.line(node, channel).state.borrow_mut() {
             State::Up(up) => match up.view.as_ref().and_then(|_| View::intercept(call)) {
                 Some(answer) => return Some(answer),
@@ -404,11 +400,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     }
 
     fn line(&self, node: NodeIndex, channel: ChannelKind) -> &PeerChannel<R> {
-        let peer = &self.shared.channels[usize::from(node.0)];
-        match channel {
-            ChannelKind::Steps => &peer.steps,
-            ChannelKind::Payload => &peer.payload,
-        }
+        &self.shared.channels[usize::from(node.0)].by_kind[channel.index()]
     }
 
     fn log_connected(&self, node: NodeIndex, channel: ChannelKind) {
@@ -642,63 +634,6 @@ impl QueuedBatch {
             self.answers.send(drive, reply);
         }
     }
-}
-
-/// Whether the request or its reply is large enough to belong on the payload channel.
-fn carries_payload(request: &Request) -> bool {
-    // The copy of a small object is a step of its commit, and would also fit into an `Accept`.
-    if let Request::StageSmall { shard, .. } = request {
-        return shard.bytes.len() as u64 > COPY_BYTES_MAX;
-    }
-    matches!(
-        request,
-        Request::StageWrite { .. }
-            | Request::StageLast { .. }
-            | Request::StageWhole { .. }
-            | Request::ReadRun { .. }
-            | Request::ReadSmall { .. }
-            | Request::DigestWithShard { .. }
-            | Request::ReadCopy { bytes_max: 1.., .. }
-            | Request::OfferReadCopy { .. }
-            | Request::List(_)
-            | Request::Scan { .. }
-            | Request::Spent { .. }
-            | Request::Purge { .. }
-    )
-}
-
-/// The approximate size in bytes of a request or its reply, whichever is larger.
-fn cost(request: &Request) -> u64 {
-    const STEP_BYTES: u64 = 1024;
-    const ENTRY_BYTES: u64 = 256;
-    let block_bytes = BLOCK_BYTES as u64;
-    STEP_BYTES
-        + match request {
-            Request::StageWrite { buffer, .. }
-            | Request::StageLast { buffer, .. }
-            | Request::StageWhole { buffer, .. } => buffer.length_blocks().bytes(),
-            Request::ReadRun { blocks, .. } => blocks.saturating_mul(block_bytes),
-            Request::StageSmall { shard, .. } => shard.bytes.len() as u64,
-            Request::ReadSmall { .. } => SMALL_SHARD_BYTES_MAX,
-            Request::DigestWithShard { shard_bytes_max, .. } => u64::from(*shard_bytes_max),
-            Request::ReadCopy { bytes_max, .. } => u64::from(*bytes_max),
-            Request::OfferReadCopy { copy, .. } => copy.bytes.len() as u64,
-            Request::Accept { copy: Some(copy), .. } | Request::Learn { copy: Some(copy), .. } => {
-                copy.bytes.len() as u64
-            }
-            Request::List(list) => u64::from(list.limit) * ENTRY_BYTES,
-            // The reply lists changed key ranges, which are much shorter than keys.
-            Request::Changes { limit, .. } => u64::from(*limit) * ENTRY_BYTES / 8,
-            Request::Purge { keys, .. } => keys.len() as u64 * ENTRY_BYTES,
-            Request::Scan { limit, .. }
-            | Request::Pending { limit, .. }
-            | Request::Spent { limit, .. }
-            | Request::Unsettled { limit, .. }
-            | Request::Relocated { limit, .. }
-            | Request::Orphans { limit, .. }
-            | Request::Usage { limit, .. } => u64::from(*limit) * ENTRY_BYTES,
-            _ => 0,
-        }
 }
 
 #[cfg(test)]

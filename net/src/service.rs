@@ -25,7 +25,7 @@ use crate::wire::handshake::{
 use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
 
 /// How long a handshake may take.
-pub(crate) const HANDSHAKE: Duration = Duration::from_secs(2);
+pub const HANDSHAKE: Duration = Duration::from_secs(2);
 
 /// The operations that a node serves for its peers.
 pub trait Service: 'static {

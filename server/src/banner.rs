@@ -283,6 +283,7 @@ mod tests {
                 parity: vec![ClassParity { standard: 4, reduced_redundancy: 2 }; sets.len()],
                 upload_expiry: Default::default(),
                 scrub: None,
+                drive_workers: None,
                 requests_max: None,
                 origins: Default::default(),
                 region: None,

@@ -39,11 +39,11 @@ use basalt_cluster::core_assignment;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::format::{self, Plan};
 use basalt_cluster::health::{self, Overview, SetsSnapshot};
+use basalt_cluster::job_router::{self, JobQueues, JobRouter};
 use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::moved_drives;
 use basalt_cluster::peers::nodes::Nodes;
-use basalt_cluster::rebuild_router::{self, RebuildQueues, RebuildRouter};
 use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -67,6 +67,7 @@ use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
+use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
@@ -75,7 +76,7 @@ use futures_util::future::{Either, join_all, select};
 use crate::minio::setup::MinioSetup;
 use bootstrap::{distributed, drive_paths, standalone};
 use drives::{own_supervisors, start_drive_workers};
-use listener::CoreListener;
+use listener::{Arrival, CoreListener};
 use pools::NodePools;
 use services::{for_peers, forward, peers, serve_s3};
 use shutdown::{CoreShutdown, Stop};
@@ -217,16 +218,15 @@ pub fn run(
     let slots = config.sets.iter().flatten().zip(owners.iter().flatten());
     let devices = slots.filter_map(|(slot, owner)| Some((slot.here()?.device, *owner)));
     let placement = crate::machine::place_cores(cores, devices, &spared);
-    let (clients, client_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
-    let (peers, peer_inlets) = ConnectionBalancer::new(cores, &spared, &placement.queue_cores);
-    let (rebuilds, rebuild_inlets) = RebuildQueues::new(cores, &spared);
-    let other_inlets = client_inlets.into_iter().zip(peer_inlets).zip(rebuild_inlets);
+    let (balancer, connection_inlets) =
+        ConnectionBalancer::new(cores, Arrival::CLASSES, &spared, &placement.queue_cores);
+    let (jobs, job_inlets) = JobQueues::new(cores, &spared);
+    let other_inlets = connection_inlets.into_iter().zip(job_inlets);
     let inlets =
         inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(other_inlets);
-    let inlets =
-        inlets.map(|((((envelopes, stop), words), looks), ((clients, peers), rebuilds))| {
-            Some(CoreReceivers { envelopes, stop, words, looks, clients, peers, rebuilds })
-        });
+    let inlets = inlets.map(|((((envelopes, stop), words), looks), (connections, jobs))| {
+        Some(CoreReceivers { envelopes, stop, words, looks, connections, jobs })
+    });
     let processors = usize::from(crate::machine::default_cores()).saturating_sub(spared.len());
     let shared = Arc::new(Shared {
         locked_secrets: Arc::default(),
@@ -236,9 +236,8 @@ pub fn run(
         stops,
         words,
         looks,
-        clients,
-        peers,
-        rebuilds,
+        balancer: Arc::new(balancer),
+        jobs,
         inlets: Mutex::new(inlets.collect()),
         drive_level: Mutex::default(),
         opened: Barrier::new(usize::from(cores)),
@@ -252,6 +251,7 @@ pub fn run(
         pools: NodePools::of(&listed, &plan),
         probes: services::probes(&config),
         initial_buckets: initial_buckets::find(&config),
+        reads: SharedReads::new(&config.shared_memory),
         md5_lanes: Arc::new(SharedLanes::new(processors)),
         #[cfg(feature = "brokers")]
         brokers: basalt_brokers::BrokerThread::new(config.authorities.clone()),
@@ -275,10 +275,8 @@ struct Shared {
     stops: Outbox<Stop>,
     words: Outbox<CollectorMessage>,
     looks: Outbox<SetsSnapshot>,
-    /// Connections to the address of clients, and to that of peers, where they have one.
-    clients: ConnectionBalancer,
-    peers: ConnectionBalancer,
-    rebuilds: RebuildQueues,
+    balancer: Arc<ConnectionBalancer<Arrival>>,
+    jobs: JobQueues,
     inlets: Mutex<Vec<Option<CoreReceivers>>>,
     /// The highest feature level of this node's drives. It is complete once they are open.
     drive_level: Mutex<FeatureLevel>,
@@ -295,6 +293,7 @@ struct Shared {
     /// How many stored secrets this node cannot decrypt.
     locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
     initial_buckets: Arc<server::InitialBuckets>,
+    reads: Arc<SharedReads>,
     md5_lanes: Arc<SharedLanes>,
     #[cfg(feature = "brokers")]
     brokers: basalt_brokers::BrokerThread,
@@ -314,9 +313,8 @@ struct CoreReceivers {
     stop: CoreReceiver<Stop>,
     words: CoreReceiver<CollectorMessage>,
     looks: CoreReceiver<SetsSnapshot>,
-    clients: CoreReceiver<ConnectionHandoff>,
-    peers: CoreReceiver<ConnectionHandoff>,
-    rebuilds: CoreReceiver<rebuild_router::Message>,
+    connections: CoreReceiver<ConnectionHandoff<Arrival>>,
+    jobs: CoreReceiver<job_router::Message>,
 }
 
 /// Listening sockets are shared among the cores, so a second server on the address would not be
@@ -415,28 +413,28 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.sets().start_with_pending(shared.plan.pending_sets);
     store.set_shared_memory(shared.config.shared_memory.clone());
+    store.payload_io().share_reads(Arc::clone(&shared.reads));
     store.minio().allow_random_etags(shared.config.settings.skips_md5);
     store.stager().hashing().share_lanes(shared.md5_lanes.clone(), store.runtime().clone());
     store.sets().learn_stored_level(level);
-    let queues = shared.rebuilds.clone();
-    let rebuilds = RebuildRouter::attach(&runtime, &store, peers.clone(), queues, inlets.rebuilds);
+    let queues = shared.jobs.clone();
+    let jobs = JobRouter::attach(&runtime, &store, peers.clone(), queues, inlets.jobs);
     let minio = takeover::attach(&runtime, &shared, &store, peers.clone(), &mailbox);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
     upgrade::refuse_earlier_releases(&store, &shared.reach);
     let runner = Runner::new(runtime.clone()).with_connectivity(nodes.connectivity());
     start_drive_workers(&runner, &formed, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
-        peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+        peers.connect_all(&ChannelKind::ALL);
         health::local_changes::start(&store, peers, core == CoreId(0));
     }
     let stopping =
         CoreShutdown::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
     let stopped = stopping.begun();
-    let listeners = [shared.clients.clone(), shared.peers.clone()];
     let pages = MetricPages::new(
         places.clone(),
         gathering.clone(),
-        listeners,
+        shared.balancer.counts().clone(),
         shared.config.memory_bytes,
         (
             shared.config.settings.wrapping.master_key().is_some(),
@@ -444,8 +442,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         ),
     );
     let admin = (&witness, &freeze, pages.activity_reporter());
-    let for_peers =
-        for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, rebuilds));
+    let for_peers = for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, jobs));
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     runtime.spawn(moved_drives::follow(overview.clone(), mailbox.clone()));
@@ -518,9 +515,11 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let ready = readiness::await_if_alone(&runtime, &shared, &overview);
     select(std::pin::pin!(ready), stopped.clone()).await;
     let last = server.clone();
-    let door = CoreListener::new(&runtime, &shared.config, server, for_peers, stopped.clone());
+    let (config, balancer) = (&shared.config, Arc::clone(&shared.balancer));
+    let door = CoreListener::new(&runtime, config, server, for_peers, balancer, stopped.clone());
     let opened = door.and_then(|door| {
-        open_door(&door, &shared, inlets.clients, inlets.peers)?;
+        let peer_address = config.cluster.as_ref().and_then(|cluster| cluster.peer_address);
+        door.listen(config.address, peer_address, inlets.connections)?;
         if let (CoreId(0), Some(site)) = (core, &shared.config.settings.console) {
             console::open(&runtime, site, &door, sampled);
         }
@@ -557,20 +556,6 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     stopping.await_others().await;
     door.iter().for_each(CoreListener::close_to_peers);
     local_drives::close(&hosts).await;
-}
-
-fn open_door<F: Future<Output = ()> + Clone + 'static>(
-    door: &CoreListener<F>,
-    shared: &Shared,
-    clients: CoreReceiver<ConnectionHandoff>,
-    peers: CoreReceiver<ConnectionHandoff>,
-) -> std::io::Result<()> {
-    let config = &shared.config;
-    door.listen(config.address, &shared.clients, clients)?;
-    if let Some(address) = config.cluster.as_ref().and_then(|cluster| cluster.peer_address) {
-        door.listen_for_peers(address, &shared.peers, peers)?;
-    }
-    Ok(())
 }
 
 /// Waits for SIGTERM or SIGINT and tells every core.

@@ -212,6 +212,7 @@ fn an_object_of_many_parts_follows_its_key() {
         flush: ms(8, 25),
         slow_ppm: 0,
         slow: ms(5, 50),
+        bandwidth: None,
     };
     let growth = Growth { sets: 1, after: 5 * SECOND };
     // Whether a key has to move depends on the seed.

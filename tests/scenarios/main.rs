@@ -29,6 +29,7 @@ mod restarts;
 mod reused_payloads;
 mod revocations;
 mod secret_rotation;
+mod shared_reads;
 mod skipped_items;
 mod slow_clients;
 mod small_updates;

@@ -18,7 +18,7 @@ use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_store::{Body, Condition, Deletion, Error, Put, Span, StorageClass, Written};
 use bytes::{Bytes, BytesMut};
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
 
 use self::bodies::{QUICK, Sent, body, md5, span};
 use super::history::{Need, Value};
@@ -31,6 +31,8 @@ pub use self::shared::{Name, Shared, Weights, Workload};
 const REQUEST_MAX: Duration = Duration::from_secs(400);
 /// The most writes with an unknown outcome that `write_all` retries.
 const UNKNOWN_MAX: usize = 5;
+/// The GETs of a group. They outnumber the nodes, so some use the same one.
+const GROUP: usize = 6;
 /// A permanent bucket, one that is repeatedly created and deleted, and a versioned one.
 pub const BUCKETS: [&str; 3] = ["stays", "comes-and-goes", "keeps-versions"];
 
@@ -109,6 +111,7 @@ impl Client {
                     self.get(bucket, key.clone(), true).await;
                 }
             }
+            3 if self.shared.options.reads_in_groups => self.get_in_group(bucket, key).await,
             3 => self.get(bucket, key, true).await,
             4 => self.get(bucket, key, false).await,
             5 => self.list(bucket).await,
@@ -324,6 +327,19 @@ impl Client {
         }
     }
 
+    async fn get_in_group(&mut self, bucket: usize, key: Bytes) {
+        let member = |_| {
+            let (runtime, shared, key) = (self.runtime.clone(), self.shared.clone(), key.clone());
+            let mut member = Self { runtime, prng: self.prng.fork(), shared, ..*self };
+            async move {
+                let delay = member.prng.duration(Duration::ZERO..Duration::from_millis(5));
+                member.runtime.sleep(delay).await;
+                member.get(bucket, key, true).await;
+            }
+        };
+        join_all((0..GROUP).map(member)).await;
+    }
+
     async fn get(&mut self, bucket: usize, key: Bytes, with_body: bool) {
         let name = key.clone();
         let mut draw = (self.prng.next_u64(), self.prng.next_u64(), self.prng.below(3));
@@ -349,7 +365,7 @@ impl Client {
                 let mut bytes = BytesMut::new();
                 let mut whole = Ok(());
                 let hits = || store.payload_io().windows().from_read_copies;
-                let hits_before = hits();
+                let (hits_before, shared_before) = (hits(), store.payload_io().windows().shared);
                 loop {
                     match body.next().await {
                         Ok(Some(piece)) => {
@@ -369,6 +385,8 @@ impl Client {
                         }
                     }
                 }
+                let has_shared = store.payload_io().windows().shared > shared_before;
+                shared.shared_reads.update(|count| count + u64::from(has_shared));
                 let span = asked.expect("asked above");
                 Ok((info.etag.to_string(), info.size, Some((span, bytes.freeze(), whole))))
             })

@@ -16,6 +16,7 @@
 
 pub mod backup;
 pub mod bit_rot;
+pub mod cards;
 pub mod clients;
 pub mod contract;
 mod convergence;
@@ -24,6 +25,7 @@ pub mod degraded;
 pub mod history;
 pub mod inspect;
 pub mod invariants;
+pub mod jobs;
 pub mod late_mounts;
 pub mod mailbox;
 pub mod nearly_full;
@@ -38,7 +40,6 @@ pub mod peering;
 pub mod pending_revocation;
 pub mod pools;
 pub mod processes;
-pub mod rebuilds;
 pub mod revocation;
 pub mod rolling;
 pub mod scripted;
@@ -101,6 +102,8 @@ pub struct Ran {
     pub strikes: u64,
     /// GETs that a read copy served.
     pub read_copy_hits: u64,
+    /// GETs during which their core took a window from another download's read.
+    pub shared_reads: u64,
     /// Acknowledged PUTs that were compressed.
     pub compressed: u64,
 }
@@ -118,6 +121,7 @@ impl AddAssign for Ran {
         self.rest += other.rest;
         self.strikes += other.strikes;
         self.read_copy_hits += other.read_copy_hits;
+        self.shared_reads += other.shared_reads;
         self.compressed += other.compressed;
     }
 }
@@ -200,6 +204,7 @@ fn run_script(
         rest: shared.rest.get(),
         strikes: shared.strikes.get(),
         read_copy_hits: shared.read_copy_hits.get(),
+        shared_reads: shared.shared_reads.get(),
         compressed: shared.compressed.get(),
         ..Ran::default()
     };
@@ -293,6 +298,7 @@ fn machine(
             && !options.workload.is_compressible
             && prng.clone().coin(),
         admitted_bytes_max: node::ADMITTED_BYTES_MAX,
+        credit_bytes: peering::CREDIT_BYTES,
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,

@@ -275,8 +275,8 @@ impl SimMailbox {
         };
         let mut open: BTreeMap<_, _> = requests.iter().map(asks).collect();
         let (sender, mut replies) = match answers.are_required() {
-            true => Replies::need(requests.len()),
-            false => Replies::expect(requests.len()),
+            true => Replies::need(answers.drives_asked()),
+            false => Replies::expect(answers.drives_asked()),
         };
         peers.ask(NodeIndex(node as u16), set, requests, sender);
         self.core.spawn(async move {

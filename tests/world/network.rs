@@ -181,7 +181,8 @@ impl Network {
         delay: Duration,
         what: Box<dyn FnOnce()>,
     ) {
-        let mut delay = delay + self.world.delay(WAY);
+        let usual = self.streams.cards.latency(way.0).unwrap_or(WAY);
+        let mut delay = delay + self.world.delay(usual);
         if let Some(slower) = self.ways[&way].slower.borrow().clone() {
             delay += self.world.delay(slower);
         }

@@ -29,13 +29,15 @@ use basalt_net::quorum::Quorums;
 use basalt_net::reachability::Reachability;
 use basalt_net::view::View;
 use basalt_net::wire::handshake::{ChannelKind, topology_hash};
+use basalt_store::payload::sharing::SharedReads;
+use basalt_store::shared_memory::SharedMemory;
 use basalt_store::{ClassParity, Deployment, Store, compression};
 
 use super::drive_location::{Place, SimDriveLocation};
+use super::jobs::SimJobs;
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
 use super::peering::SimPeers;
 use super::processes::Process;
-use super::rebuilds::SimRebuilds;
 use super::{peering, start};
 
 pub type SimStore = Store;
@@ -52,6 +54,8 @@ pub struct Machine {
     pub sizes: Sizes,
     /// The payload bytes that a store buffers at once.
     pub admitted_bytes_max: u64,
+    /// The flow-control credit of a peer connection.
+    pub credit_bytes: u32,
     pub wires: Rc<Wires>,
     /// How far the wall clocks of each node's cores are off when it starts.
     pub skews: Rc<Vec<WallSkew>>,
@@ -148,7 +152,7 @@ impl Machine {
     /// The number of peer connections in an idle cluster.
     pub fn lanes(&self) -> usize {
         let ways = self.nodes() * (self.nodes() - 1);
-        if self.frames { 2 * self.cores * ways } else { 0 }
+        if self.frames { ChannelKind::ALL.len() * self.cores * ways } else { 0 }
     }
 
     /// The node of a drive.
@@ -238,18 +242,18 @@ impl Node {
         };
         let mut first_peers = None;
         let reach = process.reach.clone();
+        let shared_reads = SharedReads::new(&SharedMemory::new(4 * machine.admitted_bytes_max));
         let store = |(index, core): (usize, &SimRuntime)| {
             let wires = machine.wires.clone();
             let peers = machine.frames.then(|| {
                 let peers = peering::peers(machine, number, core, &reach, &process);
-                peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+                peers.connect_all(&ChannelKind::ALL);
                 first_peers.get_or_insert_with(|| peers.clone());
                 peers
             });
             let mailbox =
                 SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers.clone());
-            let rebuilds =
-                SimRebuilds { machine: machine.clone(), here: number, peers: peers.clone() };
+            let jobs = SimJobs { machine: machine.clone(), here: number, peers: peers.clone() };
             let of = |map: &SetMap| {
                 (machine.quorums)(match map.drive_count() {
                     0 => SET_DRIVES_MAX,
@@ -262,7 +266,8 @@ impl Node {
             if let Some(peers) = &peers {
                 local_changes::start(&store, peers, index == 0);
             }
-            store.payload_io().set_rebuild_transport(rebuilds);
+            store.payload_io().set_job_transport(jobs);
+            store.payload_io().share_reads(shared_reads.clone());
             if let Some(files) = &machine.minio {
                 files.attach(&store, machine, number, core);
             }

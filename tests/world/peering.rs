@@ -23,8 +23,8 @@ use super::processes::Process;
 use super::start::carry_out;
 use super::streams::{self, SimStream};
 
-/// The flow-control credit of a connection. It is small, so that requests have to wait for credit.
-const CREDIT_BYTES: u32 = 300_000;
+/// The usual flow-control credit of a connection. It is small, so that requests have to wait for credit.
+pub const CREDIT_BYTES: u32 = 300_000;
 /// The message version of release 0.2.0.
 const RELEASED_VERSION: u8 = 10;
 
@@ -85,7 +85,8 @@ fn accept(machine: &Machine, node: usize, stream: SimStream) -> io::Result<()> {
     };
     let identity = identity(&process, node);
     let service = Here { machine: process.machine.clone(), node, process, core: core.clone() };
-    let served = service::serve(core.clone(), stream, identity, CREDIT_BYTES, Rc::new(service), ());
+    let served =
+        service::serve(core.clone(), stream, identity, machine.credit_bytes, Rc::new(service), ());
     core.spawn(served.map(move |(peer, ended)| tracing::debug!(node, ?peer, %ended, "served")));
     Ok(())
 }

@@ -9,6 +9,7 @@ use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation, WallSkew};
+use basalt_engine::units::SetIndex;
 use basalt_net::quorum::Quorums;
 use basalt_store::error::SourceError;
 use basalt_store::{
@@ -48,12 +49,18 @@ pub struct Setting {
     pub parity: u8,
     /// See [`Spread::is_node_by_node`].
     pub is_node_by_node: bool,
+    /// See [`Spread::split`].
+    pub split: Option<(SetIndex, usize)>,
     pub admitted_bytes_max: u64,
+    pub credit_bytes: u32,
+    pub sizes: Sizes,
     /// See [`Machine::mends`].
     pub mends: bool,
     /// The capacity of a drive, in segments.
     pub segments: u64,
     pub latency: Latency,
+    /// Whether tasks take next to no virtual time.
+    pub has_instant_processors: bool,
     pub lost_after: Duration,
     pub first_level: FeatureLevel,
     pub purge_pause: Option<Duration>,
@@ -74,10 +81,15 @@ impl Default for Setting {
             drives: 4,
             parity: 2,
             is_node_by_node: false,
+            split: None,
             admitted_bytes_max: node::ADMITTED_BYTES_MAX,
+            credit_bytes: super::peering::CREDIT_BYTES,
+            // Enough memory to cache the index, as in production.
+            sizes: Sizes { memory_bytes: 64 << 20, ..node::sizes() },
             mends: true,
             segments: 100,
             latency: Latency::default(),
+            has_instant_processors: false,
             lost_after: Duration::from_secs(6 * 3600),
             first_level: FeatureLevel::Initial,
             purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
@@ -102,14 +114,17 @@ pub fn tell<T: 'static>(
     story: impl AsyncFnOnce(&ScriptedCluster) -> T + 'static,
 ) -> T {
     let simulation = Simulation::new(seed);
+    if setting.has_instant_processors {
+        simulation.make_polls_instant();
+    }
     let world = simulation.group();
-    let Setting { nodes, drives, parity, growth, is_node_by_node, .. } = setting;
+    let Setting { nodes, drives, parity, growth, is_node_by_node, split, .. } = setting;
     let shared = Shared::new(Workload::none(), nodes);
     let sets = setting.sets + growth.sets;
     let wires = Rc::new(Wires {
         fleet: Fleet::new(
             world.clone(),
-            Spread { is_node_by_node, ..Spread::round_robin(nodes, drives) },
+            Spread { is_node_by_node, split, ..Spread::round_robin(nodes, drives) },
         ),
         drives: vec![drives; sets],
         wire: Rc::new(RefCell::new(Wire::sound())),
@@ -128,8 +143,8 @@ pub fn tell<T: 'static>(
         places: Rc::new(places),
         cores: setting.cores,
         parity,
-        // Enough memory to cache the index, as in production.
-        sizes: Sizes { memory_bytes: 64 << 20, ..node::sizes() },
+        sizes: setting.sizes,
+        credit_bytes: setting.credit_bytes,
         wires,
         skews: Rc::new(vec![WallSkew::default(); nodes]),
         quorums: Quorums::of,
@@ -146,7 +161,7 @@ pub fn tell<T: 'static>(
         lost_after: setting.lost_after,
         upload_expiry: None,
         growth,
-        has_several_pools: false,
+        has_several_pools: split.is_some(),
     };
     let cluster = ScriptedCluster { world: world.clone(), machine, shared };
     let ended = simulation.block_on(&world, async move {

@@ -20,6 +20,7 @@ use basalt_net::reachability::Reachability;
 use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, PositionReport};
+use basalt_store::payload::delegation::Job;
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 
@@ -198,7 +199,8 @@ pub async fn carry_out(
         Call::Mark { ticket, deployment, first } => {
             mark(machine, node, process, ticket, (deployment, first)).await
         }
-        Call::Rebuild(job) => Ok(super::rebuilds::run(machine, node, process, job).await),
+        Call::Rebuild(job) => Ok(super::jobs::run(machine, node, process, Job::Rebuild(job)).await),
+        Call::Move(object) => Ok(super::jobs::run(machine, node, process, Job::Move(object)).await),
         Call::Pools => {
             Ok(CallAnswer::Pools(process.pools.get().map_or(PoolState::Starting, |it| it.state())))
         }

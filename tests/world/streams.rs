@@ -15,13 +15,14 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment};
-use basalt_engine::sim::{Prng, SimRuntime};
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::{Prng, SimRuntime, TransferQueue};
 use basalt_net::link::Stream;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_channel::oneshot;
 use futures_util::task::AtomicWaker;
 
+use super::cards::{Cards, Direction, Flow};
 use super::network::{Network, RESET};
 
 /// The most unread bytes in one direction.
@@ -50,6 +51,7 @@ pub struct Streams {
     pub weather: RefCell<Weather>,
     /// By node: the bytes per second of each of its connections, in each direction.
     bandwidths: RefCell<BTreeMap<usize, u64>>,
+    pub(crate) cards: Cards,
     open: RefCell<Vec<Weak<Connection>>>,
     /// The numbers of connections made, of connections broken, and of bits flipped.
     pub made: Cell<u64>,
@@ -74,8 +76,9 @@ struct End {
     arrived: RefCell<VecDeque<Bytes>>,
     /// The bytes in `flying` and `arrived` together.
     unread_bytes: Cell<usize>,
-    /// When a link of limited bandwidth will have carried the data in `flying`.
-    busy_until: Cell<Moment>,
+    /// Used if the connection's own bandwidth is limited.
+    transfers: TransferQueue,
+    flow: Flow,
     state: Cell<State>,
     reader: AtomicWaker,
     /// Wakes the other end when it waits for buffer space.
@@ -178,11 +181,8 @@ impl Connection {
 
     /// The time until the link has carried `bytes` more to end `to`.
     fn occupy(&self, to: usize, bytes: usize) -> Duration {
-        let Some(bandwidth) = self.bandwidth() else { return Duration::ZERO };
-        let (busy_until, now) = (&self.ends[to].busy_until, self.world().now());
-        let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / bandwidth);
-        busy_until.set(busy_until.get().max(now).plus(takes));
-        busy_until.get().since(now)
+        let submit = |rate| self.ends[to].transfers.submit(bytes as u64, rate, self.world().now());
+        self.bandwidth().map_or(Duration::ZERO, submit)
     }
 
     /// As with TCP, the data in transit on a slow link is what it carries in a fraction of a second.
@@ -193,7 +193,8 @@ impl Connection {
     /// Sends a piece to end `to`. Each piece schedules an event that delivers the oldest one, which
     /// preserves the order.
     fn send(self: &Rc<Self>, to: usize, piece: Option<Bytes>) {
-        let transfer = self.occupy(to, piece.as_ref().map_or(0, Bytes::len));
+        let bytes = piece.as_ref().map_or(0, Bytes::len);
+        let transfer = self.occupy(to, bytes);
         self.ends[to].flying.borrow_mut().push_back(piece);
         let delay = transfer + {
             let weather = self.network.streams.weather.borrow();
@@ -202,8 +203,13 @@ impl Connection {
                 false => Duration::ZERO,
             }
         };
-        let connection = self.clone();
-        self.network.travel(self.way(to), delay, Box::new(move || connection.arrive(to)));
+        let (way, sent) = (self.way(to), self.clone());
+        self.network.pass_card((way.0, Direction::Out), &self.ends[to].flow, bytes, move || {
+            let (network, received) = (sent.network.clone(), sent.clone());
+            sent.network.pass_card((way.1, Direction::In), &sent.ends[to].flow, bytes, move || {
+                network.travel(way, delay, Box::new(move || received.arrive(to)));
+            });
+        });
     }
 
     fn way(&self, to: usize) -> (usize, usize) {
@@ -290,7 +296,8 @@ impl SimStream {
             flying: RefCell::default(),
             arrived: RefCell::default(),
             unread_bytes: Cell::new(0),
-            busy_until: Cell::default(),
+            transfers: TransferQueue::default(),
+            flow: Flow::default(),
             state: Cell::new(State::Open),
             reader: AtomicWaker::new(),
             writer: AtomicWaker::new(),

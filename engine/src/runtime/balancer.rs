@@ -11,20 +11,19 @@
 //!
 //! A *spared* core passes on every connection while any other core is serving.
 //!
-//! A connection counts towards its core until its stream is dropped, and never moves again.
+//! Each *class* of connections is balanced by itself, so that idle connections of one class do not
+//! push the busy ones of another onto a few cores. A connection counts towards its core until its
+//! stream is dropped, or until its first bytes show another class and it is assigned again.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::CoreRuntime;
 use super::affinity::CoreId;
 use super::core_queue::{CoreReceiver, Outbox, outbox};
-use super::net::{ConnectionCountGuard, Listener, ListenerHandle, TcpStream};
+use super::net::{ConnectionCountGuard, TcpStream};
 
 /// A core keeps what it accepts while it has at most one in this many more than the core with the fewest.
 const SLACK: u32 = 8;
@@ -35,101 +34,135 @@ const QUEUE: usize = 1024;
 /// In place of a count: the core does not serve yet.
 const ABSENT: u32 = u32::MAX;
 
-/// The connections to one address, by core. All cores have a clone.
+/// The open connections of a node, by class and core. Clones share them.
 #[derive(Clone)]
-pub struct ConnectionBalancer {
-    open: Arc<[AtomicU32]>,
+pub struct ConnectionCounts(Arc<[Arc<[AtomicU32]>]>);
+
+impl ConnectionCounts {
+    /// The connections of each core that serves.
+    pub fn by_core(&self) -> impl Iterator<Item = (CoreId, u32)> {
+        (0..self.0[0].len()).filter_map(|core| {
+            let counts = self.0.iter().map(|class| class[core].load(Ordering::Relaxed));
+            let sum = counts.map(|open| (open != ABSENT).then_some(open)).sum::<Option<u32>>();
+            Some((CoreId(core as u16), sum?))
+        })
+    }
+}
+
+/// Assigns connections to cores. A `T` moves with each.
+pub struct ConnectionBalancer<T> {
+    counts: ConnectionCounts,
     is_spared: Arc<[bool]>,
     queue_cores: Arc<BTreeMap<usize, usize>>,
-    handoffs: Outbox<ConnectionHandoff>,
+    handoffs: Outbox<ConnectionHandoff<T>>,
 }
 
 /// A connection on its way to another core.
-pub struct ConnectionHandoff {
+pub struct ConnectionHandoff<T> {
     socket: OwnedFd,
     place: ConnectionCountGuard,
+    state: T,
 }
 
-impl ConnectionBalancer {
+impl<T: Send + 'static> ConnectionBalancer<T> {
     /// Creates the balancer and each core's receiver. `queue_cores` maps the CPUs of receive
     /// queues to their cores, and is empty if there are too few queues to follow.
     pub fn new(
         cores: u16,
+        classes: usize,
         spared: &[CoreId],
         queue_cores: &BTreeMap<usize, usize>,
-    ) -> (Self, Vec<CoreReceiver<ConnectionHandoff>>) {
+    ) -> (Self, Vec<CoreReceiver<ConnectionHandoff<T>>>) {
         let (handoffs, receivers) = outbox(cores, QUEUE);
-        let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
+        let class = |_| (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
+        let counts = ConnectionCounts((0..classes).map(class).collect());
         let is_spared = (0..cores).map(|core| spared.contains(&CoreId(core))).collect();
-        (Self { open, is_spared, queue_cores: Arc::new(queue_cores.clone()), handoffs }, receivers)
+        (
+            Self { counts, is_spared, queue_cores: Arc::new(queue_cores.clone()), handoffs },
+            receivers,
+        )
     }
 
-    /// Connections of each core that serves.
-    pub fn open(&self) -> impl Iterator<Item = (CoreId, u32)> {
-        let loads = self.open.iter().map(|open| open.load(Ordering::Relaxed));
-        let loads = (0..).map(CoreId).zip(loads);
-        loads.filter(|(_, open)| *open != ABSENT)
+    pub fn counts(&self) -> &ConnectionCounts {
+        &self.counts
     }
 
-    /// Calls `serve` with each connection assigned to this core, whichever core accepted it.
-    /// `serve` must spawn rather than block.
-    pub fn listen(
+    /// Makes this core take connections. `serve` gets those that other cores assign to it, and must
+    /// spawn rather than block.
+    pub fn attach(
         &self,
         runtime: &CoreRuntime,
-        address: SocketAddr,
-        receiver: CoreReceiver<ConnectionHandoff>,
-        serve: impl Fn(TcpStream) + 'static,
-    ) -> io::Result<ListenerHandle> {
-        let listener = Listener::bind(runtime, address)?;
-        let serve = Rc::new(serve);
-        let serve_handoff = Rc::clone(&serve);
-        receiver.attach(runtime, move |handoff: ConnectionHandoff| {
-            match TcpStream::from_handoff(handoff.socket, handoff.place) {
-                Ok(stream) => serve_handoff(stream),
+        receiver: CoreReceiver<ConnectionHandoff<T>>,
+        serve: impl Fn(TcpStream, T) + 'static,
+    ) {
+        receiver.attach(runtime, move |ConnectionHandoff { socket, place, state }| {
+            match TcpStream::from_handoff(socket, place) {
+                Ok(stream) => serve(stream, state),
                 Err(error) => {
                     tracing::debug!(%error, "a connection closed during hand-off to another core")
                 }
             }
         });
-        let own = usize::from(runtime.core().0);
-        self.open[own].store(0, Ordering::Relaxed);
-        let balancer = self.clone();
-        Ok(listener.serve(runtime, move |stream| {
-            if let Some(stream) = balancer.hand_over(own, stream) {
-                serve(stream);
-            }
-        }))
+        for class in self.counts.0.iter() {
+            class[usize::from(runtime.core().0)].store(0, Ordering::Relaxed);
+        }
     }
 
-    fn load(&self, core: usize) -> u32 {
-        if self.is_spared[core] { ABSENT } else { self.open[core].load(Ordering::Relaxed) }
+    fn load(&self, class: usize, core: usize) -> u32 {
+        let open = &self.counts.0[class][core];
+        if self.is_spared[core] { ABSENT } else { open.load(Ordering::Relaxed) }
     }
 
-    /// The core for a connection that `own` accepted. Older kernels choose the listener by hash, so
-    /// `own` need not be the core on `incoming_cpu`.
-    fn core_for(&self, own: usize, incoming_cpu: Option<usize>) -> usize {
+    /// The core for a connection that `own` accepted, and the load that it had. Older kernels choose
+    /// the listener by hash, so `own` need not be the core on `incoming_cpu`.
+    fn core_for(&self, class: usize, own: usize, incoming_cpu: Option<usize>) -> (usize, u32) {
+        let loads = Vec::from_iter((0..self.is_spared.len()).map(|core| self.load(class, core)));
         let (preferred, slack) = match incoming_cpu.and_then(|cpu| self.queue_cores.get(&cpu)) {
-            Some(&core) if self.load(core) != ABSENT => (core, QUEUE_CORE_SLACK),
+            Some(&core) if loads[core] != ABSENT => (core, QUEUE_CORE_SLACK),
             _ => (own, SLACK),
         };
-        choose(preferred, slack, |core| self.load(core), self.open.len())
+        let core = choose(preferred, slack, |core| loads[core], loads.len());
+        (core, loads[core])
     }
 
-    /// Gives a connection that `own` accepted to its core, or back if that is `own`.
-    fn hand_over(&self, own: usize, mut stream: TcpStream) -> Option<TcpStream> {
-        let core = self.core_for(own, stream.incoming_cpu().ok());
-        if core != own
-            && let Ok(socket) = stream.socket()
-        {
-            let handoff =
-                ConnectionHandoff { socket, place: ConnectionCountGuard::take(&self.open, core) };
-            let core = CoreId(u16::try_from(core).expect("the number of a core"));
-            if self.handoffs.post(core, handoff).is_ok() {
-                return None;
+    /// Counts a connection for its core. If another core has just chosen the same, it chooses again.
+    fn reserve(
+        &self,
+        class: usize,
+        own: usize,
+        incoming_cpu: Option<usize>,
+    ) -> (usize, ConnectionCountGuard) {
+        loop {
+            let (core, load) = self.core_for(class, own, incoming_cpu);
+            let (place, before) = ConnectionCountGuard::take(&self.counts.0[class], core);
+            if before <= load {
+                return (core, place);
             }
         }
-        stream.count(ConnectionCountGuard::take(&self.open, own));
-        Some(stream)
+    }
+
+    /// Gives a connection of the attached core `own` to its core, or back if that is `own`.
+    pub fn assign(
+        &self,
+        class: usize,
+        own: CoreId,
+        mut stream: TcpStream,
+        mut state: T,
+    ) -> Option<(TcpStream, T)> {
+        let own = usize::from(own.0);
+        let (core, mut place) = self.reserve(class, own, stream.incoming_cpu().ok());
+        if core != own {
+            if let Ok(socket) = stream.socket() {
+                let core = CoreId(u16::try_from(core).expect("the number of a core"));
+                match self.handoffs.post(core, ConnectionHandoff { socket, place, state }) {
+                    Ok(()) => return None,
+                    Err(refused) => state = refused.state,
+                }
+            }
+            (place, _) = ConnectionCountGuard::take(&self.counts.0[class], own);
+        }
+        stream.count(place);
+        Some((stream, state))
     }
 }
 
@@ -143,10 +176,12 @@ fn choose(own: usize, slack: u32, open: impl Fn(usize) -> u32, cores: usize) -> 
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
     use std::sync::Mutex;
     use std::time::Duration;
 
     use super::*;
+    use crate::runtime::net::Listener;
     use crate::runtime::tests::{HANG_TIMEOUT, on_one_core, reserve_port};
     use crate::runtime::{Options, start};
     use crate::seam::Clock;
@@ -182,17 +217,17 @@ mod tests {
 
     #[test]
     fn a_spared_core_serves_only_while_no_other_does() {
-        let (balancer, _) = ConnectionBalancer::new(3, &[CoreId(0)], &BTreeMap::new());
-        let chosen = |own| balancer.core_for(own, None);
-        balancer.open[0].store(0, Ordering::Relaxed);
+        let (balancer, _) = ConnectionBalancer::<()>::new(3, 1, &[CoreId(0)], &BTreeMap::new());
+        let chosen = |own| balancer.core_for(0, own, None).0;
+        balancer.counts.0[0][0].store(0, Ordering::Relaxed);
         assert_eq!(chosen(0), 0);
-        balancer.open[2].store(500, Ordering::Relaxed);
+        balancer.counts.0[0][2].store(500, Ordering::Relaxed);
         assert_eq!([chosen(0), chosen(2)], [2, 2]);
     }
 
     #[test]
     fn a_connection_goes_to_the_core_of_its_queue_until_that_has_twice_the_fewest() {
-        let (balancer, _) = ConnectionBalancer::new(3, &[], &[(7, 1)].into());
+        let (balancer, _) = ConnectionBalancer::<()>::new(3, 1, &[], &[(7, 1)].into());
         for (loads, cpu, expected) in [
             ([10, 20, 10], 7, 1),
             ([11, 21, 10], 7, 2),
@@ -200,10 +235,31 @@ mod tests {
             ([12, 20, 10], 5, 2),
             ([10, ABSENT, 10], 7, 0),
         ] {
-            for (open, load) in balancer.open.iter().zip(loads) {
+            for (open, load) in balancer.counts.0[0].iter().zip(loads) {
                 open.store(load, Ordering::Relaxed);
             }
-            assert_eq!(balancer.core_for(0, Some(cpu)), expected, "{loads:?}, CPU {cpu}");
+            assert_eq!(balancer.core_for(0, 0, Some(cpu)).0, expected, "{loads:?}, CPU {cpu}");
+        }
+    }
+
+    #[test]
+    fn simultaneous_connections_get_a_core_each_whatever_other_classes_have() {
+        const CORES: u16 = 31;
+        let (balancer, _) = ConnectionBalancer::<()>::new(CORES, 2, &[], &BTreeMap::new());
+        for (core, (ours, others)) in
+            balancer.counts.0[0].iter().zip(&*balancer.counts.0[1]).enumerate()
+        {
+            ours.store(0, Ordering::Relaxed);
+            others.store(core as u32 % 7, Ordering::Relaxed);
+        }
+        for _ in 0..200 {
+            let places = std::thread::scope(|scope| {
+                let accept = || Vec::from_iter((0..10).map(|_| balancer.reserve(0, 0, None)));
+                [(); 3].map(|()| scope.spawn(accept)).map(|thread| thread.join().unwrap())
+            });
+            let cores =
+                std::collections::BTreeSet::from_iter(places.iter().flatten().map(|it| it.0));
+            assert_eq!(cores.len(), 30);
         }
     }
 
@@ -212,16 +268,16 @@ mod tests {
     fn the_kernel_names_the_cpu_that_decides_the_hand_off() {
         on_one_core(|runtime| async move {
             let (balancer, _receivers) =
-                ConnectionBalancer::new(2, &[], &[(runtime.core.cpu, 1)].into());
-            balancer.open.iter().for_each(|open| open.store(0, Ordering::Relaxed));
+                ConnectionBalancer::new(2, 1, &[], &[(runtime.core.cpu, 1)].into());
+            balancer.counts.0[0].iter().for_each(|open| open.store(0, Ordering::Relaxed));
             let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("an address");
             let _client = std::net::TcpStream::connect(address).expect("connected");
             let (socket, _) = listener.accept().expect("accepted");
-            let uncounted = ConnectionCountGuard::take(&Arc::from([AtomicU32::new(0)]), 0);
+            let (uncounted, _) = ConnectionCountGuard::take(&Arc::from([AtomicU32::new(0)]), 0);
             let stream = TcpStream::from_handoff(socket.into(), uncounted).expect("a stream");
-            assert!(balancer.hand_over(0, stream).is_none());
-            assert_eq!([balancer.load(0), balancer.load(1)], [0, 1]);
+            assert!(balancer.assign(0, CoreId(0), stream, ()).is_none());
+            assert_eq!([balancer.load(0, 0), balancer.load(0, 1)], [0, 1]);
         });
     }
 
@@ -230,7 +286,8 @@ mod tests {
     fn connections_whose_packets_one_processor_handles_are_spread() {
         const CORES: u16 = 4;
         const CONNECTIONS: usize = 32;
-        let (balancer, receivers) = ConnectionBalancer::new(CORES, &[], &BTreeMap::new());
+        let (balancer, receivers) = ConnectionBalancer::new(CORES, 1, &[], &BTreeMap::new());
+        let balancer = Arc::new(balancer);
         let receivers: Vec<_> = receivers.into_iter().map(Some).collect();
         let receivers = Arc::new(Mutex::new(receivers));
         // Every core binds the same port, so it has to be known before.
@@ -246,12 +303,20 @@ mod tests {
                     receivers.lock().expect("no panic")[core].take().expect("one for each");
                 let served = Rc::new(std::cell::RefCell::new(Vec::new()));
                 let kept = Rc::clone(&served);
-                let serve = move |stream| kept.borrow_mut().push(stream);
-                balancer.listen(&runtime, address, receiver, serve).expect("listening");
-                while balancer.open().count() < usize::from(CORES) {
+                let serve = move |stream, ()| kept.borrow_mut().push(stream);
+                let listener = Listener::bind(&runtime, address).expect("listening");
+                balancer.attach(&runtime, receiver, serve.clone());
+                let (assigning, own) = (Arc::clone(&balancer), runtime.core());
+                listener.serve(&runtime, move |stream| {
+                    if let Some((stream, ())) = assigning.assign(0, own, stream, ()) {
+                        serve(stream, ());
+                    }
+                });
+                while balancer.counts().by_core().count() < usize::from(CORES) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
-                let all = || balancer.open().map(|(_, open)| open as usize).sum::<usize>();
+                let all =
+                    || balancer.counts().by_core().map(|(_, open)| open as usize).sum::<usize>();
                 let mut clients = Vec::new();
                 if core == 0 {
                     for _ in 0..CONNECTIONS {
@@ -264,11 +329,11 @@ mod tests {
                     }
                 }
                 // Until every connection has arrived where it is served.
-                let own = || balancer.open().nth(core).map(|(_, open)| open as usize);
+                let own = || balancer.counts().by_core().nth(core).map(|(_, open)| open as usize);
                 while all() < CONNECTIONS || own() != Some(served.borrow().len()) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
-                let open: Vec<u32> = balancer.open().map(|(_, open)| open).collect();
+                let open: Vec<u32> = balancer.counts().by_core().map(|(_, open)| open).collect();
                 let most = *open.iter().max().expect("cores");
                 let average = CONNECTIONS as f64 / f64::from(CORES);
                 assert!(f64::from(most) <= 1.3 * average, "{open:?}");
@@ -280,6 +345,9 @@ mod tests {
             }
         });
         running.expect("cores start").join().expect("all were served");
-        assert!(seen.open().all(|(_, open)| open == 0), "what ended does not count any more");
+        assert!(
+            seen.counts().by_core().all(|(_, open)| open == 0),
+            "what ended does not count any more"
+        );
     }
 }

@@ -203,8 +203,9 @@ impl TcpStream {
         })
     }
 
-    /// The connection on another core, which goes on with it; nothing was read or written yet.
+    /// The connection for another core, which goes on with it. No task may be waiting for it.
     pub(super) fn socket(&self) -> io::Result<OwnedFd> {
+        self.readable.deregister();
         self.socket.try_clone().map(OwnedFd::from)
     }
 
@@ -345,9 +346,9 @@ pub(super) struct ConnectionCountGuard {
 }
 
 impl ConnectionCountGuard {
-    pub(super) fn take(open: &Arc<[AtomicU32]>, core: usize) -> Self {
-        open[core].fetch_add(1, Ordering::Relaxed);
-        Self { open: Arc::clone(open), core }
+    /// Also returns the earlier count.
+    pub(super) fn take(open: &Arc<[AtomicU32]>, core: usize) -> (Self, u32) {
+        (Self { open: Arc::clone(open), core }, open[core].fetch_add(1, Ordering::Relaxed))
     }
 }
 

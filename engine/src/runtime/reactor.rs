@@ -131,6 +131,23 @@ impl Readiness {
         }
     }
 
+    fn cancel(&self) {
+        let token = self.token.get();
+        let watch = self.reactor.watches.borrow_mut().remove(&token);
+        if watch.is_some() && token <= self.reactor.last_submitted.get() {
+            self.reactor.poller.borrow_mut().cancel(token, self.socket);
+        }
+    }
+
+    /// Keeps the socket's events from waking this core, until the next wait. That is needed if a
+    /// duplicate of the descriptor outlives it.
+    pub(super) fn deregister(&self) {
+        self.cancel();
+        if let Poller::Epoll(poller) = &*self.reactor.poller.borrow() {
+            poller.deregister(self.socket);
+        }
+    }
+
     pub(super) fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
         let mut watches = self.reactor.watches.borrow_mut();
         let Some(watch) = watches.get_mut(&self.token.get()) else { return Poll::Ready(()) };
@@ -155,11 +172,7 @@ impl Readiness {
 
 impl Drop for Readiness {
     fn drop(&mut self) {
-        let token = self.token.get();
-        let watch = self.reactor.watches.borrow_mut().remove(&token);
-        if watch.is_some() && token <= self.reactor.last_submitted.get() {
-            self.reactor.poller.borrow_mut().cancel(token, self.socket);
-        }
+        self.cancel();
     }
 }
 

@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Prng;
-use super::faults::{Faults, Latency};
+use super::faults::{Bandwidth, Faults, Latency, TransferQueue};
 use super::image::{Block, bytes_of};
 use super::medium::{Medium, Step, Subset, Write, WriteId};
 use super::recording::Recording;
@@ -26,6 +26,7 @@ use super::runtime::SimRuntime;
 use super::storage::SimStorage;
 use crate::buffer::Buffer;
 use crate::error::{Error, Result};
+use crate::seam::Moment;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 const EIO: i32 = 5;
@@ -50,6 +51,7 @@ pub(super) struct State {
     prng: Prng,
     faults: Faults,
     latency: Latency,
+    transfers: TransferQueue,
     /// Names the opening whose operations count. Grows.
     opening: u64,
     /// Operations of openings up to this one never complete: the power was cut.
@@ -114,6 +116,7 @@ impl SimDisk {
             prng: Prng::new(seed),
             faults: Faults::default(),
             latency: Latency::default(),
+            transfers: TransferQueue::default(),
             opening: 0,
             cut_through: 0,
             writes: 0,
@@ -409,6 +412,17 @@ impl State {
             delay += self.prng.duration(self.latency.slow.clone());
         }
         delay
+    }
+
+    /// The time until the disk has transferred `length` at `rate`, behind the earlier operations.
+    pub(super) fn transfer(
+        &self,
+        length: BlockCount,
+        rate: fn(Bandwidth) -> u64,
+        now: Moment,
+    ) -> Duration {
+        let submit = |bandwidth| self.transfers.submit(length.bytes(), rate(bandwidth), now);
+        self.latency.bandwidth.map_or(Duration::ZERO, submit)
     }
 
     pub(super) fn taken(&self) -> u64 {

@@ -29,7 +29,7 @@ use crate::seam::{Moment, Spawn};
 
 /// Steps after which a run is taken to be stuck in a loop.
 const STEPS_MAX: u64 = 1_000_000_000;
-/// A poll takes less virtual time than this.
+/// By default, a poll takes at most this much virtual time.
 const POLL_NS_MAX: u64 = 500;
 
 type TaskId = u64;
@@ -57,6 +57,7 @@ impl Simulation {
             seed,
             prng: Prng::new(seed),
             now_ns: 0,
+            poll_ns_max: POLL_NS_MAX,
             hash: seed,
             steps: 0,
             steps_max: STEPS_MAX,
@@ -88,6 +89,12 @@ impl Simulation {
     /// A run that takes more steps than this panics.
     pub fn set_step_budget(&self, steps: u64) {
         self.world.state.borrow_mut().steps_max = steps;
+    }
+
+    /// Makes a poll take a nanosecond. All tasks of all nodes take turns, so otherwise the simulation's one
+    /// processor limits the throughput of a large cluster.
+    pub fn make_polls_instant(&self) {
+        self.world.state.borrow_mut().poll_ns_max = 1;
     }
 
     /// Runs until no task can run and no event is to come.
@@ -164,6 +171,7 @@ struct State {
     seed: u64,
     prng: Prng,
     now_ns: u64,
+    poll_ns_max: u64,
     hash: u64,
     steps: u64,
     steps_max: u64,
@@ -390,7 +398,7 @@ impl World {
             let task = entry.task.take().expect("only one task is polled at a time");
             entry.waker.is_queued.store(false, Ordering::Relaxed);
             let waker = Waker::from(entry.waker.clone());
-            state.now_ns += 1 + state.prng.below(POLL_NS_MAX);
+            state.now_ns += 1 + state.prng.below(state.poll_ns_max);
             state.note(id);
             return Some((id, task, waker));
         }

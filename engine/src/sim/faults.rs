@@ -1,7 +1,10 @@
-//! The random fault rates and latencies of a simulated disk.
+//! The random fault rates, the latencies and the bandwidth of a simulated disk.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
+
+use crate::seam::Moment;
 
 /// Chances in a million, drawn for each operation. All zero: a perfect disk. Faults that a test
 /// wants at one place are methods of [`super::SimDisk`].
@@ -33,6 +36,30 @@ pub struct Latency {
     /// The chance in a million that an operation takes `slow` longer.
     pub slow_ppm: u32,
     pub slow: Range<Duration>,
+    /// With `None`, the time of an operation depends neither on its length nor on others.
+    pub bandwidth: Option<Bandwidth>,
+}
+
+/// In bytes per second. Reads and writes share one queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bandwidth {
+    pub read: u64,
+    pub write: u64,
+}
+
+/// A device that transfers bytes in the order in which they were submitted.
+#[derive(Default, Debug)]
+pub struct TransferQueue {
+    busy_until: Cell<Moment>,
+}
+
+impl TransferQueue {
+    /// Queues `bytes`, and returns the time until they are transferred.
+    pub fn submit(&self, bytes: u64, bytes_per_second: u64, now: Moment) -> Duration {
+        let takes = Duration::from_nanos(bytes * 1_000_000_000 / bytes_per_second);
+        self.busy_until.update(|until| until.max(now).plus(takes));
+        self.busy_until.get().since(now)
+    }
 }
 
 impl Default for Latency {
@@ -45,6 +72,7 @@ impl Default for Latency {
             flush: micros(100, 2000),
             slow_ppm: 5_000,
             slow: micros(5_000, 50_000),
+            bandwidth: None,
         }
     }
 }
@@ -60,6 +88,10 @@ impl Latency {
             flush: times(&self.flush),
             slow_ppm: self.slow_ppm,
             slow: times(&self.slow),
+            bandwidth: self.bandwidth.map(|Bandwidth { read, write }| Bandwidth {
+                read: read / u64::from(factor),
+                write: write / u64::from(factor),
+            }),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 
 use super::disk::{SimDisk, State};
-use super::faults::Latency;
+use super::faults::{Bandwidth, Latency};
 use super::image::contents;
 use super::medium::Write;
 use super::runtime::SimRuntime;
@@ -19,7 +19,7 @@ use crate::buffer::{Buffer, SharedBuffer};
 use crate::checksum::crc64;
 use crate::error::Result;
 use crate::format::Extent;
-use crate::seam::{Geometry, Storage, WriteSync};
+use crate::seam::{Clock, Geometry, Storage, WriteSync};
 use crate::units::{BlockCount, BlockIndex};
 
 /// Ends with the next opening of the disk, with a power cut, or when the device is exchanged.
@@ -68,6 +68,10 @@ impl SimStorage {
     fn delay(&self, range: impl FnOnce(&Latency) -> Range<Duration>) -> Duration {
         self.disk.state.borrow_mut().delay(range)
     }
+
+    fn transfer(&self, length: BlockCount, rate: fn(Bandwidth) -> u64) -> Duration {
+        self.disk.state.borrow().transfer(length, rate, self.runtime.now())
+    }
 }
 
 impl Storage for SimStorage {
@@ -90,7 +94,8 @@ impl Storage for SimStorage {
         at: BlockIndex,
         mut buffer: Buffer,
     ) -> impl Future<Output = (Buffer, Result<()>)> {
-        let delay = self.delay(|latency| latency.read.clone());
+        let delay = self.delay(|latency| latency.read.clone())
+            + self.transfer(buffer.length_blocks(), |bandwidth| bandwidth.read);
         let runtime = self.runtime.clone();
         self.operation(delay, move |state, presence| {
             let outcome = presence.and_then(|()| state.end_read(at, &mut buffer));
@@ -109,7 +114,8 @@ impl Storage for SimStorage {
         let buffer = buffer.into();
         let blocks = at.0..at.0 + buffer.length_blocks().0;
         let is_durable = sync == WriteSync::Durable;
-        let mut delay = self.delay(|latency| latency.write.clone());
+        let mut delay = self.delay(|latency| latency.write.clone())
+            + self.transfer(buffer.length_blocks(), |bandwidth| bandwidth.write);
         if is_durable {
             delay += self.delay(|latency| latency.flush.clone());
         }

@@ -283,7 +283,7 @@ fn world(simulation: &Simulation, theirs: Identity) -> World {
     };
     let reach = Reachability::new(2);
     let peers = Peers::new(client.clone(), dial.clone(), identity(0), reach.clone(), false);
-    peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+    peers.connect_all(&ChannelKind::ALL);
     World { network, peers, client, server, most_bytes, dial, reach }
 }
 
@@ -292,7 +292,7 @@ impl World {
     fn another_core(&self) -> Self {
         let (client, reach) = (self.client.clone(), self.reach.clone());
         let peers = Peers::new(client, self.dial.clone(), identity(0), reach, false);
-        peers.connect_all(&[ChannelKind::Steps, ChannelKind::Payload]);
+        peers.connect_all(&ChannelKind::ALL);
         Self { peers, ..self.clone() }
     }
 

@@ -73,12 +73,33 @@ const ACCEPTING: &[u8] = b"basalt peer, accepting";
 
 /// The purpose of a connection. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[repr(u8)]
+#[repr(u16)]
 pub enum ChannelKind {
     /// Protocol steps, calls and other short messages.
     Steps = 0,
-    /// Shards, listing pages and other large messages.
-    Payload = 1,
+    /// The shards of large transfers, and the pages of background scans.
+    Bulk = 1,
+    /// The shards of small objects and short ranges, and listing pages. Older releases read only the
+    /// lower byte, and serve it as another bulk channel.
+    Small = 0x0101,
+}
+
+impl ChannelKind {
+    pub const ALL: [Self; 3] = [Self::Steps, Self::Bulk, Self::Small];
+
+    /// Its position in [`Self::ALL`].
+    pub fn index(self) -> usize {
+        match self {
+            Self::Steps => 0,
+            Self::Bulk => 1,
+            Self::Small => 2,
+        }
+    }
+
+    /// The kind that an unauthenticated `hello` names, if it is well-formed.
+    pub fn of_hello(hello: &[u8; HELLO_BYTES]) -> Option<Self> {
+        channel_of(Hello::decode(hello).ok()?.channel).ok()
+    }
 }
 
 /// The range of message versions that a node supports. A release uses [`Self::SUPPORTED`]. Only
@@ -211,7 +232,7 @@ struct Hello {
     from: u16,
     to: u16,
     /// A [`ChannelKind`] discriminant.
-    channel: u8,
+    channel: u16,
     /// In a challenge, the code of the [`Refusal`], or 0.
     refusal: u16,
     wall_ms: u64,
@@ -231,7 +252,7 @@ impl Hello {
         bytes[10..12].copy_from_slice(&self.version.to_le_bytes());
         bytes[12..14].copy_from_slice(&self.from.to_le_bytes());
         bytes[14..16].copy_from_slice(&self.to.to_le_bytes());
-        bytes[16] = self.channel;
+        bytes[16..18].copy_from_slice(&self.channel.to_le_bytes());
         bytes[18..20].copy_from_slice(&self.refusal.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.wall_ms.to_le_bytes());
         bytes[32..64].copy_from_slice(&self.topology);
@@ -257,7 +278,7 @@ impl Hello {
             version: u16_at(10),
             from: u16_at(12),
             to: u16_at(14),
-            channel: bytes[16],
+            channel: u16_at(16),
             refusal: u16_at(18),
             wall_ms: u64_at(24),
             topology: bytes[32..64].try_into().expect("32"),
@@ -267,7 +288,7 @@ impl Hello {
         })
     }
 
-    fn of(identity: &Identity, to: NodeIndex, channel: u8, wall_ms: u64, nonce: [u8; 32]) -> Self {
+    fn of(identity: &Identity, to: NodeIndex, channel: u16, wall_ms: u64, nonce: [u8; 32]) -> Self {
         Self {
             version_oldest: u16::from(identity.versions.oldest),
             version: u16::from(identity.versions.newest),
@@ -357,7 +378,7 @@ impl Connecting {
         wall_ms: u64,
         nonce: [u8; 32],
     ) -> Self {
-        let hello = Hello::of(&identity, to, channel as u8, wall_ms, nonce).encode();
+        let hello = Hello::of(&identity, to, channel as u16, wall_ms, nonce).encode();
         Self { identity, to, hello }
     }
 
@@ -471,10 +492,10 @@ impl Accepting {
     }
 }
 
-fn channel_of(number: u8) -> Result<ChannelKind, Malformed> {
-    [ChannelKind::Steps, ChannelKind::Payload]
+fn channel_of(number: u16) -> Result<ChannelKind, Malformed> {
+    ChannelKind::ALL
         .into_iter()
-        .find(|channel| *channel as u8 == number)
+        .find(|channel| *channel as u16 == number)
         .ok_or(Malformed("unknown channel kind"))
 }
 
@@ -506,7 +527,7 @@ mod tests {
         their_ms: u64,
     ) -> (Outcome, Outcome) {
         let to = NodeIndex(1);
-        let one = Connecting::new(connecting, to, ChannelKind::Payload, NOW, [1; 32]);
+        let one = Connecting::new(connecting, to, ChannelKind::Small, NOW, [1; 32]);
         let (challenge, two) = Accepting::hello(accepting, one.hello(), their_ms, [2; 32], 1000);
         let (one, proof) = match one.challenged(&challenge, NOW) {
             Ok(proving) => proving,
@@ -526,7 +547,7 @@ mod tests {
         let (one, two) = run_handshake(identity(0), identity(1), NOW + 299_000);
         let agreed = Negotiated {
             peer: NodeIndex(1),
-            channel: ChannelKind::Payload,
+            channel: ChannelKind::Small,
             version: VERSION,
             credit_bytes: 1000,
             is_starting: false,

@@ -36,8 +36,9 @@ use basalt_engine::request::{Reply, Request};
 /// policies. Since 10, nodes read MinIO's drives, remove pools and find drives on other nodes.
 /// Since 11, nodes recognise erasure sets that were declared lost, and drives stage a shard in one
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
-/// compressed. Since 13, drives queue the writers of contended keys.
-pub const VERSION: u8 = 13;
+/// compressed. Since 13, drives queue the writers of contended keys. Since 14, nodes move objects to
+/// another pool for each other.
+pub const VERSION: u8 = 14;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.

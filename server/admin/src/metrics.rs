@@ -22,7 +22,7 @@ use basalt_cluster::health::{Overview, SetState, State};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::runner::WorkerStatus;
 use basalt_engine::request::DriveStatus;
-use basalt_engine::runtime::balancer::ConnectionBalancer;
+use basalt_engine::runtime::balancer::ConnectionCounts;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::DriveIndex;
 use basalt_engine::usage::Usage;
@@ -46,7 +46,7 @@ type MetricSpec<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 pub struct MetricPages {
     places: Rc<DeploymentInventory>,
     collector: CoreCollector,
-    listeners: [ConnectionBalancer; 2],
+    connections: ConnectionCounts,
     memory_bytes: u64,
     /// Since when the node has a master key or a key service, if it has one.
     kms_since: Option<Moment>,
@@ -57,13 +57,13 @@ impl MetricPages {
     pub fn new(
         places: Rc<DeploymentInventory>,
         collector: CoreCollector,
-        listeners: [ConnectionBalancer; 2],
+        connections: ConnectionCounts,
         memory_bytes: u64,
         (has_master_key, key_service): (bool, Option<Arc<KeyServiceCounters>>),
     ) -> Self {
         let kms_since =
             (has_master_key || key_service.is_some()).then(|| collector.runtime().now());
-        Self { places, collector, listeners, memory_bytes, kms_since, key_service }
+        Self { places, collector, connections, memory_bytes, kms_since, key_service }
     }
 
     /// Renders a metrics page. `used` is the bucket usage, if known.
@@ -146,7 +146,7 @@ impl MetricPages {
     async fn node(&self, writer: &NodeMetricsWriter<'_>, wants_scan: bool, text: &mut Text) {
         let counts = self.collector.sum().await;
         writer.requests(counts.as_ref(), text);
-        writer.connections(&self.listeners, text);
+        writer.connections(&self.connections, text);
         writer.readings(&process::process(self.memory_bytes), text);
         if let Some(counts) = &counts {
             let now_ms = self.collector.runtime().wall().0;
@@ -395,6 +395,11 @@ impl NodeMetricsWriter<'_> {
             ("basalt_core_messages_total", "Messages between cores.", counts.core_messages),
             ("basalt_read_windows_total", "Windows of object data read.", counts.windows.read),
             (
+                "basalt_read_windows_shared_total",
+                "Windows of object data that a download took from another's read.",
+                counts.windows.shared,
+            ),
+            (
                 "basalt_read_copy_hits_total",
                 "GETs served from a read copy.",
                 counts.windows.from_read_copies,
@@ -442,15 +447,11 @@ impl NodeMetricsWriter<'_> {
     }
 
     /// By core, so that it is seen whether they are spread.
-    fn connections(&self, listeners: &[ConnectionBalancer], text: &mut Text) {
-        let mut open: BTreeMap<u16, u32> = BTreeMap::new();
-        for (core, count) in listeners.iter().flat_map(ConnectionBalancer::open) {
-            *open.entry(core.0).or_default() += count;
-        }
+    fn connections(&self, connections: &ConnectionCounts, text: &mut Text) {
         let name = "basalt_core_connections";
         text.family(name, "Connections that the core serves.", "gauge");
-        for (core, count) in &open {
-            text.sample(name, &[("server", &self.server), ("core", core)], count);
+        for (core, count) in connections.by_core() {
+            text.sample(name, &[("server", &self.server), ("core", &core.0)], count);
         }
     }
 

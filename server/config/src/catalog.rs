@@ -247,7 +247,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "heal",
-        description: "background scrubbing of drives",
+        description: "healing and scrubbing of drives",
         settings: &[
             here(
                 "bitrotscan",
@@ -256,7 +256,12 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             ),
             idle("max_sleep", "250ms", MAKES_WAY).of(Span),
             idle("max_io", "100", MAKES_WAY).of(Count),
-            idle("drive_workers", "", "a drive heals a fixed number of keys at a time").of(Count),
+            here(
+                "drive_workers",
+                "",
+                "objects, and MiB of shards, in flight for each drive that is healed or rebalanced",
+            )
+            .of(Count),
         ],
     },
     Subsystem {

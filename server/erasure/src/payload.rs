@@ -1,9 +1,10 @@
 //! Stored payloads: their layout, reading them from drives and tiers, and rebuilding their shards.
 //! This layer owns the read memory budget. [`crate::staging`] writes new payloads.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Moment;
@@ -16,8 +17,10 @@ use admission::Admission;
 use delegation::Delegation;
 use manifest_cache::ManifestCache;
 use pace::Pace;
+use pacing::Pacing;
 use read::WindowCounts;
 use read::read_copy::ReadCopyPolicy;
+use sharing::SharedReads;
 use tier::TierTransport;
 use tier::budgets::TierBudgets;
 use tier::stats::TierStats;
@@ -32,9 +35,11 @@ mod manifest_cache;
 mod manifests;
 pub mod minio;
 pub mod pace;
+pub mod pacing;
 mod prefetch;
 pub mod read;
 pub(crate) mod rebuild;
+pub mod sharing;
 pub mod tier;
 pub mod window;
 
@@ -57,6 +62,7 @@ pub struct PayloadState {
     windows: RefCell<WindowCounts>,
     manifests: RefCell<ManifestCache>,
     read_copies: ReadCopyPolicy,
+    shared_reads: OnceCell<Arc<SharedReads>>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
     tier_stats: RefCell<BTreeMap<String, TierStats>>,
@@ -64,6 +70,7 @@ pub struct PayloadState {
     /// By set, so that a hung drive delays no other set.
     healing_memory: RefCell<BTreeMap<SetIndex, Account>>,
     delegation: Delegation,
+    pacing: Pacing,
 }
 
 impl PayloadState {
@@ -76,12 +83,14 @@ impl PayloadState {
             windows: RefCell::default(),
             manifests: RefCell::default(),
             read_copies: ReadCopyPolicy::default(),
+            shared_reads: OnceCell::new(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
             tier_stats: RefCell::default(),
             shared_memory: RefCell::new(SharedMemory::unlimited()),
             healing_memory: RefCell::default(),
             delegation: Delegation::default(),
+            pacing: Pacing::default(),
             read_budget,
         })
     }
@@ -113,6 +122,11 @@ impl PayloadIo {
     /// Tracks the rate of the downloads on one connection.
     pub fn download_pace(&self) -> Pace {
         Pace::new(&self.state.read_budget, 2 * read::NARROW_BYTES)
+    }
+
+    /// Lets this core's downloads share their reads with the node's others. Call it once.
+    pub fn share_reads(&self, node: Arc<SharedReads>) {
+        assert!(self.state.shared_reads.set(node).is_ok(), "a core belongs to one node");
     }
 
     /// Opens an account in the node's shared memory.

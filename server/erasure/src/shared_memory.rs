@@ -32,6 +32,8 @@ pub enum Purpose {
     Sessions,
     VersionCaches,
     ManifestCaches,
+    /// The windows that concurrent downloads of an object share.
+    SharedReads,
     /// What workers can find again in a later pass.
     WorkerLists,
     /// Traces and log lines that wait for their subscribers.
@@ -58,6 +60,7 @@ impl Purpose {
             | Self::WorkerLists
             | Self::Streams
             | Self::Events => used + bytes + grown <= capacity / 4,
+            Self::SharedReads => used + bytes <= capacity / 4,
             Self::Listings | Self::WebhookQueues => used + bytes <= capacity,
         }
     }

@@ -12,6 +12,10 @@ impl Span {
         self.start <= other.start && other.end <= self.end
     }
 
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.start < other.end && other.start < self.end
+    }
+
     /// The shortest span that covers both.
     pub(crate) fn hull(self, other: Self) -> Self {
         Self { start: self.start.min(other.start), end: self.end.max(other.end) }

@@ -14,9 +14,10 @@ mod rebalance;
 mod replication;
 mod tiering;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use basalt_store::Store;
+use basalt_store::payload::admission::Admission;
 
 pub use backup::{Backup, DriveSnapshot};
 pub use conversion::Converter;
@@ -93,6 +94,8 @@ impl Jobs for Store {
 struct CoreState {
     expiry: RefCell<ExpiryCounts>,
     has_s3_lifecycle: Cell<bool>,
+    /// Counts the objects that this core is moving for others.
+    moves: OnceCell<Admission>,
     status_writes: replication::backlog::StatusWrites,
 }
 

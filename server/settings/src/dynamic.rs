@@ -26,6 +26,8 @@ pub struct DynamicConfig {
     pub upload_expiry: UploadExpiry,
     /// `None`: drives are not scrubbed.
     pub scrub: Option<ScrubRate>,
+    /// `None`: healing and rebalancing choose their own concurrency.
+    pub drive_workers: Option<NonZero<usize>>,
     pub expiry: ExpiryPace,
     /// Requests of S3 that all nodes together serve at once. `None`: any number.
     pub requests_max: Option<NonZero<usize>>,
@@ -82,6 +84,8 @@ impl DynamicConfig {
         let origins = environment.get("API_CORS_ALLOW_ORIGIN");
         let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
         let requests_max = parse_or_warn(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
+        let drive_workers =
+            parse_or_warn(environment, "HEAL_DRIVE_WORKERS", |text| text.parse::<u16>().ok());
         let targets = |subsystems: &[&str]| {
             let each = subsystems.iter().map(|subsystem| webhook::targets(subsystem, environment));
             each.collect::<Result<Vec<_>, _>>().map(|targets| targets.concat())
@@ -90,6 +94,7 @@ impl DynamicConfig {
             parity: parity.collect::<Result<_, _>>()?,
             upload_expiry: upload_expiry(environment)?,
             scrub: scrub::pace(environment)?,
+            drive_workers: drive_workers.and_then(|count| NonZero::new(count.into())),
             expiry: ExpiryPace::of_speed(
                 environment.get("SCANNER_SPEED").map_or("", |one| one.value),
             ),

@@ -13,7 +13,7 @@ use basalt_admin::minio_import::{self, Progress};
 use basalt_cluster::drives;
 use basalt_cluster::format::BOOTSTRAP_COORDINATOR;
 use basalt_cluster::peers::config::Cluster;
-use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers};
+use basalt_cluster::peers::connection::{self, NodeDial, NodePeers, PeerStream};
 use basalt_cluster::takeover::calls::{Answer, Call, Conclusion};
 use basalt_cluster::takeover::node::{LocalService, Mode};
 use basalt_cluster::takeover::router::{RECONNECT_TIMEOUT, Router};
@@ -263,9 +263,11 @@ struct Endpoint {
 
 impl Endpoint {
     async fn accept(self: Rc<Self>, stream: TcpStream) {
-        let Some(acceptor) = &self.acceptor else { return self.serve(Caller::peer(stream)).await };
+        let Some(acceptor) = &self.acceptor else {
+            return self.serve(PeerStream::plain(stream)).await;
+        };
         if let Some(stream) = acceptor.accept(stream).await {
-            self.serve(stream.for_peer()).await;
+            self.serve(PeerStream::secure(stream)).await;
         }
     }
 

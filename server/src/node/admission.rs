@@ -21,7 +21,8 @@ const SERVED_MIN: u64 = 1024;
 const SERVED_MAX: u64 = 5120;
 const PENDING_MAX: usize = 256;
 /// All cores of all peers may connect at the same moment.
-const PENDING_PEERS_MAX: usize = 1024;
+const PENDING_PEERS_MAX: u64 = 1024;
+const PENDING_PEERS_MIN: u64 = 32;
 
 /// The connections that one core takes on a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,8 +32,13 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// For the port that only peers use. A connection is pending until its handshake has succeeded.
-    pub(super) const PEERS: Self = Self { served: 0, pending: PENDING_PEERS_MAX };
+    /// For peers. A connection is pending until its handshake has succeeded.
+    pub(super) fn of_peers(files: u64) -> Self {
+        Self {
+            served: 0,
+            pending: (files / 8).clamp(PENDING_PEERS_MIN, PENDING_PEERS_MAX) as usize,
+        }
+    }
 
     /// For a core with `memory_bytes` for connections, which may open `files` descriptors. A quarter of these is left for
     /// drives, peers and outbound requests.

@@ -5,9 +5,10 @@ use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_cluster::peers::connection::Caller;
+use basalt_cluster::peers::connection::{Caller, PeerStream, PeerStreamState};
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::CoreReceiver;
@@ -15,10 +16,10 @@ use basalt_engine::runtime::net::{Listener, TcpStream, zero_copy};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::console::Console;
 use basalt_http::server::Server;
-use basalt_net::link::Stream;
+use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
 use basalt_net::service::{self, PeerServeError};
-use basalt_net::wire::handshake::Identity;
+use basalt_net::wire::handshake::{ChannelKind, Identity};
 use basalt_store::shared_memory::SharedMemory;
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::Acceptor;
@@ -35,6 +36,29 @@ use super::peer_service::RunningPeerService;
 const DRAIN: Duration = Duration::from_secs(30);
 /// Between two looks at whether all connections are closed.
 const DRAIN_LOOK: Duration = Duration::from_millis(20);
+
+/// What is known of a connection when it is assigned to a core.
+pub(super) enum Arrival {
+    /// It came to the address of clients, and may yet turn out to be a peer.
+    Client,
+    /// It came to the address of peers.
+    Peer,
+    /// A peer has named its channel, and has yet to authenticate.
+    Channel(ChannelKind, PeerStreamState),
+}
+
+impl Arrival {
+    /// Clients and each kind of channel are balanced separately.
+    pub(super) const CLASSES: usize = 2 + ChannelKind::ALL.len();
+
+    fn class(&self) -> usize {
+        match self {
+            Self::Client => 0,
+            Self::Peer => 1,
+            Self::Channel(kind, _) => 2 + kind.index(),
+        }
+    }
+}
 
 /// The state with which this core serves peers.
 #[derive(Clone)]
@@ -56,7 +80,10 @@ pub(super) struct CoreListener<F> {
     /// The connections of peers end when this sender is dropped.
     serves_peers: Rc<Cell<Option<Sender<()>>>>,
     peers_closed: Shared<Receiver<()>>,
+    balancer: Arc<ConnectionBalancer<Arrival>>,
     clients: Admissions,
+    /// The peers that have not authenticated, apart from those that still count as clients.
+    handshakes: Admissions,
     buffers: Allowance,
     shared_memory: SharedMemory,
 }
@@ -67,6 +94,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         config: &NodeConfig,
         server: Server,
         peers: Option<PeerEndpoint>,
+        balancer: Arc<ConnectionBalancer<Arrival>>,
         stopped: F,
     ) -> std::io::Result<Self> {
         let certificates = config.certificates.as_ref();
@@ -95,54 +123,63 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
             stopped,
             serves_peers,
             peers_closed,
+            balancer,
             clients,
+            handshakes: Admissions::new(Limits::of_peers(files / u64::from(config.cores))),
             buffers,
             shared_memory: config.shared_memory.clone(),
         })
     }
 
-    /// Listens for clients, and for peers unless they have an address of their own.
+    /// Listens for clients and peers at `address`, and for peers alone at `peer_address`.
     pub(super) fn listen(
         &self,
         address: SocketAddr,
-        spread: &ConnectionBalancer,
-        inlet: CoreReceiver<ConnectionHandoff>,
+        peer_address: Option<SocketAddr>,
+        inlet: CoreReceiver<ConnectionHandoff<Arrival>>,
     ) -> std::io::Result<()> {
+        let bind = |address| Listener::bind(&self.runtime, address);
+        let (clients, peers) = (bind(address)?, peer_address.map(bind).transpose()?);
         let door = self.clone();
-        spread.listen(&self.runtime, address, inlet, move |stream| {
-            let from = stream.peer_address().ip();
-            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
-                return door.runtime.spawn(door.clone().enter(stream, slot));
-            }
-            let (slot, eviction) = door.clients.hold(from);
-            door.runtime.spawn(until(eviction, door.clone().enter(stream, slot)));
-        })?;
+        self.balancer
+            .attach(&self.runtime, inlet, move |stream, as_what| door.admit(stream, as_what));
+        let door = self.clone();
+        clients.serve(&self.runtime, move |stream| door.assign(stream, Arrival::Client));
+        if let Some(peers) = peers {
+            let door = self.clone();
+            peers.serve(&self.runtime, move |stream| door.assign(stream, Arrival::Peer));
+        }
         Ok(())
     }
 
-    /// Listens for peers alone.
-    pub(super) fn listen_for_peers(
-        &self,
-        address: SocketAddr,
-        spread: &ConnectionBalancer,
-        inlet: CoreReceiver<ConnectionHandoff>,
-    ) -> std::io::Result<()> {
-        let (door, handshakes) = (self.clone(), Admissions::new(Limits::PEERS));
-        spread.listen(&self.runtime, address, inlet, move |stream| {
-            let (slot, eviction) = handshakes.hold(stream.peer_address().ip());
-            let door = door.clone();
-            door.runtime.clone().spawn(until(eviction, async move {
-                match &door.acceptor {
-                    None => door.serve_peer(Caller::peer(stream), slot).await,
-                    Some(acceptor) => {
-                        if let Some(stream) = acceptor.accept(stream).await {
-                            door.serve_peer(stream.for_peer(), slot).await;
-                        }
-                    }
+    fn assign(&self, stream: TcpStream, arrival: Arrival) {
+        let (class, own) = (arrival.class(), self.runtime.core());
+        if let Some((stream, arrival)) = self.balancer.assign(class, own, stream, arrival) {
+            self.admit(stream, arrival);
+        }
+    }
+
+    /// Starts to serve a connection that is assigned to this core.
+    fn admit(&self, stream: TcpStream, arrival: Arrival) {
+        let (door, from) = (self.clone(), stream.peer_address().ip());
+        match arrival {
+            Arrival::Client => {
+                if let Some(slot) = self.clients.serve(from, self.server.is_trusted_proxy(from)) {
+                    return self.runtime.spawn(door.enter(stream, slot));
                 }
-            }));
-        })?;
-        Ok(())
+                let (slot, eviction) = self.clients.hold(from);
+                self.runtime.spawn(until(eviction, door.enter(stream, slot)));
+            }
+            Arrival::Peer => {
+                let (slot, eviction) = self.handshakes.hold(from);
+                self.runtime.spawn(until(eviction, door.enter_as_peer(stream, slot)));
+            }
+            Arrival::Channel(_, state) => {
+                let (slot, eviction) = self.handshakes.hold(from);
+                let stream = PeerStream::from_parts(stream, state);
+                self.runtime.spawn(until(eviction, door.serve_peer(stream, slot)));
+            }
+        }
     }
 
     /// Browsers count among the clients of this core.
@@ -169,20 +206,20 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         }
     }
 
-    /// `slot` counts the connection among the clients, until it has proved to be a peer.
+    /// `slot` counts the connection among the clients, until it has named its channel as a peer.
     async fn enter(self, stream: TcpStream, slot: Slot) {
         let _memory = self.shared_memory.charge(CONNECTION_BYTES);
         let from = stream.peer_address().ip();
         match (&self.acceptor, &self.peers) {
             (Some(acceptor), peers) => match acceptor.accept(stream).await {
                 Some(stream) if peers.is_some() && stream.is_of_peer() => {
-                    self.serve_peer(stream.for_peer(), slot).await;
+                    self.assign_channel(PeerStream::secure(stream)).await;
                 }
                 Some(stream) => self.serve_client(stream, &slot, from).await,
                 None => {}
             },
             (None, Some(_)) => match Caller::of(&self.runtime, stream).await {
-                Caller::Peer(stream) => self.serve_peer(stream, slot).await,
+                Caller::Peer(stream) => self.assign_channel(stream).await,
                 Caller::Client(stream) => self.serve_client(stream, &slot, from).await,
                 Caller::Nobody => {}
             },
@@ -209,22 +246,39 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         self.server.serve_watched(stream, (from, watch), grant.buffer_bytes(), stop).await;
     }
 
+    async fn enter_as_peer(self, stream: TcpStream, _slot: Slot) {
+        let stream = match &self.acceptor {
+            None => Some(PeerStream::plain(stream)),
+            Some(acceptor) => acceptor.accept(stream).await.map(PeerStream::secure),
+        };
+        if let Some(stream) = stream {
+            self.assign_channel(stream).await;
+        }
+    }
+
+    /// Moves a peer's connection to a core that has few channels of its kind.
+    async fn assign_channel(&self, stream: PeerStream) {
+        let kind = self.runtime.timeout(service::HANDSHAKE, stream.peek_channel()).await;
+        match kind.unwrap_or_else(|| Err(std::io::ErrorKind::TimedOut.into())) {
+            // The handshake tells the peer what is wrong with its hello.
+            Ok(kind) => {
+                let (stream, state) = stream.into_parts();
+                self.assign(stream, Arrival::Channel(kind.unwrap_or(ChannelKind::Steps), state));
+            }
+            Err(error) => log_peer_end(None, &PeerServeError::Handshake(error)),
+        }
+    }
+
     /// The slot is dropped when the handshake has succeeded.
-    async fn serve_peer(&self, stream: impl Stream, untrusted: Slot) {
+    async fn serve_peer(self, stream: PeerStream, untrusted: Slot) {
         let Some(peers) = self.peers.clone() else { return };
         let PeerEndpoint { identity, reach, credit_bytes, serving } = peers;
         let identity = reach.narrow(identity);
         let runtime = self.runtime.clone();
         let served =
             pin!(service::serve(runtime, stream, identity, credit_bytes, serving, untrusted));
-        let Either::Right(((peer, ended), _)) = select(self.peers_closed.clone(), served).await
-        else {
-            return;
-        };
-        match (peer, ended) {
-            (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
-            (None, ended @ PeerServeError::OtherPools) => tracing::debug!("{ended}"),
-            (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
+        if let Either::Right(((peer, ended), _)) = select(self.peers_closed.clone(), served).await {
+            log_peer_end(peer, &ended);
         }
     }
 
@@ -245,6 +299,14 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
             }
             self.runtime.sleep(DRAIN_LOOK).await;
         }
+    }
+}
+
+fn log_peer_end(peer: Option<NodeIndex>, ended: &PeerServeError) {
+    match (peer, ended) {
+        (Some(peer), _) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
+        (None, PeerServeError::OtherPools) => tracing::debug!("{ended}"),
+        (None, _) => tracing::warn!(%ended, "a node was refused as a peer"),
     }
 }
 

@@ -4,6 +4,7 @@ use basalt_admin::status::activity::{self, ActivityReporter};
 use basalt_admin::status::{offline_drives, sessions, traffic};
 use basalt_cluster::format::command_line::Paths;
 use basalt_store::Store;
+use basalt_store::payload::delegation::Job;
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::initialize::BootstrapRound;
+use basalt_cluster::job_router::JobRouter;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::pool_change::PoolChange;
-use basalt_cluster::rebuild_router::RebuildRouter;
 use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
@@ -60,7 +61,7 @@ pub(super) struct RunningPeerService {
     pub(super) freeze: FreezeControl,
     pub(super) reporter: ActivityReporter,
     pub(super) minio: Option<LocalService>,
-    pub(super) rebuilds: RebuildRouter,
+    pub(super) jobs: JobRouter,
 }
 
 impl Service for RunningPeerService {
@@ -104,7 +105,8 @@ impl Service for RunningPeerService {
                     std::future::ready(refused).boxed_local()
                 }
             },
-            Call::Rebuild(job) => self.rebuilds.answer(job),
+            Call::Rebuild(job) => self.jobs.answer(Job::Rebuild(job)),
+            Call::Move(object) => self.jobs.answer(Job::Move(object)),
             Call::Describe => {
                 let description = CallAnswer::Description(self.nodes.describe());
                 std::future::ready(description).boxed_local()

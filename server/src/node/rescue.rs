@@ -17,7 +17,7 @@ use basalt_transport::{http_transport, tcp_dialer};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 
-use super::listener::CoreListener;
+use super::listener::{Arrival, CoreListener};
 use super::{NodeConfig, StartFailure, memory};
 
 /// Also gives `store` the keys and the clients of key services and tiers.
@@ -60,11 +60,19 @@ pub(crate) fn listen<'a>(
     signals: &'a Signals,
 ) -> Result<impl Future<Output = ()> + use<'a>, StartFailure> {
     let (stop, stopped) = oneshot::channel::<()>();
-    let (balancer, mut inlets) = ConnectionBalancer::new(1, &[], &BTreeMap::new());
+    let (balancer, mut inlets) =
+        ConnectionBalancer::new(1, Arrival::CLASSES, &[], &BTreeMap::new());
     let address = config.address;
-    let listener = CoreListener::new(runtime, config, server, None, stopped.map(drop).shared())
-        .and_then(|it| it.listen(address, &balancer, inlets.remove(0)).map(|()| it))
-        .map_err(|error| StartFailure::Address { address, reason: error.to_string() })?;
+    let listener = CoreListener::new(
+        runtime,
+        config,
+        server,
+        None,
+        balancer.into(),
+        stopped.map(drop).shared(),
+    )
+    .and_then(|it| it.listen(address, None, inlets.remove(0)).map(|()| it))
+    .map_err(|error| StartFailure::Address { address, reason: error.to_string() })?;
     Ok(async move {
         signals.arrived(runtime).await;
         drop(stop);

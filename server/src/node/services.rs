@@ -14,10 +14,10 @@ use basalt_admin::stream_source::ActivityFeed;
 use basalt_bench::probe;
 use basalt_cluster::drives::DATA_FILE;
 use basalt_cluster::health::{self, Overview};
+use basalt_cluster::job_router::JobRouter;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
-use basalt_cluster::rebuild_router::RebuildRouter;
 use basalt_cluster::shutdown::ExitAction;
 use basalt_cluster::takeover::router::Router;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
@@ -66,7 +66,7 @@ pub(super) fn for_peers(
     store: &Store,
     nodes: &Nodes,
     (witness, freeze, reporter): (&ActivityFeed, &FreezeControl, ActivityReporter),
-    (minio, rebuilds): (&Option<Rc<Router>>, RebuildRouter),
+    (minio, jobs): (&Option<Rc<Router>>, JobRouter),
 ) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
@@ -91,7 +91,7 @@ pub(super) fn for_peers(
             freeze: freeze.clone(),
             reporter,
             minio: minio.as_ref().map(|router| router.local.clone()),
-            rebuilds,
+            jobs,
         }),
     })
 }

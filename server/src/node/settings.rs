@@ -23,6 +23,7 @@ pub(super) fn follow(
     let apply = move |now: &DynamicConfig| {
         store.sets().set_parity(now.parity.clone());
         places.set_parity(now.parity.clone());
+        store.payload_io().set_drive_workers(now.drive_workers);
         store.lifecycle().set_s3_evaluation(now.has_s3_lifecycle);
         server.adjust(now);
         if let Some(reporter) = &reporter {

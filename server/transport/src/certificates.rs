@@ -24,8 +24,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 
 pub use client::ClientCertificate;
@@ -98,6 +98,8 @@ impl Certificates {
         let mut config =
             versions.with_no_client_auth().with_cert_resolver(Arc::new(SniResolver { pairs }));
         config.alpn_protocols = vec![b"http/1.1".to_vec(), PEERS.to_vec()];
+        config.ignore_client_order = has_aes_instructions();
+        config.enable_secret_extraction = true;
         Ok(Arc::new(config))
     }
 
@@ -249,10 +251,12 @@ impl TrustRoots {
             .with_safe_default_protocol_versions()
             .expect("the provider has cipher suites for the default versions");
         let builder = versions.dangerous().with_custom_certificate_verifier(verifier);
-        match &self.client {
+        let mut config = match &self.client {
             Some(client) => builder.with_client_cert_resolver(Arc::new(client.clone())),
             None => builder.with_no_client_auth(),
-        }
+        };
+        config.enable_secret_extraction = true;
+        config
     }
 }
 
@@ -390,16 +394,26 @@ impl ResolvesServerCert for SniResolver {
     }
 }
 
-/// AWS-LC, whose AES takes one block at a time where there is no AVX-512. Zen 3 and Alder Lake can take two: they get
-/// the same ciphers from ring.
+/// Prefers AES-128, as MinIO does. It takes a quarter less time than AES-256.
 fn provider() -> CryptoProvider {
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("vaes") && !is_x86_feature_detected!("avx512f") {
-        let cipher_suites = rustls::crypto::ring::DEFAULT_CIPHER_SUITES.to_vec();
-        return CryptoProvider { cipher_suites, ..provider };
-    }
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| {
+        !matches!(
+            suite.suite(),
+            CipherSuite::TLS13_AES_128_GCM_SHA256
+                | CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
+                | CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256
+        )
+    });
     provider
+}
+
+fn has_aes_instructions() -> bool {
+    cfg_select! {
+        target_arch = "x86_64" => is_x86_feature_detected!("aes"),
+        target_arch = "aarch64" => std::arch::is_aarch64_feature_detected!("aes"),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

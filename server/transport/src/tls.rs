@@ -1,11 +1,18 @@
-//! Adapts rustls to the engine's TCP stream and hyper's I/O traits.
+//! TLS over the engine's TCP stream, for hyper and for peers.
+//!
+//! rustls runs the [`handshake`] and derives all keys. The [`session`] then encrypts and decrypts the
+//! records itself, because rustls would copy each byte once to send it and three times to receive it.
 //!
 //! [`Acceptor`] holds the TLS configuration for new connections and reloads changed certificates. A
 //! plain HTTP client gets an HTTP error response.
 
+mod handshake;
+mod record;
+mod session;
+
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io::{self, BufRead, IoSlice, Write as _};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,22 +25,20 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::link::Stream;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
-use smallvec::SmallVec;
+use rustls::{ClientConfig, ServerConfig};
 
 use crate::certificates::{CertificateLoadError, Certificates, PEERS};
+use handshake::Handshake;
+use record::Library;
+pub use session::Session;
+use session::Socket;
 
 /// Between two looks at the files.
 const LOOK: Duration = Duration::from_secs(5);
 /// How long a client may take until the connection is secure.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Received and not yet decrypted: two records of the longest kind.
-const INCOMING_BYTES: usize = 2 * (16 << 10) + 1024;
-/// Encrypted and not yet sent.
-const OUTGOING_BYTES_MAX: usize = 256 << 10;
-/// What rustls is given to copy at once. It copies blocks of ours to five bytes past a page's start, and for more than this
-/// glibc takes `rep movsb`, which Zen 3 does several times as slowly at such a distance.
-const COPIED_BYTES: usize = 2 << 10;
+/// The length of a read during the handshake.
+const HANDSHAKE_READ_BYTES: usize = 4 << 10;
 /// What every TLS connection begins with: a handshake record.
 const FIRST_BYTE: u8 = 0x16;
 
@@ -83,86 +88,63 @@ impl Acceptor {
     /// Performs the TLS handshake. On failure, notifies the client if possible and returns `None`.
     pub async fn accept(&self, stream: TcpStream) -> Option<SecureStream> {
         let config = self.config.borrow().clone();
-        let mut stream = SecureStream::accepting(stream, config)?;
-        let outcome = {
-            let handshake = stream.handshake();
-            self.clock
-                .timeout(HANDSHAKE, handshake)
-                .await
-                .unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
-        };
-        match outcome {
-            Ok(()) => Some(stream),
-            Err(error) => {
-                tracing::debug!(%error, "TLS handshake failed");
-                None
-            }
-        }
+        let outcome = self.clock.timeout(HANDSHAKE, SecureStream::accept(stream, config)).await;
+        let outcome = outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
+        outcome.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed")).ok()
     }
 }
 
 pub struct SecureStream {
     stream: TcpStream,
-    tls: Connection,
-    /// Received bytes, of which `waiting` were not given to `tls` yet.
-    incoming: Box<[u8]>,
-    waiting: std::ops::Range<usize>,
-    closing: bool,
+    session: Box<Session>,
 }
 
 impl SecureStream {
-    fn new(stream: TcpStream, mut tls: Connection) -> Self {
-        tls.set_buffer_limit(Some(OUTGOING_BYTES_MAX));
-        let incoming = vec![0; INCOMING_BYTES].into_boxed_slice();
-        Self { stream, tls, incoming, waiting: 0..0, closing: false }
-    }
-
-    fn accepting(stream: TcpStream, config: Arc<ServerConfig>) -> Option<Self> {
-        match ServerConnection::new(config) {
-            Ok(tls) => Some(Self::new(stream, tls.into())),
-            Err(error) => {
-                tracing::error!(%error, "cannot create a TLS connection");
-                None
-            }
-        }
-    }
-
-    /// Makes a connection to a node secure, and checks that it is the node called `name`.
+    /// Makes a connection secure, and checks that the server is the one called `name`.
     pub async fn connect(
         stream: TcpStream,
         config: Arc<ClientConfig>,
         name: &str,
     ) -> io::Result<Self> {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        let mut stream = Self::new(stream, tls.into());
-        poll_fn(|context| stream.poll_send(context)).await?;
-        stream.finish_handshake().await?;
-        Ok(stream)
+        Self::establish(stream, Handshake::client(config, name).map_err(io::Error::other)?).await
     }
 
-    async fn handshake(&mut self) -> io::Result<()> {
-        let first = poll_fn(|context| self.poll_receive(context)).await?;
-        if first == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if self.incoming[0] != FIRST_BYTE {
-            self.stream.write_all(NOT_SECURE).await?;
+    async fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
+        let first = receive(&stream).await?;
+        if first[0] != FIRST_BYTE {
+            stream.write_all(NOT_SECURE).await?;
             return Err(io::Error::other("it is not TLS"));
         }
-        self.finish_handshake().await
+        let mut handshake = Handshake::server(config).map_err(io::Error::other)?;
+        handshake.receive(first);
+        Self::establish(stream, handshake).await
     }
 
-    async fn finish_handshake(&mut self) -> io::Result<()> {
-        while self.tls.is_handshaking() {
-            poll_fn(|context| self.poll_decrypt(context)).await?;
+    async fn establish(stream: TcpStream, mut handshake: Box<Handshake>) -> io::Result<Self> {
+        loop {
+            let mut outgoing = Vec::new();
+            let is_complete = handshake.advance(&mut outgoing);
+            // After an error, this is the alert.
+            let sent = stream.write_all(&outgoing).await;
+            let is_complete = is_complete.map_err(invalid_data)?;
+            sent?;
+            if is_complete {
+                let session = handshake.into_session(Library::fastest()).map_err(invalid_data)?;
+                return Ok(Self { stream, session });
+            }
+            handshake.receive(receive(&stream).await?);
         }
-        poll_fn(|context| self.poll_send(context)).await
+    }
+
+    /// Continues a session on another core.
+    pub fn from_parts(stream: TcpStream, session: Box<Session>) -> Self {
+        Self { stream, session }
     }
 
     /// Whether it came to speak the peer protocol.
     pub fn is_of_peer(&self) -> bool {
-        self.tls.alpn_protocol() == Some(PEERS)
+        self.session.protocol() == Some(PEERS)
     }
 
     pub fn for_peer(self) -> SecurePeer {
@@ -175,69 +157,41 @@ impl SecureStream {
         context: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            match self.tls.reader().fill_buf() {
-                Ok(bytes) => {
-                    let count = bytes.len().min(buffer.len());
-                    buffer[..count].copy_from_slice(&bytes[..count]);
-                    self.tls.reader().consume(count);
-                    return Poll::Ready(Ok(count));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Poll::Ready(Err(error)),
-            }
-            ready!(self.poll_decrypt(context))?;
-        }
+        self.session.read(&mut (&self.stream, context), &mut &mut *buffer)
+    }
+}
+
+/// The next bytes of a handshake; at least one.
+async fn receive(stream: &TcpStream) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; HANDSHAKE_READ_BYTES];
+    let count = stream.read(&mut bytes).await?;
+    bytes.truncate(count);
+    if count == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
+}
+
+fn invalid_data(error: rustls::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+impl Socket for (&TcpStream, &mut Context<'_>) {
+    fn receive(&mut self, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.0.poll_read(self.1, buffer)
     }
 
-    /// Takes more bytes off the connection; answers how many, 0 at its end.
-    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        assert!(self.waiting.is_empty(), "what was received is decrypted first");
-        let count = ready!(self.stream.poll_read(context, &mut self.incoming))?;
-        self.waiting = 0..count;
-        Poll::Ready(Ok(count))
-    }
-
-    /// Gives received bytes to `tls`, after receiving some if need be.
-    fn poll_decrypt(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.waiting.is_empty() && ready!(self.poll_receive(context))? == 0 {
-            self.tls.read_tls(&mut io::empty())?;
-            if self.tls.is_handshaking() {
-                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-            }
-            return Poll::Ready(Ok(()));
-        }
-        let mut bytes = &self.incoming[self.waiting.clone()];
-        self.waiting.start += self.tls.read_tls(&mut bytes)?;
-        let processed = self.tls.process_new_packets();
-        // Answers of the handshake, or an alert; what does not fit goes with the next write.
-        let sent = self.poll_send(context);
-        if let Err(error) = processed {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
-        }
-        match sent {
-            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            _ => Poll::Ready(Ok(())),
-        }
-    }
-
-    /// Sends everything that was encrypted.
-    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.tls.wants_write() {
-            let mut socket = Socket { stream: &self.stream, context };
-            match self.tls.write_tls(&mut socket) {
-                Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Poll::Pending,
-                Err(error) => return Poll::Ready(Err(error)),
-            }
-        }
-        Poll::Ready(Ok(()))
+    fn send(&mut self, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.0.poll_write(self.1, bytes)
     }
 }
 
 /// A secure connection between nodes. Both directions are moved by one task.
 pub struct SecurePeer(RefCell<SecureStream>);
+
+impl SecurePeer {
+    pub fn into_parts(self) -> (TcpStream, Box<Session>) {
+        let SecureStream { stream, session } = self.0.into_inner();
+        (stream, session)
+    }
+}
 
 impl Stream for SecurePeer {
     async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -250,57 +204,23 @@ impl Stream for SecurePeer {
         };
         let taken = poll_fn(write).await?;
         // Nothing waits encrypted while there is nothing more to say.
-        poll_fn(|context| self.0.borrow_mut().poll_send(context)).await?;
+        poll_fn(|context| Pin::new(&mut *self.0.borrow_mut()).poll_flush(context)).await?;
         Ok(taken)
-    }
-}
-
-/// The connection as the blocking writer that rustls knows.
-struct Socket<'a, 'b, 'c> {
-    stream: &'a TcpStream,
-    context: &'b mut Context<'c>,
-}
-
-impl io::Write for Socket<'_, '_, '_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_vectored(&[IoSlice::new(bytes)])
-    }
-    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match self.stream.poll_write_vectored(self.context, slices) {
-            Poll::Ready(outcome) => outcome,
-            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
-        }
-    }
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 
 impl Read for SecureStream {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = &mut *self;
-        loop {
-            match this.tls.reader().fill_buf() {
-                Ok(bytes) => {
-                    let count = bytes.len().min(cursor.remaining());
-                    cursor.put_slice(&bytes[..count]);
-                    this.tls.reader().consume(count);
-                    return Poll::Ready(Ok(()));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The peer went without a word of good-bye, as many clients do. A body that is cut
-                // off by that is noticed by its length.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    return Poll::Ready(Ok(()));
-                }
-                Err(error) => return Poll::Ready(Err(error)),
-            }
-            ready!(this.poll_decrypt(context))?;
-        }
+        let Self { stream, session } = self.get_mut();
+        Poll::Ready(match ready!(session.read(&mut (&*stream, context), &mut cursor)) {
+            // Many clients close without an alert. A body that is cut off is noticed by its length.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            read => read.map(drop),
+        })
     }
 }
 
@@ -318,48 +238,25 @@ impl Write for SecureStream {
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let pieces = slices.iter().flat_map(|slice| slice.chunks(COPIED_BYTES)).map(IoSlice::new);
-        let pieces: SmallVec<[_; 8]> = pieces.take(OUTGOING_BYTES_MAX / COPIED_BYTES).collect();
-        loop {
-            let taken = self.tls.writer().write_vectored(&pieces)?;
-            let sent = self.poll_send(context);
-            if let Poll::Ready(Err(error)) = sent {
-                return Poll::Ready(Err(error));
-            }
-            if taken > 0 || pieces.is_empty() {
-                return Poll::Ready(Ok(taken));
-            }
-            // There was no room: as much was encrypted as may wait.
-            ready!(sent)?;
-        }
+        let Self { stream, session } = self.get_mut();
+        session.write(&mut (&*stream, context), slices)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll_send(context)
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, session } = self.get_mut();
+        session.flush(&mut (&*stream, context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.closing {
-            self.closing = true;
-            self.tls.send_close_notify();
-        }
-        ready!(self.poll_send(context))?;
+        self.session.close();
+        ready!(self.as_mut().poll_flush(context))?;
         self.stream.poll_shutdown()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_refusal_is_as_long_as_it_says() {
-        let text = std::str::from_utf8(NOT_SECURE).expect("text");
-        let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-        assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{}", body.len());
-    }
-}
+mod tests;

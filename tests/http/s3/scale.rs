@@ -33,7 +33,7 @@ fn server(sets: u8) -> World {
     let instant = || Duration::from_micros(1)..Duration::from_micros(2);
     for disk in &store.disks {
         let (read, write, flush, slow) = (instant(), instant(), instant(), instant());
-        disk.set_latency(Latency { read, write, flush, slow_ppm: 0, slow });
+        disk.set_latency(Latency { read, write, flush, slow_ppm: 0, slow, bandwidth: None });
     }
     let store = store.upgraded();
     let offset_ms = NOW_MS.cast_signed() - WALL_START_MS;

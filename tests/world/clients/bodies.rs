@@ -92,7 +92,9 @@ impl Client {
             return COPY_BYTES_MAX
                 + self.prng.below(self.shared.options.bytes_max - COPY_BYTES_MAX);
         }
-        if self.shared.options.is_compressible && self.prng.coin() {
+        if (self.shared.options.is_compressible && self.prng.coin())
+            || self.shared.options.reads_in_groups
+        {
             return self.prng.below(self.shared.options.bytes_max);
         }
         let unit = 128 * 1024;

@@ -28,6 +28,8 @@ pub struct Shared {
     pub strikes: Cell<u64>,
     /// GETs that a read copy served.
     pub read_copy_hits: Cell<u64>,
+    /// GETs during which their core took a window from another download's read.
+    pub shared_reads: Cell<u64>,
     /// Acknowledged PUTs that were compressed.
     pub compressed: Cell<u64>,
     pub(super) history: RefCell<History>,
@@ -49,6 +51,8 @@ pub struct Workload {
     /// Whether most bodies have the size of ML training samples and each GET is repeated, so that
     /// drives make read copies.
     pub rereads_samples: bool,
+    /// Whether most bodies are large and each GET is one of several at once, so that they share reads.
+    pub reads_in_groups: bool,
     /// Whether most bodies are compressible. Some remain too large for one window (the buffer that
     /// a PUT encodes and writes at once) even after compression.
     pub is_compressible: bool,
@@ -71,6 +75,7 @@ impl Workload {
             bytes_max: 0,
             rest_max: Duration::ZERO,
             rereads_samples: false,
+            reads_in_groups: false,
             is_compressible: false,
             reduced_redundancy: false,
             upload_expiry: None,
@@ -133,6 +138,7 @@ impl Shared {
             rest: Cell::new(Duration::ZERO),
             strikes: Cell::new(0),
             read_copy_hits: Cell::new(0),
+            shared_reads: Cell::new(0),
             compressed: Cell::new(0),
             history: RefCell::new(History::default()),
             unknown: Cell::new(0),

@@ -1,11 +1,14 @@
 //! SHA-256 (FIPS 180-4) computed in the same pass as MD5. With the x86 SHA instructions, its rounds
-//! are interleaved with one or two MD5 chains or with another stream. Other CPUs use the sha2
-//! crate.
+//! are interleaved with one or two MD5 chains or with another stream. Older x86 CPUs use
+//! AWS-LC's vector code, and other architectures the sha2 crate.
 //!
 //! SHA instructions are never mixed with wide vector instructions, which is slow on Intel CPUs.
 //!
-//! `unsafe` is used only for instructions detected at run time, and to cast arrays to vectors of
-//! the same size.
+//! `unsafe` is used only for instructions detected at run time, to cast arrays to vectors of the
+//! same size, and to call AWS-LC.
+
+#[cfg(not(target_arch = "x86_64"))]
+use sha2::block_api::compress256 as compress;
 
 use super::{chains, steps};
 
@@ -26,7 +29,17 @@ pub(super) fn run<const N: usize>(states: &mut [State; N], inputs: [&[u8]; N]) {
         return unsafe { x86::run(states, inputs) };
     }
     for (state, input) in states.iter_mut().zip(inputs) {
-        sha2::block_api::compress256(state, input.as_chunks().0);
+        compress(state, input.as_chunks().0);
+    }
+}
+
+/// Without the SHA instructions, this is about twice as fast as the sha2 crate.
+#[cfg(target_arch = "x86_64")]
+fn compress(state: &mut State, blocks: &[steps::Block]) {
+    if !blocks.is_empty() {
+        let (state, bytes) = (state.as_mut_ptr(), blocks.as_ptr().cast());
+        // SAFETY: the function reads that many whole blocks, and updates the state's eight words.
+        unsafe { aws_lc_sys::SHA256_TransformBlocks(state, bytes, blocks.len()) }
     }
 }
 
@@ -159,6 +172,23 @@ pub(super) mod x86 {
                     [*abef, *cdgh] = *before;
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The other tests reach this code only on a CPU without the SHA instructions.
+    #[test]
+    fn the_fallback_matches_the_reference() {
+        let bytes = Vec::from_iter((0..9 * 64usize).map(|at| (at * 31 + at / 7) as u8));
+        for count in 0..=9 {
+            let (blocks, mut state, mut expected) = (&bytes.as_chunks().0[..count], START, START);
+            compress(&mut state, blocks);
+            sha2::block_api::compress256(&mut expected, blocks);
+            assert_eq!(state, expected, "{count} blocks");
         }
     }
 }

@@ -55,6 +55,9 @@ pub enum Call {
     Rebuild(RebuildJob),
     /// Asks whether the node is waiting to add a pool.
     Pools,
+    /// Asks the node to copy the payloads of an object to the erasure set that its key has moved to.
+    /// Answered with [`CallAnswer::Done`] when it has tried.
+    Move(Key),
 }
 
 /// How a node treats the pools on its command line.
@@ -96,6 +99,7 @@ impl Call {
             Self::Pools => super::VERSION_POOL_CHANGES,
             Self::Positions | Self::Minio(_) | Self::Report { .. } => 10,
             Self::Rebuild(_) => 11,
+            Self::Move(_) => 14,
             Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
@@ -219,6 +223,8 @@ enum WireCall {
     // Since version 11.
     Rebuild { drives: u16, key: Bytes, layout: Bytes, operation: u128 },
     Pools,
+    // Since version 14.
+    Move { key: Bytes },
 }
 
 #[derive(Archive, Serialize)]
@@ -304,6 +310,7 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
         }
         Call::Positions => WireCall::Positions,
         Call::Pools => WireCall::Pools,
+        Call::Move(key) => WireCall::Move { key: pack_key(key) },
         Call::Report { name } => WireCall::Report { name: name.clone() },
         Call::Rebuild(job) => {
             let mut layout = BytesMut::new();
@@ -353,6 +360,7 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
         }
         ArchivedWireCall::Positions => Call::Positions,
         ArchivedWireCall::Pools => Call::Pools,
+        ArchivedWireCall::Move { key: stored } => Call::Move(key(stored)?),
         ArchivedWireCall::Report { name } => Call::Report { name: name.to_string() },
         ArchivedWireCall::Rebuild { drives, key: stored, layout, operation } => {
             Call::Rebuild(RebuildJob {

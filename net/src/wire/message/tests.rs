@@ -346,7 +346,7 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 14] {
+pub(in crate::wire) fn calls() -> [Call; 15] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
@@ -374,6 +374,7 @@ pub(in crate::wire) fn calls() -> [Call; 14] {
         Call::Report { name: "activity".to_owned() },
         Call::Rebuild(rebuild_job()),
         Call::Pools,
+        Call::Move(rebuild_job().key),
     ]
 }
 

@@ -3,7 +3,7 @@
 //! Peers connect to the S3 address unless a peer address is configured. The first byte
 //! distinguishes a peer from a client ([`Caller`]).
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
-use basalt_net::link::Stream;
+use basalt_net::link::{Stream, read_exact};
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
 use basalt_net::view::Views;
-use basalt_net::wire::handshake::{Identity, MAGIC, Secret};
+use basalt_net::wire::handshake::{ChannelKind, HELLO_BYTES, Identity, MAGIC, Secret};
 use basalt_transport::certificates::{Certificates, FileStamps};
 use basalt_transport::resolver::Resolver;
 use basalt_transport::stream::HttpStream;
-use basalt_transport::tls::{SecurePeer, SecureStream};
+use basalt_transport::tls::{SecurePeer, SecureStream, Session};
+use bytes::{Buf, Bytes};
 use rustls::ClientConfig;
 
 use super::config::Cluster;
@@ -49,42 +50,88 @@ pub fn identity(cluster: &Cluster, deployment: Option<DeploymentId>) -> Identity
 
 /// The flow-control credit of each peer connection, taken from a core's payload memory.
 pub fn credit_bytes(cluster: &Cluster, arena_bytes: u64) -> u32 {
-    let lanes = 2 * cluster.nodes.len() as u64;
+    let lanes = (ChannelKind::ALL.len() * cluster.nodes.len()) as u64;
     let share = (arena_bytes / 4 / lanes).clamp(CREDIT_BYTES.0, CREDIT_BYTES.1);
     u32::try_from(share).expect("at most 32 MiB")
 }
 
-/// A plain TCP connection and the bytes already read to classify it.
+/// A connection between nodes, and the bytes already read to classify it.
 pub struct PeerStream {
-    stream: TcpStream,
-    first: RefCell<Vec<u8>>,
-    taken: Cell<usize>,
+    transport: Transport,
+    first: RefCell<Bytes>,
+}
+
+enum Transport {
+    Plain(TcpStream),
+    Secure(SecurePeer),
+}
+
+/// What moves to another core with the socket of a [`PeerStream`].
+pub struct PeerStreamState {
+    session: Option<Box<Session>>,
+    first: Bytes,
 }
 
 impl PeerStream {
-    fn new(stream: TcpStream, first: Vec<u8>) -> Self {
-        Self { stream, first: RefCell::new(first), taken: Cell::new(0) }
+    pub fn plain(stream: TcpStream) -> Self {
+        Self { transport: Transport::Plain(stream), first: RefCell::default() }
+    }
+
+    pub fn secure(stream: SecureStream) -> Self {
+        Self { transport: Transport::Secure(stream.for_peer()), first: RefCell::default() }
+    }
+
+    /// Waits for the peer's hello, which is read again afterwards. Returns the kind that it names.
+    pub async fn peek_channel(&self) -> io::Result<Option<ChannelKind>> {
+        let mut hello = [0; HELLO_BYTES];
+        read_exact(self, &mut hello).await?;
+        self.first.replace_with(|rest| [&hello[..], rest].concat().into());
+        Ok(ChannelKind::of_hello(&hello))
+    }
+
+    pub fn into_parts(self) -> (TcpStream, PeerStreamState) {
+        let (stream, session) = match self.transport {
+            Transport::Plain(stream) => (stream, None),
+            Transport::Secure(secure) => {
+                let (stream, session) = secure.into_parts();
+                (stream, Some(session))
+            }
+        };
+        (stream, PeerStreamState { session, first: self.first.into_inner() })
+    }
+
+    pub fn from_parts(
+        stream: TcpStream,
+        PeerStreamState { session, first }: PeerStreamState,
+    ) -> Self {
+        let fresh = match session {
+            None => Self::plain(stream),
+            Some(session) => Self::secure(SecureStream::from_parts(stream, session)),
+        };
+        Self { first: first.into(), ..fresh }
     }
 }
 
 impl Stream for PeerStream {
     async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let taken = self.taken.get();
-        let count = {
-            let first = self.first.borrow();
-            let count = (first.len() - taken).min(buffer.len());
-            buffer[..count].copy_from_slice(&first[taken..taken + count]);
-            count
-        };
+        let count = self.first.borrow().len().min(buffer.len());
         if count > 0 {
-            self.taken.set(taken + count);
+            self.first.borrow_mut().copy_to_slice(&mut buffer[..count]);
             return Ok(count);
         }
-        self.stream.read(buffer).await
+        match &self.transport {
+            Transport::Plain(stream) => stream.read(buffer).await,
+            Transport::Secure(stream) => stream.read(buffer).await,
+        }
     }
 
     async fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        std::future::poll_fn(|context| self.stream.poll_write_vectored(context, slices)).await
+        match &self.transport {
+            Transport::Plain(stream) => {
+                std::future::poll_fn(|context| stream.poll_write_vectored(context, slices)).await
+            }
+            Transport::Secure(stream) => stream.write(slices).await,
+        }
     }
 }
 
@@ -109,14 +156,12 @@ impl Caller {
         first.truncate(count);
         match first.first() {
             None => Self::Nobody,
-            Some(byte) if *byte == MAGIC[0] => Self::Peer(PeerStream::new(stream, first)),
+            Some(byte) if *byte == MAGIC[0] => Self::Peer(PeerStream {
+                first: RefCell::new(first.into()),
+                ..PeerStream::plain(stream)
+            }),
             Some(_) => Self::Client(HttpStream::after(stream, first)),
         }
-    }
-
-    /// Of a connection to the address for peers.
-    pub fn peer(stream: TcpStream) -> PeerStream {
-        PeerStream::new(stream, Vec::new())
     }
 }
 
@@ -155,9 +200,9 @@ impl NodeDial {
 }
 
 impl Dial for NodeDial {
-    type Stream = OutboundPeerStream;
+    type Stream = PeerStream;
 
-    async fn dial(&self, to: NodeIndex) -> io::Result<OutboundPeerStream> {
+    async fn dial(&self, to: NodeIndex) -> io::Result<PeerStream> {
         let address = self.cluster.peer(to);
         let mut trouble = io::Error::from(io::ErrorKind::NotFound);
         for found in self.resolver.resolve_peer(&address.host, address.port).await? {
@@ -169,39 +214,17 @@ impl Dial for NodeDial {
                 }
             };
             let Some(certificates) = &self.certificates else {
-                return Ok(OutboundPeerStream::Plain(Box::new(Caller::peer(stream))));
+                return Ok(PeerStream::plain(stream));
             };
             let config = self.client_config(certificates)?;
             let stream = SecureStream::connect(stream, config, &address.host).await?;
-            return Ok(OutboundPeerStream::Secure(Box::new(stream.for_peer())));
+            return Ok(PeerStream::secure(stream));
         }
         Err(trouble)
     }
 
     fn name(&self, of: NodeIndex) -> String {
         self.cluster.nodes[usize::from(of.0)].to_string()
-    }
-}
-
-/// A connection that this node made.
-pub enum OutboundPeerStream {
-    Plain(Box<PeerStream>),
-    Secure(Box<SecurePeer>),
-}
-
-impl Stream for OutboundPeerStream {
-    async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.read(buffer).await,
-            Self::Secure(stream) => stream.read(buffer).await,
-        }
-    }
-
-    async fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.write(slices).await,
-            Self::Secure(stream) => stream.write(slices).await,
-        }
     }
 }
 

@@ -84,7 +84,7 @@ impl Worker for Healer {
 
     fn budget(&self) -> Budget {
         Budget {
-            concurrency: Some(self.store.repair().healing_concurrency(self.set)),
+            concurrency: Some(self.store.repair().healing_limits(self.set).total),
             rest_factor: Some(IDLE_FACTOR),
             ..Budget::default()
         }

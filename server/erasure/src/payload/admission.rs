@@ -69,6 +69,11 @@ impl Admission {
         }
     }
 
+    /// For a reader whose memory is counted elsewhere.
+    pub(crate) fn unlimited() -> Self {
+        Self::new(u64::MAX)
+    }
+
     /// A budget for transfers, which keeps a part for small ones.
     pub(crate) fn for_transfers(limit_bytes: u64) -> Self {
         let small = limit_bytes / SMALL_DIVISOR;

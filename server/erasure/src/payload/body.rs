@@ -2,12 +2,13 @@
 //! a tier, and decrypts and decompresses them if needed.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_engine::units::{Key, SetIndex};
+use basalt_engine::units::{Key, OperationId, SetIndex};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join};
@@ -18,6 +19,7 @@ use super::minio::{MinioBody, StoredObserver};
 use super::prefetch::Prefetched;
 use super::read::early::EarlyRequests;
 use super::read::{PayloadReader, ReadAdmission};
+use super::sharing::Download;
 use super::tier::data::{TieredData, TieredDataReader};
 use crate::api::Body;
 use crate::compression::frames::{FrameReader, Lengths};
@@ -45,6 +47,10 @@ pub struct ObjectBody {
     /// When they last confirmed it.
     confirmed: Option<Moment>,
     turn: ReadAdmission,
+    /// The operation of the record and the bytes of its object, if they are on the drives.
+    wanted: Option<(OperationId, Span)>,
+    /// Set if the body may share its reads.
+    download: Option<Rc<Download>>,
     /// Where what is read is encrypted.
     decryptor: Option<Box<ChunkDecryptor>>,
     /// Follows the decryptor, if a payload is compressed.
@@ -59,16 +65,22 @@ pub struct ObjectBody {
 }
 
 impl ObjectBody {
-    /// It takes room in memory as it is read, and waits for it.
+    /// It takes room in memory as it is read, and waits for it. It may share reads with other downloads.
     pub fn with_admission(mut self) -> Self {
         self.turn.admission = Some(self.payload_io.read_budget().clone());
+        let node = self.payload_io.state.shared_reads.get();
+        if let Some((node, (object, span))) = node.zip(self.wanted)
+            && !self.payload_io.is_verifying()
+        {
+            self.download = Download::register(node, object, span).map(Rc::new);
+        }
         self
     }
 
     /// Bypasses read admission. For copies, which wait for write admission instead.
     #[must_use]
     pub fn without_admission(self) -> Self {
-        Self { turn: ReadAdmission::default(), ..self }
+        Self { turn: ReadAdmission::default(), download: None, ..self }
     }
 
     /// Asks drives to keep all payloads for a later read. Returns whether they are present.
@@ -88,6 +100,8 @@ impl ObjectBody {
             kept: None,
             confirmed: None,
             turn: ReadAdmission::default(),
+            wanted: None,
+            download: None,
             decryptor: None,
             decompressor: None,
             failure: None,
@@ -124,7 +138,13 @@ impl ObjectBody {
     }
 
     /// Bytes `span` of an object whose payloads `record` lists, directly or in a manifest.
-    pub async fn of_record(self, record: &Record, copy: Option<Bytes>, span: Span) -> Result<Self> {
+    pub async fn of_record(
+        mut self,
+        record: &Record,
+        copy: Option<Bytes>,
+        span: Span,
+    ) -> Result<Self> {
+        self.wanted = Some((record.operation(), span));
         let (manifest, listed): (_, Vec<_>);
         let payloads = match record.form() {
             PayloadForm::Manifest => {
@@ -384,11 +404,12 @@ impl ObjectBody {
             (None, None) => {
                 let (payload_io, key) = (self.payload_io.clone(), self.key.clone());
                 PayloadReader::new(payload_io, key, layout, span, self.turn.clone())
+                    .of_download(self.download.clone())
                     .continuing(std::mem::take(&mut self.early))
             }
         });
         if !self.later.is_empty() {
-            reader.prefetch();
+            reader.prefetch(true);
             self.prefetched.extend(reader, &self.later);
         }
         true

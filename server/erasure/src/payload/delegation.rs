@@ -1,13 +1,13 @@
-//! Spreads the decoding for replacement drives over the nodes of their erasure set and those nodes' cores.
+//! Spreads the work of healing and rebalancing over the nodes of the erasure sets and those nodes' cores.
 //!
 //! Each learner has its own comparison, so several of them reach a payload at about the same time. The payload's id
 //! selects one core, which decodes it once for all of them.
 //!
-//! Invariant: no decision depends on that core's answer. The caller asks the drives what they hold, and rebuilds the
+//! Invariant: no decision depends on that core's answer. The caller asks the drives what they hold, and does the
 //! rest itself.
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
@@ -15,9 +15,9 @@ use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::call::RebuildJob;
+use basalt_net::wire::message::call::{Call, CallAnswer, RebuildJob};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
@@ -27,31 +27,63 @@ use super::{HEALING_BUFFERS_MIN, PayloadIo};
 use crate::sets::query::STEP_DEADLINE;
 use crate::shared_memory::Account;
 
-/// How long a node may take for a job, plus a second for each MiB of a shard.
+/// How long a node may take to rebuild a payload, plus a second for each MiB of a shard.
 const JOB_DEADLINE: Duration = Duration::from_secs(30);
+/// The same for a move, which may wait for others, plus a second for each MiB of the object.
+const MOVE_DEADLINE: Duration = Duration::from_secs(600);
 /// A node that did not run a job gets no other for this many times as long as the caller waited.
 const BACKOFF_FACTOR: u32 = 10;
 
-/// Delivers jobs to the core that [`core_for`] selects, which calls [`PayloadIo::run_rebuild`].
-pub trait RebuildTransport {
+/// Work for one core.
+#[derive(Clone, Debug)]
+pub enum Job {
+    Rebuild(RebuildJob),
+    /// Copy the payloads of this object to the erasure set that its key has moved to.
+    Move(Key),
+}
+
+impl Job {
+    fn hash(&self) -> u64 {
+        match self {
+            Self::Rebuild(job) => crc64(&job.layout.payload.0.to_le_bytes()),
+            Self::Move(key) => crc64(key.as_bytes()),
+        }
+    }
+
+    /// Which of a node's `cores` runs it.
+    pub fn core(&self, cores: usize) -> usize {
+        (self.hash() % cores as u64) as usize
+    }
+
+    pub fn into_call(self) -> Call {
+        match self {
+            Self::Rebuild(job) => Call::Rebuild(job),
+            Self::Move(key) => Call::Move(key),
+        }
+    }
+}
+
+/// Delivers a job to [its core](Job::core).
+pub trait JobTransport {
     /// How many cores of this node run jobs.
     fn cores(&self) -> usize;
 
-    /// Runs `job` on another node, or on this one if `node` is `None`. Returns the drives that received a shard, or
-    /// `None` if the node is unreachable or does not support the call.
+    /// Runs `job` on another node, or on this one if `node` is `None`. Returns `None` if the node is unreachable.
     fn send(
         &self,
         node: Option<NodeIndex>,
-        job: RebuildJob,
-    ) -> LocalBoxFuture<'static, Option<DriveSet>>;
+        job: Job,
+    ) -> LocalBoxFuture<'static, Option<CallAnswer>>;
 }
 
 /// One core's state, as a sender of jobs and as their receiver.
 #[derive(Default)]
 pub(super) struct Delegation {
     /// Without a transport, this core runs its own jobs.
-    transport: OnceCell<Box<dyn RebuildTransport>>,
+    transport: OnceCell<Box<dyn JobTransport>>,
     backed_off_until: RefCell<BTreeMap<Option<NodeIndex>, Moment>>,
+    /// The number of moves that this core has delegated.
+    moves: Cell<usize>,
     running: RefCell<BTreeMap<PayloadId, RunningJob>>,
     memory: RefCell<BTreeMap<SetIndex, Account>>,
 }
@@ -62,17 +94,11 @@ struct RunningJob {
     ended: Shared<oneshot::Receiver<()>>,
 }
 
-/// Which of a node's `cores` runs the jobs for `payload`.
-pub fn core_for(payload: PayloadId, cores: usize) -> usize {
-    (crc64(&payload.0.to_le_bytes()) % cores as u64) as usize
-}
-
-/// The positions of a set, in the order in which their nodes are asked to rebuild `payload`. By rendezvous hashing,
-/// the share of an offline node is spread over all others.
-fn preference(payload: PayloadId, drives: usize) -> Vec<DriveIndex> {
+/// The positions of a set, in the order in which their nodes are asked to run the job with this `hash`. By rendezvous
+/// hashing, the share of an offline node is spread over all others.
+fn preference(hash: u64, drives: usize) -> Vec<DriveIndex> {
     /// 2^64 divided by the golden ratio.
     const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
-    let hash = crc64(&payload.0.to_le_bytes());
     let mut order = Vec::from_iter(DriveSet::all(drives).iter());
     order.sort_by_key(|drive| hash.rotate_left(4 * u32::from(drive.0)).wrapping_mul(MIX));
     order
@@ -80,34 +106,69 @@ fn preference(payload: PayloadId, drives: usize) -> Vec<DriveIndex> {
 
 impl PayloadIo {
     /// Call it once, before any worker starts.
-    pub fn set_rebuild_transport(&self, transport: impl RebuildTransport + 'static) {
+    pub fn set_job_transport(&self, transport: impl JobTransport + 'static) {
         let is_first = self.state.delegation.transport.set(Box::new(transport)).is_ok();
         assert!(is_first, "a core has one transport");
     }
 
-    /// Has the first node that responds run `job`. Returns the drives that reportedly received a shard.
-    pub(super) async fn delegate(&self, job: RebuildJob) -> DriveSet {
-        let Delegation { transport, backed_off_until, .. } = &self.state.delegation;
-        let Some(transport) = transport.get() else { return self.run_rebuild(job).await };
-        let (set, clock) = (SetIndex(job.layout.set), self.runtime());
+    /// Returns the drives that reportedly received a shard.
+    pub(super) async fn delegate_rebuild(&self, job: RebuildJob) -> DriveSet {
+        if self.state.delegation.transport.get().is_none() {
+            return self.run_rebuild(job).await;
+        }
+        let (set, asked) = (SetIndex(job.layout.set), job.drives);
         let deadline = JOB_DEADLINE + Duration::from_secs(job.layout.shard_bytes() >> 20);
-        let mut tried = Vec::new();
-        for drive in preference(job.layout.payload, self.sets().drive_count(set)) {
-            let (node, began) = (self.sets().mailbox().remote_node(set, drive), clock.now());
+        let job = Job::Rebuild(job);
+        let drives = preference(job.hash(), self.sets().drive_count(set)).into_iter();
+        let nodes = drives.map(|drive| self.sets().mailbox().remote_node(set, drive)).collect();
+        match self.delegate(nodes, job, deadline).await {
+            Some(CallAnswer::Rebuilt(drives)) => drives & asked,
+            _ => DriveSet::EMPTY,
+        }
+    }
+
+    /// Has a node of the two `sets` try to move `object`, which has about `bytes`. The nodes take turns, so that
+    /// their links carry about as much at all times.
+    pub async fn delegate_move(&self, sets: [SetIndex; 2], object: &Key, bytes: u64) {
+        let mut nodes = Vec::from_iter(&self.nodes_of(sets[0]) | &self.nodes_of(sets[1]));
+        let moves = &self.state.delegation.moves;
+        let first = moves.replace(moves.get().wrapping_add(1)).checked_rem(nodes.len());
+        nodes.rotate_left(first.unwrap_or(0));
+        let deadline = MOVE_DEADLINE + Duration::from_secs(bytes >> 20);
+        self.delegate(nodes, Job::Move(object.clone()), deadline).await;
+    }
+
+    /// The nodes that have drives of `set`. `None` is this one.
+    pub(super) fn nodes_of(&self, set: SetIndex) -> BTreeSet<Option<NodeIndex>> {
+        let drives = DriveSet::all(self.sets().drive_count(set)).iter();
+        drives.map(|drive| self.sets().mailbox().remote_node(set, drive)).collect()
+    }
+
+    /// Has the first of `nodes` that responds and accepts it run `job`.
+    async fn delegate(
+        &self,
+        nodes: Vec<Option<NodeIndex>>,
+        job: Job,
+        deadline: Duration,
+    ) -> Option<CallAnswer> {
+        let Delegation { transport, backed_off_until, .. } = &self.state.delegation;
+        let (transport, clock, mut tried) = (transport.get()?, self.runtime(), Vec::new());
+        for node in nodes {
+            let began = clock.now();
             let is_backed_off = backed_off_until.borrow().get(&node).is_some_and(|at| began < *at);
             if is_backed_off || tried.contains(&node) {
                 continue;
             }
-            let answer = transport.send(node, job.clone());
-            if let Some(rebuilt) = clock.timeout(deadline, answer).await.flatten() {
-                return rebuilt & job.drives;
+            match clock.timeout(deadline, transport.send(node, job.clone())).await.flatten() {
+                None | Some(CallAnswer::Refused(_)) => {}
+                answer => return answer,
             }
             let until =
                 clock.now().plus(clock.now().since(began).min(JOB_DEADLINE) * BACKOFF_FACTOR);
             backed_off_until.borrow_mut().insert(node, until);
             tried.push(node);
         }
-        DriveSet::EMPTY
+        None
     }
 
     /// Rebuilds the shards that the job's drives lack, in one decode. Drives that a running job for the same payload
@@ -168,9 +229,10 @@ mod tests {
         for nodes in [4, 3] {
             let mut shares = vec![[0usize; CORES]; nodes];
             for payload in (0..1000 * nodes * CORES).map(|id| PayloadId(7 << 100 | id as u128)) {
-                let order = preference(payload, 16).into_iter();
+                let hash = crc64(&payload.0.to_le_bytes());
+                let order = preference(hash, 16).into_iter();
                 let node = order.map(|drive| usize::from(drive.0) % 4).find(|node| *node < nodes);
-                shares[node.unwrap()][core_for(payload, CORES)] += 1;
+                shares[node.unwrap()][hash as usize % CORES] += 1;
             }
             assert!(shares.iter().flatten().all(|share| share.abs_diff(1000) < 150), "{shares:?}");
         }

@@ -10,7 +10,8 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::wire::message::call::RebuildJob;
 use futures_channel::oneshot;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, ready};
+use futures_util::stream::{self, StreamExt};
 
 use super::PayloadIo;
 use super::rebuild::rebuild_shards;
@@ -19,6 +20,8 @@ use crate::sets::reachability::{Probe, Redundancy, by_set};
 
 /// How many keys of a set a batch job processes concurrently.
 pub const IN_FLIGHT: usize = 8;
+/// The payloads of a record that this core rebuilds at the same time, if there is memory.
+const PAYLOADS_IN_FLIGHT: usize = 4;
 
 /// The result of healing a record's shards.
 pub struct ShardHealOutcome {
@@ -54,8 +57,9 @@ impl PayloadIo {
         })
     }
 
-    /// As [`Self::complete_shards`], but a payload that a learner lacks is [delegated](super::delegation). Its decode
-    /// also serves those of `others` that lack it, and the outcome then covers them too.
+    /// As [`Self::complete_shards`], but a payload that is large, or that a learner lacks, is
+    /// [delegated](super::delegation) within the drive's budget. Its decode also serves those of `others` that lack
+    /// it, and the outcome then covers them too.
     pub fn heal_shards<'a>(
         &'a self,
         set: SetIndex,
@@ -67,19 +71,20 @@ impl PayloadIo {
     ) -> LocalBoxFuture<'a, ShardHealOutcome> {
         Box::pin(async move {
             let mut missing = self.missing_on(set, drives, payloads).await;
-            let mut served = DriveSet::EMPTY;
-            for (payload, lacking) in &missing.shards {
+            let voting = self.sets().voting_drives(set);
+            let jobs = missing.shards.iter().filter_map(|(payload, lacking)| {
+                let (layout, (first, _)) = (&payloads[*payload], lacking[0]);
                 let lacking: DriveSet = lacking.iter().map(|(drive, _)| *drive).collect();
-                if !lacking.is_subset(self.sets().voting_drives(set)) {
-                    let job = RebuildJob {
-                        key: key.clone(),
-                        operation: record.healing_operation(),
-                        layout: payloads[*payload].clone(),
-                        drives: lacking | others,
-                    };
-                    served |= lacking | self.delegate(job).await;
-                }
-            }
+                (!layout.is_small() || !lacking.is_subset(voting)).then_some(async move {
+                    let _room = self.admit_rebuild(first, layout).await;
+                    let (key, operation) = (key.clone(), record.healing_operation());
+                    let (layout, drives) = (layout.clone(), lacking | others);
+                    lacking
+                        | self.delegate_rebuild(RebuildJob { key, operation, layout, drives }).await
+                })
+            });
+            let served = stream::iter(jobs).buffer_unordered(2 * self.drive_workers());
+            let served = served.fold(DriveSet::EMPTY, |all, drives| ready(all | drives)).await;
             if !served.is_empty() {
                 let drives = drives.iter().copied().chain(served.iter()).collect();
                 missing = self.missing_on(set, &drives, payloads).await;
@@ -98,9 +103,11 @@ impl PayloadIo {
     ) -> ShardHealOutcome {
         let (memory, operation) = (self.healing_memory(set), record.healing_operation());
         let (mut is_readable, mut is_full) = (true, false);
-        for (payload, lacking) in shards {
-            let layout = &payloads[payload];
-            let outcomes = rebuild_shards(self, &memory, key, operation, layout, &lacking).await;
+        let rebuilds = shards.iter().map(|(payload, lacking)| {
+            rebuild_shards(self, &memory, key, operation, &payloads[*payload], lacking)
+        });
+        let mut rebuilds = stream::iter(rebuilds).buffer_unordered(PAYLOADS_IN_FLIGHT);
+        while let Some(outcomes) = rebuilds.next().await {
             for (drive, rebuilt) in outcomes {
                 if let Err(error) = rebuilt {
                     tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");

@@ -3,8 +3,9 @@
 //! The readers of one body together hold two windows, as a single reader does. Parts can be much shorter
 //! than a window, so while memory is plentiful they hold more, up to the bytes of two full windows.
 //!
-//! Invariant: a part is prefetched only after all earlier bytes were requested. A reader that waits for
-//! memory therefore has no successor that holds any.
+//! Invariant: a part is prefetched only after all earlier bytes were requested, and into memory of its
+//! own only if none of those can be lost with a shared window. A reader that waits for memory therefore has
+//! no successor that holds any.
 
 use std::collections::VecDeque;
 
@@ -38,7 +39,8 @@ impl Prefetched {
                 return;
             }
             let mut reader = last.successor(layout.clone(), *span);
-            if !reader.prefetch() {
+            let is_final = |it: &PayloadReader| it.has_requested_all() && !it.has_shared_window();
+            if !reader.prefetch(self.0.iter().chain([current]).all(is_final)) {
                 return;
             }
             self.0.push_back(reader);

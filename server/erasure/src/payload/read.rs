@@ -7,11 +7,14 @@
 //!
 //! A reader whose client is slow drops its windows ([`PayloadReader::release`]). It then starts again
 //! with a short window, and its windows grow for as long as the client keeps up.
+//!
+//! A download takes a window from memory instead if others on its node want it too ([`super::sharing`]).
 
 pub mod early;
 pub mod read_copy;
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::Layout;
@@ -25,6 +28,7 @@ use bytes::Bytes;
 use super::PayloadIo;
 use super::admission::{Admission, Permit};
 use super::decode::{DecodeBlocker, WindowShards};
+use super::sharing::{Download, SharedSlice, WindowGone};
 use super::window::{ShardFault, Window};
 use crate::error::{Error, Result};
 use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
@@ -55,6 +59,8 @@ pub struct WindowCounts {
     pub rebuilt_slow: u64,
     /// Payloads that came from a read copy, and needed no window.
     pub from_read_copies: u64,
+    /// Windows that were taken from the read of another download.
+    pub shared: u64,
 }
 
 impl std::ops::AddAssign for WindowCounts {
@@ -63,6 +69,7 @@ impl std::ops::AddAssign for WindowCounts {
         self.rebuilt_missing += other.rebuilt_missing;
         self.rebuilt_slow += other.rebuilt_slow;
         self.from_read_copies += other.from_read_copies;
+        self.shared += other.shared;
     }
 }
 
@@ -79,8 +86,11 @@ pub struct PayloadReader {
     /// The bytes returned since the windows were last released, by earlier parts too.
     resumed_bytes: Option<u64>,
     /// The window that is given out, and the one after it.
-    current: Option<Box<WindowRead>>,
-    following: Option<Box<WindowRead>>,
+    current: Option<Requested>,
+    following: Option<Requested>,
+    download: Option<Rc<Download>>,
+    /// A shared window was lost at this byte, so the reader reads the one there itself.
+    lost_at: Option<u64>,
     /// Pieces of the current one that were verified ahead.
     ready: VecDeque<Bytes>,
     turn: ReadAdmission,
@@ -115,6 +125,11 @@ impl ReadAdmission {
             None => Some(None),
         }
     }
+}
+
+enum Requested {
+    Own(Box<WindowRead>),
+    Shared(SharedSlice),
 }
 
 /// A window from its shard requests until it is returned.
@@ -156,6 +171,8 @@ impl PayloadReader {
             resumed_bytes: None,
             current: None,
             following: None,
+            download: None,
+            lost_at: None,
             ready: VecDeque::new(),
             turn,
             avoid,
@@ -168,7 +185,16 @@ impl PayloadReader {
     pub(super) fn successor(&self, layout: Layout, span: Span) -> Self {
         let turn = ReadAdmission { has_begun: true, ..self.turn.clone() };
         let reader = Self::new(self.payload_io.clone(), self.key.clone(), layout, span, turn);
-        Self { resumed_bytes: self.resumed_bytes, ..reader }
+        Self { resumed_bytes: self.resumed_bytes, ..reader }.of_download(self.download.clone())
+    }
+
+    pub(super) fn of_download(self, download: Option<Rc<Download>>) -> Self {
+        Self { download, ..self }
+    }
+
+    /// Whether it may have to request bytes again, because a shared window can be evicted.
+    pub(super) fn has_shared_window(&self) -> bool {
+        self.current.iter().chain(&self.following).any(|it| matches!(it, Requested::Shared(_)))
     }
 
     /// Makes the reader ask `drives` last.
@@ -184,13 +210,19 @@ impl PayloadReader {
     /// served a part of the payload keeps it unasked.
     pub(super) fn needs_keeping(&self) -> bool {
         let data_shards = usize::from(self.layout.data_shards);
-        !self.has_requested_all()
-            && self.current.as_ref().is_some_and(|it| it.gathered.wanted.len() < data_shards)
+        let is_narrow = matches!(
+            &self.current,
+            Some(Requested::Own(reading)) if reading.gathered.wanted.len() < data_shards
+        );
+        self.has_shared_window() || (!self.has_requested_all() && is_narrow)
     }
 
     /// The memory of each window that it holds.
     pub(super) fn window_bytes(&self) -> impl Iterator<Item = u64> {
-        self.current.iter().chain(&self.following).map(|reading| reading.bytes)
+        self.current.iter().chain(&self.following).map(|requested| match requested {
+            Requested::Own(reading) => reading.bytes,
+            Requested::Shared(slice) => slice.span.end - slice.span.start,
+        })
     }
 
     /// Never true without admission, because nothing would bound the memory.
@@ -240,28 +272,40 @@ impl PayloadReader {
             return Ok(Some(bytes));
         }
         loop {
-            let mut reading = match self.current.take() {
-                Some(reading) => reading,
+            let mut requested = match self.current.take() {
+                Some(requested) => requested,
                 None => match self.next_window().await? {
-                    Some(reading) => reading,
+                    Some(requested) => requested,
                     None => return Ok(None),
                 },
             };
-            if let Some(bytes) = self.next_of(&mut reading).await? {
-                let mut verified = bytes.len();
-                while !self.turn.has_begun
-                    && verified < FIRST_BYTES
-                    && let Some(more) = self.next_of(&mut reading).await?
-                {
-                    verified += more.len();
-                    self.ready.push_back(more);
-                }
-                self.offer_read_copy(&bytes);
-                self.current = Some(reading);
-                self.turn.has_begun = true;
-                return Ok(Some(bytes));
+            let bytes = match &mut requested {
+                Requested::Own(reading) => self.next_of_own(reading).await?,
+                Requested::Shared(slice) => slice.next().await.unwrap_or_else(|WindowGone| {
+                    (self.following, self.lost_at) = (None, Some(self.position));
+                    self.ahead.start = self.position;
+                    None
+                }),
+            };
+            if bytes.is_some() {
+                (self.current, self.turn.has_begun) = (Some(requested), true);
+                return Ok(bytes);
             }
         }
+    }
+
+    async fn next_of_own(&mut self, reading: &mut WindowRead) -> Result<Option<Bytes>> {
+        let Some(bytes) = self.next_of(reading).await? else { return Ok(None) };
+        let mut verified = bytes.len();
+        while !self.turn.has_begun
+            && verified < FIRST_BYTES
+            && let Some(more) = self.next_of(reading).await?
+        {
+            verified += more.len();
+            self.ready.push_back(more);
+        }
+        self.offer_read_copy(&bytes);
+        Ok(Some(bytes))
     }
 
     async fn next_of(&mut self, reading: &mut WindowRead) -> Result<Option<Bytes>> {
@@ -286,8 +330,9 @@ impl PayloadReader {
     }
 
     /// Asks for the window after it too, where there is room. Nothing is held while room is waited for.
-    async fn next_window(&mut self) -> Result<Option<Box<WindowRead>>> {
+    async fn next_window(&mut self) -> Result<Option<Requested>> {
         if self.following.is_none()
+            && !self.join_shared_window()
             && let Some(window) = self.window_ahead()
             && let Err(bytes) = self.try_begin(window)
         {
@@ -296,15 +341,36 @@ impl PayloadReader {
             self.begin(self.plan(window), room);
         }
         let next = self.following.take();
-        self.prefetch();
+        self.prefetch(true);
         Ok(next)
     }
 
     /// Requests the following window, unless the client may be slow or memory is short. Returns whether it did.
-    pub(super) fn prefetch(&mut self) -> bool {
+    /// Unless it `may_hold_memory`, it takes only a shared window.
+    pub(super) fn prefetch(&mut self, may_hold_memory: bool) -> bool {
         self.following.is_none()
             && self.slow_start_bytes().is_none()
-            && self.window_ahead().is_some_and(|window| self.try_begin(window).is_ok())
+            && (self.join_shared_window()
+                || may_hold_memory
+                    && self.window_ahead().is_some_and(|window| self.try_begin(window).is_ok()))
+    }
+
+    /// Makes a shared window the following one, and returns whether there is one.
+    fn join_shared_window(&mut self) -> bool {
+        let Some(download) = self.download.as_ref().filter(|_| {
+            !self.has_requested_all()
+                && !self.layout.is_small()
+                && self.lost_at != Some(self.ahead.start)
+        }) else {
+            return false;
+        };
+        let (payload, may_read) = ((&self.key, &self.layout), self.slow_start_bytes().is_none());
+        let Some(slice) = download.join(&self.payload_io, payload, self.ahead, may_read) else {
+            return false;
+        };
+        self.ahead.start = slice.span.end;
+        self.following = Some(Requested::Shared(slice));
+        true
     }
 
     fn window_ahead(&self) -> Option<Window> {
@@ -343,7 +409,7 @@ impl PayloadReader {
         self.ahead.start = gathered.window.span.end;
         self.payload_io.count_windows(|counts| counts.read += 1);
         let asked = self.ask(&gathered, shards);
-        self.following = Some(Box::new(WindowRead {
+        self.following = Some(Requested::Own(Box::new(WindowRead {
             gathered,
             asked,
             failed: ShardSet::EMPTY,
@@ -351,7 +417,7 @@ impl PayloadReader {
             in_lookup: DriveSet::EMPTY,
             bytes,
             room,
-        }));
+        })));
     }
 
     /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.

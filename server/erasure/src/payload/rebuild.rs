@@ -1,10 +1,11 @@
-//! Rebuilds a payload's missing shards in one pass, run by run in bounded memory, from any k shards
+//! Rebuilds a payload's missing shards in one pass, a few runs at a time in bounded memory, from any k shards
 //! that are intact in each range. Intact ranges of the shards being replaced count too, so shards
 //! that are corrupt in different places can heal each other.
 
+use std::cell::{Cell, OnceCell};
 use std::time::Duration;
 
-use basalt_engine::buffer::Buffer;
+use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::checksum::{self, RUN_BLOCKS};
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request, SmallShard};
@@ -12,6 +13,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, SetIndex};
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
 
 use super::PayloadIo;
 use super::layout::checksum_shard;
@@ -24,6 +26,9 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 /// When more drives are read than need be, because some of those are late.
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
+/// The runs of one payload that are read and written at the same time, if there is memory.
+pub(super) const RUNS_IN_FLIGHT: usize = 4;
+
 /// Makes shards of `layout` durable on the drives that lack them. Returns what became of each.
 pub(crate) async fn rebuild_shards(
     payload_io: &PayloadIo,
@@ -33,9 +38,9 @@ pub(crate) async fn rebuild_shards(
     layout: &Layout,
     lacking: &[(DriveIndex, usize)],
 ) -> Vec<(DriveIndex, Result<()>)> {
-    let wanted = lacking.iter().map(|&(drive, shard)| RebuildTarget { drive, shard, failed: None });
-    let (wanted, lame) = (wanted.collect(), ShardSet::EMPTY);
-    let mut rebuild = Rebuild { payload_io, key, layout, wanted, lame };
+    let wanted = lacking.iter().map(|&(drive, shard)| RebuildTarget::new(drive, shard));
+    let (wanted, lame) = (wanted.collect(), Cell::new(ShardSet::EMPTY));
+    let rebuild = Rebuild { payload_io, key, layout, wanted, lame };
     match layout.is_small() {
         true => rebuild.whole(memory, operation).await,
         false => rebuild.run_by_run(memory, operation).await,
@@ -60,10 +65,9 @@ pub(crate) async fn rebuild_run(
         Err(error) => return lacking.iter().map(|drive| (drive, Err(error.clone()))).collect(),
     };
     let shard_on = |drive: DriveIndex| layout.shard_of(drive.0).expect("the layout names it");
-    let wanted =
-        lacking.iter().map(|drive| RebuildTarget { drive, shard: shard_on(drive), failed: None });
-    let lame = (layout.drives() - sources).iter().map(shard_on).collect();
-    let mut rebuild = Rebuild { payload_io, key, layout, wanted: wanted.collect(), lame };
+    let wanted = lacking.iter().map(|drive| RebuildTarget::new(drive, shard_on(drive)));
+    let lame = Cell::new((layout.drives() - sources).iter().map(shard_on).collect());
+    let rebuild = Rebuild { payload_io, key, layout, wanted: wanted.collect(), lame };
     rebuild.one_run(run).await;
     rebuild.outcomes()
 }
@@ -74,7 +78,7 @@ struct Rebuild<'a> {
     layout: &'a Layout,
     wanted: Vec<RebuildTarget>,
     /// Shards that were late or not there before: they are read last.
-    lame: ShardSet,
+    lame: Cell<ShardSet>,
 }
 
 /// A shard and the drive that is to get it.
@@ -82,12 +86,19 @@ struct RebuildTarget {
     drive: DriveIndex,
     shard: usize,
     /// Why it will not.
-    failed: Option<Error>,
+    failed: OnceCell<Error>,
+}
+
+impl RebuildTarget {
+    fn new(drive: DriveIndex, shard: usize) -> Self {
+        Self { drive, shard, failed: OnceCell::new() }
+    }
 }
 
 impl Rebuild<'_> {
     fn outcomes(self) -> Vec<(DriveIndex, Result<()>)> {
-        let became = |RebuildTarget { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
+        let became =
+            |RebuildTarget { drive, failed, .. }| (drive, failed.into_inner().map_or(Ok(()), Err));
         self.wanted.into_iter().map(became).collect()
     }
 
@@ -97,7 +108,7 @@ impl Rebuild<'_> {
         memory.reserve((window.shard_bytes() * shards) as u64).await
     }
 
-    async fn whole(&mut self, memory: &Account, operation: OperationId) {
+    async fn whole(&self, memory: &Account, operation: OperationId) {
         let layout = self.layout;
         let _memory = self.reserve(memory, Window::whole_shard(layout)).await;
         let shards = self.read(Window::whole_shard(layout)).await;
@@ -115,10 +126,16 @@ impl Rebuild<'_> {
         .await;
     }
 
-    async fn run_by_run(&mut self, memory: &Account, operation: OperationId) {
+    async fn run_by_run(&self, memory: &Account, operation: OperationId) {
         let (layout, payload) = (self.layout, self.layout.payload);
         let length_blocks = layout.shard_blocks().0;
         let key = self.key;
+        if length_blocks <= RUN_BLOCKS {
+            let _memory = self.reserve(memory, Window::run(layout, 0)).await;
+            let stage =
+                |buffer| Request::StageWhole { payload, key: key.clone(), operation, buffer };
+            return self.stage_run(0, stage).await;
+        }
         self.have_done(|_| Request::StageOpen {
             payload,
             key: key.clone(),
@@ -126,17 +143,21 @@ impl Rebuild<'_> {
             length_blocks,
         })
         .await;
-        for run in 0..length_blocks.div_ceil(RUN_BLOCKS) {
-            if self.open().next().is_none() {
-                return;
-            }
+        let runs = (0..length_blocks.div_ceil(RUN_BLOCKS)).take_while(|_| self.open().count() > 0);
+        let rebuild = |run| async move {
             let _memory = self.reserve(memory, Window::run(layout, run)).await;
             self.one_run(run).await;
-        }
+        };
+        stream::iter(runs).for_each_concurrent(RUNS_IN_FLIGHT, rebuild).await;
         self.have_done(|_| Request::StageSeal { payload }).await;
     }
 
-    async fn one_run(&mut self, run: u64) {
+    async fn one_run(&self, run: u64) {
+        let payload = self.layout.payload;
+        self.stage_run(run, |buffer| Request::StageWrite { payload, run, buffer }).await;
+    }
+
+    async fn stage_run(&self, run: u64, request: impl Fn(SharedBuffer) -> Request) {
         let (layout, payload) = (self.layout, self.layout.payload);
         let shards = self.read(Window::run(layout, run)).await;
         self.have_done(|shard| {
@@ -145,14 +166,14 @@ impl Rebuild<'_> {
             let mut buffer = Buffer::zeroed(blocks);
             buffer[BLOCK_BYTES..BLOCK_BYTES + bytes.len()].copy_from_slice(bytes);
             checksum::seal_run(&mut buffer, payload, checksum_shard(layout, shard), run);
-            Request::StageWrite { payload, run, buffer: buffer.into() }
+            request(buffer.into())
         })
         .await;
     }
 
     /// The bytes in the window of every shard that is still wanted, by shard. Those of which they cannot be had
     /// are given up.
-    async fn read(&mut self, window: Window) -> Vec<Option<Bytes>> {
+    async fn read(&self, window: Window) -> Vec<Option<Bytes>> {
         let mut shards = vec![None; self.layout.shards()];
         let (sound, unanswered) = self.read_sound(window, &mut shards).await;
         let lacking = self.open().map(|wanted| wanted.shard);
@@ -174,19 +195,15 @@ impl Rebuild<'_> {
             true => Error::Unreadable { set, short_by },
             false => Error::unknown(set),
         };
-        for wanted in self.wanted.iter_mut().filter(|wanted| lacking.contains(wanted.shard)) {
-            wanted.failed.get_or_insert_with(|| error.clone());
+        for wanted in self.wanted.iter().filter(|wanted| lacking.contains(wanted.shard)) {
+            wanted.failed.get_or_init(|| error.clone());
         }
         shards
     }
 
     /// Reads shards until k are there. Returns how many came that are sound, and the shards of which nothing was
     /// heard.
-    async fn read_sound(
-        &mut self,
-        window: Window,
-        shards: &mut [Option<Bytes>],
-    ) -> (usize, ShardSet) {
+    async fn read_sound(&self, window: Window, shards: &mut [Option<Bytes>]) -> (usize, ShardSet) {
         let set = SetIndex(self.layout.set);
         let (layout, payload_io) = (self.layout, self.payload_io);
         let clock = payload_io.runtime();
@@ -203,7 +220,7 @@ impl Rebuild<'_> {
             let Some((drive, reply)) = payload_io.sets().next_before(&mut replies, deadline).await
             else {
                 let Some(others) = others.take() else { break };
-                self.lame |= unanswered;
+                self.lame.update(|lame| lame | unanswered);
                 unanswered |= others.iter().copied().collect();
                 replies = replies.and(send(others));
                 deadline = clock.now().plus(STEP_DEADLINE);
@@ -219,7 +236,7 @@ impl Rebuild<'_> {
                 Err(ShardFault::Wrong) if !self.is_wanted(shard) => {
                     payload_io.sets().report_wrong_shard(self.key, set, drive, layout.payload);
                 }
-                Err(ShardFault::Missing) => self.lame.insert(shard),
+                Err(ShardFault::Missing) => self.lame.update(|lame| lame | ShardSet::one(shard)),
                 Err(ShardFault::Wrong) => {}
             }
         }
@@ -233,7 +250,7 @@ impl Rebuild<'_> {
         let preference = |shard: &usize| {
             let drive = self.layout.drive_of(*shard);
             let is_away = self.payload_io.sets().mailbox().remote_node(set, drive).is_some();
-            let is_lame = self.lame.contains(*shard) || backed_off.contains(drive);
+            let is_lame = self.lame.get().contains(*shard) || backed_off.contains(drive);
             (self.is_wanted(*shard), is_lame, is_away)
         };
         let mut first: Vec<usize> = (0..self.layout.shards()).collect();
@@ -247,12 +264,12 @@ impl Rebuild<'_> {
     }
 
     fn open(&self) -> impl Iterator<Item = &RebuildTarget> {
-        self.wanted.iter().filter(|wanted| wanted.failed.is_none())
+        self.wanted.iter().filter(|wanted| wanted.failed.get().is_none())
     }
 
     /// One step on the drives that are still to get their shards. Those that do not say that it is done are given
     /// up.
-    async fn have_done(&mut self, request: impl Fn(usize) -> Request) {
+    async fn have_done(&self, request: impl Fn(usize) -> Request) {
         let set = SetIndex(self.layout.set);
         let requests: Vec<_> =
             self.open().map(|wanted| (wanted.drive, request(wanted.shard))).collect();
@@ -269,9 +286,9 @@ impl Rebuild<'_> {
                 _ => {}
             }
         }
-        for RebuildTarget { drive, failed, .. } in &mut self.wanted {
+        for RebuildTarget { drive, failed, .. } in &self.wanted {
             if (asked - done).contains(*drive) {
-                *failed = Some(match full.contains(*drive) {
+                failed.get_or_init(|| match full.contains(*drive) {
                     true => Error::Full { set },
                     false => {
                         Error::Unavailable { set, action: "store a rebuilt shard", short_by: 1 }

@@ -112,6 +112,11 @@ impl Source for FromDrives {
         self.0.next().await.map_err(|_| SourceError::Incomplete)
     }
 
+    /// The record keeps its ETag, so nothing uses the MD5 of the payload.
+    fn etag(&self) -> Option<[u8; 16]> {
+        Some([0; 16])
+    }
+
     fn finish(&mut self, _sums: &BodyDigests) -> std::result::Result<Vec<Checksum>, SourceError> {
         Ok(Vec::new())
     }

@@ -10,13 +10,17 @@
 //! set has confirmed its record and shards, so a later read there cannot need the source.
 //!
 //! The forwarding records of one object are processed together, so its versions are scanned once.
+//! Objects are worked on concurrently within a byte budget, and other cores and nodes copy the large
+//! ones ([`basalt_store::payload::delegation`]).
 
 use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::Orphan;
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
@@ -24,21 +28,27 @@ use basalt_store::format::epoch;
 use basalt_store::format::forwarding::sealed;
 use basalt_store::format::upload::object_key;
 use basalt_store::handle::KeyScope;
+use basalt_store::payload::admission::Admission;
+use basalt_store::payload::pacing::Budget;
 use basalt_store::register::head::KeyRead;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::register::write::Write;
-use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::repair::settle::{LARGE_BYTES, SettleOutcome};
 use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_archives};
-use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
 use super::open_uploads::MovedParts;
-use crate::Jobs;
+use crate::{Jobs, core_state};
 
 pub(super) const JOB: &str = "rebalance";
-/// Objects that are worked on at the same time.
-const IN_FLIGHT: usize = 4;
+/// What an object takes of the budget: at least this much for its records, and at most the windows
+/// that it has in flight.
+const OBJECT_BYTES_MIN: u64 = 8 << 20;
+const OBJECT_BYTES_MAX: u64 = 24 << 20;
+/// The objects that a core copies for others at the same time. Its clients need its time and memory too.
+const MOVES_PER_CORE: u64 = 2;
 /// How often a pass checks whether it was paused.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Seals of one object that are in memory together.
@@ -103,6 +113,17 @@ struct ForwardedKeys {
     ahead: Option<ForwardedKey>,
 }
 
+/// The state of a scan over a set's forwarding records.
+struct Pass {
+    budget: Rc<Budget>,
+    /// Whether the next seals may belong to the object of the previous ones.
+    is_within_object: bool,
+    /// When the assignment was last read.
+    checked_at: Moment,
+    /// Set when the pass ends early: because it is paused, or with an error.
+    interruption: Option<Result<()>>,
+}
+
 /// The key of the object that `key` belongs to.
 pub(crate) fn object_of(key: &Key) -> Option<Key> {
     match key.space() {
@@ -110,6 +131,10 @@ pub(crate) fn object_of(key: &Key) -> Option<Key> {
         Keyspace::Uploads | Keyspace::Parts => object_key(key),
         Keyspace::Objects | Keyspace::System => Some(key.clone()),
     }
+}
+
+fn bytes_of(seals: &[ForwardedKey]) -> u64 {
+    seals.iter().map(|(_, seal)| seal.size()).sum()
 }
 
 impl Rebalancer {
@@ -121,44 +146,24 @@ impl Rebalancer {
         mut progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
         let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
-        let mut checked_at = self.store.runtime().now();
+        let budget = self.store.payload_io().budget_for_set(set);
+        let checked_at = self.store.runtime().now();
+        let mut pass = Pass { budget, is_within_object: false, checked_at, interruption: None };
         for space in SPACES {
             for incarnation in self.store.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
                 let range =
                     range.with_markers().with_forwarded().skipping_failures(Some(&skip_log));
-                let mut seals = ForwardedKeys { range, ahead: None };
-                loop {
-                    let objects = self.next_forwarded(set, &mut seals).await?;
-                    if objects.is_empty() {
-                        break;
-                    }
-                    if self.store.runtime().now().since(checked_at) >= PAUSE_CHECK_INTERVAL {
-                        self.store.registers().read_assignment().await?;
-                        checked_at = self.store.runtime().now();
-                    }
-                    if self.store.registers().assignment_cache().known().is_paused() {
-                        return Ok(PayloadMoveProgress {
-                            seals: followed.seals + objects.len() as u64,
-                            ..followed
-                        });
-                    }
-                    let ends =
-                        objects.iter().map(|seals| self.delete_forwarding_records(set, seals));
-                    for (seals, outcomes) in objects.iter().zip(join_all(ends).await) {
-                        if let Err(error) = &outcomes {
-                            self.store
-                                .registers()
-                                .report_skipped_key(JOB, &seals[0].0, error)
-                                .await;
-                        }
-                        let outcomes =
-                            outcomes.unwrap_or_else(|_| vec![SealOutcome::Failed; seals.len()]);
-                        for ((_, seal), outcome) in seals.iter().zip(outcomes) {
-                            followed.add(seal, outcome);
-                        }
-                    }
+                let keys = ForwardedKeys { range, ahead: None };
+                self.follow_all(set, keys, &mut pass, |seals, outcomes| {
+                    seals.iter().zip(outcomes).for_each(|((_, seal), it)| followed.add(seal, it));
                     progress(followed);
+                })
+                .await;
+                if let Some(interruption) = pass.interruption {
+                    // A paused pass has left at least one seal.
+                    followed.seals += 1;
+                    return interruption.map(|()| followed);
                 }
             }
         }
@@ -168,33 +173,116 @@ impl Rebalancer {
         Ok(followed)
     }
 
-    /// The next seals that have payload, or will be purged once they are over: those of a few objects, by object.
+    /// Works on the objects of `keys` as the budget allows, and reports each. Those that have begun are
+    /// finished even if the pass is interrupted.
+    async fn follow_all(
+        &self,
+        set: SetIndex,
+        keys: ForwardedKeys,
+        pass: &mut Pass,
+        mut report: impl FnMut(&[ForwardedKey], Vec<SealOutcome>),
+    ) {
+        let objects = stream::unfold((keys, pass), |(mut keys, pass)| async move {
+            let next = self.next_unless_paused(set, &mut keys, pass).await;
+            let seals = next.unwrap_or_else(|error| {
+                pass.interruption = Some(Err(error));
+                None
+            })?;
+            let configured = self.store.payload_io().budget_for_set(set);
+            if configured.limit_bytes() != pass.budget.limit_bytes() && !pass.is_within_object {
+                pass.budget = configured;
+            }
+            pass.is_within_object = seals.len() == FORWARDED_MAX;
+            // The seals of an object with too many for one turn take all of it, and so follow each other.
+            let of_seals = pass.budget.limit_bytes() * seals.len() as u64 / FORWARDED_MAX as u64;
+            let bytes = bytes_of(&seals).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX).max(of_seals);
+            Some(((seals, pass.budget.admit(bytes).await), (keys, pass)))
+        });
+        let followed = objects.map(|(seals, room)| async move {
+            let _room = room;
+            let outcomes = match self.delete_forwarding_records(set, &seals).await {
+                Ok(outcomes) => outcomes,
+                Err(error) => {
+                    self.store.registers().report_skipped_key(JOB, &seals[0].0, &error).await;
+                    vec![SealOutcome::Failed; seals.len()]
+                }
+            };
+            (seals, outcomes)
+        });
+        let mut followed = pin!(followed.buffer_unordered(usize::MAX));
+        while let Some((seals, outcomes)) = followed.next().await {
+            report(&seals, outcomes);
+        }
+    }
+
+    async fn next_unless_paused(
+        &self,
+        set: SetIndex,
+        keys: &mut ForwardedKeys,
+        pass: &mut Pass,
+    ) -> Result<Option<Vec<ForwardedKey>>> {
+        let seals = self.next_forwarded(set, keys).await?;
+        if seals.is_empty() {
+            return Ok(None);
+        }
+        if self.store.runtime().now().since(pass.checked_at) >= PAUSE_CHECK_INTERVAL {
+            self.store.registers().read_assignment().await?;
+            pass.checked_at = self.store.runtime().now();
+        }
+        let is_paused = self.store.registers().assignment_cache().known().is_paused();
+        pass.interruption = is_paused.then_some(Ok(()));
+        Ok((!is_paused).then_some(seals))
+    }
+
+    /// The seals of the next object that have payload, or will be purged once they are over.
     async fn next_forwarded(
         &self,
         set: SetIndex,
-        seals: &mut ForwardedKeys,
-    ) -> Result<Vec<Vec<ForwardedKey>>> {
-        let mut objects: Vec<Vec<ForwardedKey>> = Vec::new();
+        keys: &mut ForwardedKeys,
+    ) -> Result<Vec<ForwardedKey>> {
+        let mut seals: Vec<ForwardedKey> = Vec::new();
         loop {
-            let next = match seals.ahead.take() {
-                None => seals.range.next_here(&self.store.registers()).await?,
+            let next = match keys.ahead.take() {
+                None => keys.range.next_here(&self.store.registers()).await?,
                 ahead => ahead,
             };
-            let Some((key, record)) = next else { return Ok(objects) };
+            let Some((key, record)) = next else { return Ok(seals) };
             let is_due = record.payload_count() > 0 || self.store.sets().generation(set) > 0;
             if record.kind() != Kind::Moved || !is_due {
                 continue;
             }
-            let is_full = objects.len() == IN_FLIGHT;
-            let same = objects.last_mut().filter(|last| object_of(&last[0].0) == object_of(&key));
-            match same {
-                Some(same) if same.len() < FORWARDED_MAX => same.push((key, record)),
-                None if !is_full => objects.push(vec![(key, record)]),
-                _ => {
-                    seals.ahead = Some((key, record));
-                    return Ok(objects);
-                }
+            let is_other =
+                seals.first().is_some_and(|first| object_of(&first.0) != object_of(&key));
+            if is_other || seals.len() == FORWARDED_MAX {
+                keys.ahead = Some((key, record));
+                return Ok(seals);
             }
+            seals.push((key, record));
+        }
+    }
+
+    /// Copies the payloads of `object` to its new set. The core that has asked checks the result, and
+    /// reports what fails again.
+    pub async fn move_for_another_core(&self, object: &Key) {
+        let moves = core_state(&self.store).moves.get_or_init(|| Admission::new(MOVES_PER_CORE));
+        let _turn = moves.admit_at_last(1).await;
+        let moving = async {
+            let registers = self.store.registers();
+            let Some(partition) = registers.partition_of_key(object).await? else {
+                return Ok(true);
+            };
+            let assignment = registers.assignment().await?;
+            if assignment.is_paused()
+                || assignment.move_of(partition).is_some_and(|one| !one.is_open)
+            {
+                return Ok(false);
+            }
+            let home = assignment.set(partition);
+            let routed = self.store.with_scope(KeyScope::Request { partition, home }).rebalancer();
+            routed.move_payloads(home, object).await
+        };
+        if let Err(error) = Box::pin(moving).await {
+            tracing::debug!(?object, %error, "object not moved for another core");
         }
     }
 
@@ -214,7 +302,15 @@ impl Rebalancer {
             if moving.is_some_and(|one| one.from != set || !one.is_open) {
                 return all_kept();
             }
-            let set = assignment.set(partition);
+            let (from, set) = (set, assignment.set(partition));
+            if let Some(object) = object_of(&seals[0].0)
+                && bytes_of(seals) > LARGE_BYTES
+            {
+                self.store.payload_io().delegate_move([from, set], &object, bytes_of(seals)).await;
+                if self.store.registers().assignment_cache().known().is_paused() {
+                    return all_kept();
+                }
+            }
             // Every step on the new set fails if the partition moves on.
             let routed =
                 self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();

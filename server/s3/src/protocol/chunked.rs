@@ -7,10 +7,10 @@
 //!
 //! After an error the decoder always returns that same error.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use basalt_store::error::SourceError;
 use basalt_wire::percent::hex_digit;
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 
 use super::signature::sigv4::{ChunkChain, parse_sha256};
 
@@ -59,7 +59,7 @@ enum State {
 /// The signature chain and the state of the current chunk.
 struct SignedChunk {
     chain: ChunkChain,
-    hash: Sha256,
+    hash: Context,
     signature: [u8; 32],
 }
 
@@ -70,8 +70,11 @@ impl Decoder {
         with_trailers: bool,
         length: impl Into<Option<u64>>,
     ) -> Self {
-        let signed =
-            chain.map(|chain| SignedChunk { chain, hash: Sha256::new(), signature: [0; 32] });
+        let signed = chain.map(|chain| SignedChunk {
+            chain,
+            hash: Context::new(&SHA256),
+            signature: [0; 32],
+        });
         Self {
             state: State::Size,
             line: Vec::new(),
@@ -191,8 +194,8 @@ impl Decoder {
 
     fn verify_chunk(&mut self) -> Result<()> {
         let Some(signed) = &mut self.signed else { return Ok(()) };
-        let hash = signed.hash.finalize_reset();
-        if signed.chain.chunk(&hash.into(), &signed.signature) {
+        let hash = std::mem::replace(&mut signed.hash, Context::new(&SHA256));
+        if signed.chain.chunk(&digest_of(hash), &signed.signature) {
             Ok(())
         } else {
             Err(SourceError::ChunkSignatureMismatch)
@@ -238,11 +241,11 @@ impl Decoder {
                 _ => None,
             };
             let signature = signature.ok_or(SourceError::Trailer(TRAILER_SIGNATURE))?;
-            let mut hash = Sha256::new();
+            let mut hash = Context::new(&SHA256);
             for (name, value) in &self.trailers {
-                hash.update(format!("{name}:{value}\n"));
+                hash.update(format!("{name}:{value}\n").as_bytes());
             }
-            if !signed.chain.trailers(&hash.finalize().into(), &signature) {
+            if !signed.chain.trailers(&digest_of(hash), &signature) {
                 return Err(SourceError::ChunkSignatureMismatch);
             }
         }
@@ -280,6 +283,10 @@ impl Line {
             false => Err(SourceError::Malformed("a line does not end in CR LF")),
         }
     }
+}
+
+fn digest_of(hash: Context) -> [u8; 32] {
+    hash.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
 
 fn parse_size(digits: &[u8]) -> Result<u64> {

@@ -16,7 +16,7 @@ use basalt_cluster::format::initialize::BootstrapRound;
 use basalt_cluster::format::round::{Calls, Rounds};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::peers::config::Cluster;
-use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers};
+use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers, PeerStream};
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
 use basalt_engine::request::Reply;
@@ -325,7 +325,7 @@ impl LocalBootstrap {
         if let Some(acceptor) = acceptor {
             match acceptor.accept(stream).await {
                 Some(stream) if stream.is_of_peer() => {
-                    self.serve(stream.for_peer(), to_peers).await;
+                    self.serve(PeerStream::secure(stream), to_peers).await;
                 }
                 Some(stream) => turn_away(&stream.for_peer()).await,
                 None => {}
@@ -367,6 +367,7 @@ impl LocalBootstrap {
             | Call::Tell { .. }
             | Call::Freeze { .. }
             | Call::Rebuild(_)
+            | Call::Move(_)
             | Call::Report { .. } => Err("this node is still starting".to_owned()),
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)

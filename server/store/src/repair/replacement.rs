@@ -23,7 +23,7 @@ use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
 use super::differences::{Differences, DriveKeyStates, rest_of};
-use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, SettleOutcome};
+use super::settle::{HealingLimits, LARGE_BYTES, SettleOutcome};
 use crate::error::{Error, Result};
 use crate::payload::admission::Admission;
 use crate::sets::query::STEP_DEADLINE;
@@ -140,24 +140,22 @@ impl Repair {
     ) -> Vec<Key> {
         let handing =
             keys.into_iter().map(|(key, reported)| self.copy_head(set, learner, key, reported));
-        let concurrency = self.healing_concurrency(set);
-        let handed = stream::iter(handing).buffer_unordered(concurrency.max(RECORDS_IN_FLIGHT));
-        let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
+        let HealingLimits { small, large, total } = self.healing_limits(set);
+        let handed = stream::iter(handing).buffer_unordered(small.max(RECORDS_IN_FLIGHT));
+        let [small, large] = &[small, large].map(|keys| Admission::new(keys as u64));
         let completed = handed.map(|handed| async move {
             match handed {
                 KeyCopyState::Entirely => None,
                 KeyCopyState::Not(key) => Some(key),
                 KeyCopyState::NeedsShards(key, head) => {
-                    let _turn = match head.record.size() > LARGE_BYTES {
-                        true => Some(large.admit_at_last(1).await),
-                        false => None,
-                    };
+                    let keys = if head.record.size() > LARGE_BYTES { large } else { small };
+                    let _turn = keys.admit_at_last(1).await;
                     let is_there = self.copy_payload(set, learner, &key, &head).await;
                     (!is_there).then_some(key)
                 }
             }
         });
-        let completed = completed.buffer_unordered(concurrency);
+        let completed = completed.buffer_unordered(total);
         completed.filter_map(std::future::ready).collect().await
     }
 
@@ -283,8 +281,7 @@ impl Repair {
             (!is_there).then_some(key)
         });
         // The sizes of these objects are not known: all count as large.
-        let concurrency = self.healing_concurrency(set).min(LARGE_IN_FLIGHT_MAX);
-        let brought = stream::iter(bringing).buffer_unordered(concurrency);
+        let brought = stream::iter(bringing).buffer_unordered(self.healing_limits(set).large);
         brought.filter_map(std::future::ready).collect().await
     }
 

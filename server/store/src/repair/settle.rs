@@ -39,9 +39,8 @@ pub enum SettleOutcome {
     Absent,
 }
 
-/// The most keys that a node heals at the same time in one set, and the most large objects among them.
+/// The most small objects that a node heals at the same time in one set.
 const HEALING_CONCURRENCY_MAX: usize = 256;
-pub const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
 /// Healing an object above this size takes up to a MiB of memory for each shard.
 pub const LARGE_BYTES: u64 = 256 << 10;
 /// The response time of drives up to which healing works on [`IN_FLIGHT`] keys at a time.
@@ -53,6 +52,15 @@ const UNLOADED_RESPONSE: Duration = Duration::from_millis(2);
 fn concurrency_at(response: Duration) -> usize {
     let scaled = IN_FLIGHT as u128 * response.as_micros() / UNLOADED_RESPONSE.as_micros();
     (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
+}
+
+/// How many keys of a set a node heals at the same time.
+#[derive(Clone, Copy, Debug)]
+pub struct HealingLimits {
+    pub small: usize,
+    /// Objects above [`LARGE_BYTES`]. The drive's budget limits the bytes of their shards as well.
+    pub large: usize,
+    pub total: usize,
 }
 
 impl Repair {
@@ -81,9 +89,14 @@ impl Repair {
         })
     }
 
-    /// How many keys a node heals at the same time.
-    pub fn healing_concurrency(&self, set: SetIndex) -> usize {
-        self.sets().response_time(set).map_or(IN_FLIGHT, concurrency_at)
+    pub fn healing_limits(&self, set: SetIndex) -> HealingLimits {
+        if let Some(workers) = self.payload_io().chosen_drive_workers() {
+            return HealingLimits { small: workers, large: workers, total: workers };
+        }
+        let small = self.sets().response_time(set).map_or(IN_FLIGHT, concurrency_at);
+        // An object spends over half of its time on its record, and the budget must never wait for one.
+        let large = 4 * self.payload_io().drive_workers();
+        HealingLimits { small, large, total: small + large }
     }
 
     fn settle_head<'a>(

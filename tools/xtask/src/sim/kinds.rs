@@ -46,6 +46,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("slow-requests", 2, "what_lasts_for_minutes_holds_the_invariants"),
     store("slow-clients", 3, "slow_clients_hold_the_invariants"),
     store("read-copies", 3, "read_copies_return_only_current_data"),
+    store("shared-reads", 3, "shared_reads_return_only_current_data"),
     store("compression", 4, "compressed_objects_hold_the_invariants"),
     store("nearly-full", 3, "nearly_full_drives_take_every_overwrite"),
     store("healing", 1, "a_node_is_healed_under_load"),

@@ -70,6 +70,11 @@ impl EpollPoller {
         }
     }
 
+    pub(in crate::runtime::reactor) fn deregister(&self, socket: RawFd) {
+        // A socket that has never waited is not registered.
+        let _ = self.epoll.registry().deregister(&mut SourceFd(&socket));
+    }
+
     pub(super) fn poll(&mut self, mut timeout: Option<Duration>, mut report: impl FnMut(Token)) {
         self.register();
         if !self.unregistered.is_empty() {

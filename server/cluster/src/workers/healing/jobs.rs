@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{Key, SetIndex};
-use basalt_store::repair::settle::{LARGE_IN_FLIGHT_MAX, SettleOutcome};
+use basalt_store::repair::settle::SettleOutcome;
 use basalt_store::{Error, Result, Store};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -36,9 +36,10 @@ impl Jobs {
     }
 
     pub(super) fn has_capacity_for(&self, candidate: &Candidate) -> bool {
-        let large = || self.running.values().filter(|is_large| **is_large).count();
-        self.running.len() < self.store.repair().healing_concurrency(self.set)
-            && (!candidate.is_large || large() < LARGE_IN_FLIGHT_MAX)
+        let limits = self.store.repair().healing_limits(self.set);
+        let alike = self.running.values().filter(|is_large| **is_large == candidate.is_large);
+        self.running.len() < limits.total
+            && alike.count() < if candidate.is_large { limits.large } else { limits.small }
     }
 
     pub(super) fn start(&mut self, candidate: Candidate) {

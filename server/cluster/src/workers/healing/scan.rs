@@ -155,7 +155,7 @@ impl Scanner {
                 is_large: record.is_none_or(|record| record.size() > LARGE_BYTES),
             }
         });
-        let in_flight = READS_PER_JOB * self.store.repair().healing_concurrency(self.set);
+        let in_flight = READS_PER_JOB * self.store.repair().healing_limits(self.set).small;
         stream::iter(assessed).buffered(in_flight).collect().await
     }
 

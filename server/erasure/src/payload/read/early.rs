@@ -16,7 +16,7 @@ use basalt_net::lookup::{Lookup, ShardRequests};
 use basalt_net::wire::message::VERSION_DIGEST_WITH_SHARD;
 
 use super::read_copy::ReadCopyRequest;
-use super::{PayloadReader, WindowRead};
+use super::{PayloadReader, Requested, WindowRead};
 use crate::api::StorageClass;
 use crate::payload::PayloadIo;
 use crate::payload::admission::Permit;
@@ -117,7 +117,7 @@ impl PayloadReader {
                 self.take(&mut reading, drive, Reply::Small(shard));
             }
         }
-        self.following = Some(reading);
+        self.following = Some(Requested::Own(reading));
         self
     }
 }

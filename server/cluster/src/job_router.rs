@@ -8,11 +8,11 @@ use std::rc::Rc;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
-use basalt_engine::subset::DriveSet;
+use basalt_jobs::Jobs;
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::call::{Call, CallAnswer, RebuildJob};
+use basalt_net::wire::message::call::CallAnswer;
 use basalt_store::Store;
-use basalt_store::payload::delegation::{RebuildTransport, core_for};
+use basalt_store::payload::delegation::{Job, JobTransport};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -22,47 +22,58 @@ use crate::peers::connection::NodePeers;
 /// Messages that may wait for one core. The sender of a further job turns to another node.
 const QUEUE_MESSAGES: usize = 4096;
 
+/// Runs `job` on the core of `store`.
+pub async fn run(store: &Store, job: Job) -> CallAnswer {
+    match job {
+        Job::Rebuild(job) => CallAnswer::Rebuilt(store.payload_io().run_rebuild(job).await),
+        Job::Move(object) => {
+            store.for_records().rebalancer().move_for_another_core(&object).await;
+            CallAnswer::Done
+        }
+    }
+}
+
 /// A message between two cores of a node.
 pub enum Message {
-    Job { from: CoreId, ticket: u64, job: RebuildJob },
-    Rebuilt { ticket: u64, drives: DriveSet },
+    Job { from: CoreId, ticket: u64, job: Job },
+    Answer { ticket: u64, answer: CallAnswer },
 }
 
 /// The queues of a node's cores, and the cores that run jobs.
 #[derive(Clone)]
-pub struct RebuildQueues {
+pub struct JobQueues {
     outbox: Outbox<Message>,
-    decoding: Vec<CoreId>,
+    working: Vec<CoreId>,
 }
 
-impl RebuildQueues {
+impl JobQueues {
     /// The `drive_only` cores run no jobs, just as they serve no connections.
     pub fn new(cores: u16, drive_only: &[CoreId]) -> (Self, Vec<CoreReceiver<Message>>) {
         let (outbox, receivers) = outbox(cores, QUEUE_MESSAGES);
-        let decoding = (0..cores).map(CoreId).filter(|core| !drive_only.contains(core)).collect();
-        (Self { outbox, decoding }, receivers)
+        let working = (0..cores).map(CoreId).filter(|core| !drive_only.contains(core)).collect();
+        (Self { outbox, working }, receivers)
     }
 }
 
 /// One core's end of the queues and of the connections. Clones share it.
 #[derive(Clone)]
-pub struct RebuildRouter(Rc<RouterState>);
+pub struct JobRouter(Rc<RouterState>);
 
 struct RouterState {
     runtime: CoreRuntime,
-    queues: RebuildQueues,
+    queues: JobQueues,
     peers: Option<NodePeers>,
     next_ticket: Cell<u64>,
-    waiting: RefCell<BTreeMap<u64, oneshot::Sender<DriveSet>>>,
+    waiting: RefCell<BTreeMap<u64, oneshot::Sender<CallAnswer>>>,
 }
 
-impl RebuildRouter {
+impl JobRouter {
     /// Becomes the transport of `store`, and runs the jobs that arrive at `receiver` on it.
     pub fn attach(
         runtime: &CoreRuntime,
         store: &Store,
         peers: Option<NodePeers>,
-        queues: RebuildQueues,
+        queues: JobQueues,
         receiver: CoreReceiver<Message>,
     ) -> Self {
         let router = Self(Rc::new(RouterState {
@@ -72,33 +83,31 @@ impl RebuildRouter {
             next_ticket: Cell::new(0),
             waiting: RefCell::default(),
         }));
-        store.payload_io().set_rebuild_transport(router.clone());
+        store.payload_io().set_job_transport(router.clone());
         let (this, store) = (router.clone(), store.clone());
         receiver.attach(runtime, move |message| this.receive(message, &store));
         router
     }
 
     /// Runs another node's job.
-    pub fn answer(&self, job: RebuildJob) -> LocalBoxFuture<'static, CallAnswer> {
+    pub fn answer(&self, job: Job) -> LocalBoxFuture<'static, CallAnswer> {
         let busy = || CallAnswer::Refused("the queue of its worker thread is full".to_owned());
-        let answer = move |drives: Option<_>| drives.map_or_else(busy, CallAnswer::Rebuilt);
-        self.send(None, job).map(answer).boxed_local()
+        self.send(None, job).map(move |answer| answer.unwrap_or_else(busy)).boxed_local()
     }
 
     fn receive(&self, message: Message, store: &Store) {
         match message {
             Message::Job { from, ticket, job } => {
-                let (state, payload_io) = (Rc::clone(&self.0), store.payload_io());
+                let (state, store) = (Rc::clone(&self.0), store.clone());
                 self.0.runtime.spawn(async move {
-                    let drives = payload_io.run_rebuild(job).await;
-                    let rebuilt = Message::Rebuilt { ticket, drives };
-                    state.queues.outbox.post_or_wait(&state.runtime, from, rebuilt).await;
+                    let answer = Message::Answer { ticket, answer: run(&store, job).await };
+                    state.queues.outbox.post_or_wait(&state.runtime, from, answer).await;
                 });
             }
-            Message::Rebuilt { ticket, drives } => {
+            Message::Answer { ticket, answer } => {
                 if let Some(waiting) = self.0.waiting.borrow_mut().remove(&ticket) {
                     // The sender of the job may have timed out.
-                    let _ = waiting.send(drives);
+                    let _ = waiting.send(answer);
                 }
             }
         }
@@ -106,34 +115,31 @@ impl RebuildRouter {
 }
 
 impl RouterState {
-    async fn run_here(&self, job: RebuildJob) -> Option<DriveSet> {
-        let RebuildQueues { outbox, decoding } = &self.queues;
-        let core = decoding[core_for(job.layout.payload, decoding.len())];
+    async fn run_here(&self, job: Job) -> Option<CallAnswer> {
+        let JobQueues { outbox, working } = &self.queues;
+        let core = working[job.core(working.len())];
         let ticket = self.next_ticket.replace(self.next_ticket.get() + 1);
         outbox.post(core, Message::Job { from: self.runtime.core(), ticket, job }).ok()?;
-        let (sender, rebuilt) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         self.waiting.borrow_mut().insert(ticket, sender);
-        rebuilt.await.ok()
+        answer.await.ok()
     }
 }
 
-impl RebuildTransport for RebuildRouter {
+impl JobTransport for JobRouter {
     fn cores(&self) -> usize {
-        self.0.queues.decoding.len()
+        self.0.queues.working.len()
     }
 
     fn send(
         &self,
         node: Option<NodeIndex>,
-        job: RebuildJob,
-    ) -> LocalBoxFuture<'static, Option<DriveSet>> {
+        job: Job,
+    ) -> LocalBoxFuture<'static, Option<CallAnswer>> {
         let state = Rc::clone(&self.0);
         Box::pin(async move {
             let Some(node) = node else { return state.run_here(job).await };
-            match state.peers.as_ref()?.call(node, &Call::Rebuild(job)).await? {
-                CallAnswer::Rebuilt(drives) => Some(drives),
-                _ => None,
-            }
+            state.peers.as_ref()?.call(node, &job.into_call()).await
         })
     }
 }
