@@ -108,7 +108,7 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
     }
     for worker in named("scrub") {
         assert!(worker["drive"].is_string() && worker["schedule"]["durable"] == true, "{worker}");
-        assert_eq!(worker["budget"]["bytesPerSecond"], 16 << 20);
+        assert_eq!(worker["budget"]["bytesPerSecond"], 512 << 20);
     }
     cluster.stop(0);
 }

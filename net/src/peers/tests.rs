@@ -456,7 +456,7 @@ fn what_was_said_while_this_core_did_not_run_is_heard() {
             world.client.resume();
             outside.sleep(Duration::from_secs(1)).await;
             assert_eq!(done.get(), 3, "the other node was taken for silent");
-            assert_eq!(world.network.dialed.get(), 2, "a sound connection was cut");
+            assert_eq!(world.network.dialed.get(), 3, "a sound connection was cut");
         });
     });
 }

@@ -257,6 +257,17 @@ def end_copy_on_write_of_a_data_file(lab: Lab, page: Text) -> None:
     assert node.journal().count(warning) == warnings
 
 
+@procedure("operating/drives.md#automatic-healing")
+def limit_healing(lab: Lab, page: Text) -> None:
+    node = lab.server()
+    node.upload("store/photos")
+    node.run(page("drive_workers", {"ALIAS": "store"}))
+    assert "drive_workers=4" in node.run("mc admin config get store heal")
+    swap(node, 2)
+    await_log(node, "drive healed")
+    verify_without(node, 1, 3)
+
+
 @procedure("operating/drives.md#healing-on-demand")
 def heal_on_demand(lab: Lab, page: Text) -> None:
     node = lab.server()

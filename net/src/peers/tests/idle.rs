@@ -35,8 +35,8 @@ fn idle_channels_stay_open_on_keepalives() {
         world.client.sleep(time).await;
         let beacons = time.div_duration_f64(BEACON_INTERVAL) as u64;
         let others = heartbeats_sent() - before - beacons;
-        assert!((36..=42).contains(&others), "{others}: not two channels, ten times, with echoes");
-        assert_eq!((world.ask(1).await, world.network.dialed.get()), (3, 2));
+        assert!((54..=63).contains(&others), "{others}: not three channels, ten times, with echoes");
+        assert_eq!((world.ask(1).await, world.network.dialed.get()), (3, 3));
     });
 }
 
@@ -47,7 +47,7 @@ fn an_older_peer_keeps_its_heartbeats() {
         let before = heartbeats_sent();
         world.client.sleep(60 * SECOND).await;
         assert!(heartbeats_sent() - before >= 4 * 80, "each side sends one at least every 750 ms");
-        assert_eq!((world.ask(1).await, world.network.dialed.get()), (3, 2));
+        assert_eq!((world.ask(1).await, world.network.dialed.get()), (3, 3));
     });
 }
 
@@ -61,7 +61,7 @@ fn slow_calls_on_an_idle_channel_are_not_given_up() {
                 world.peers.call(PEER, &SLOW_CALL).await
             });
             assert!(futures_util::future::join_all(calls).await.iter().all(Option::is_some));
-            assert_eq!(world.network.dialed.get(), 2);
+            assert_eq!(world.network.dialed.get(), 3);
         });
     });
 }
@@ -105,6 +105,6 @@ fn a_server_closes_the_idle_channels_of_a_client_that_is_gone() {
         let before = served();
         world.client.pause();
         world.server.sleep(IDLE_SILENCE_MAX + 2 * KEEPALIVE_INTERVAL).await;
-        assert_eq!(served(), before - 2);
+        assert_eq!(served(), before - 3);
     });
 }
