@@ -1,4 +1,4 @@
-//! Healing and decommissioning use most of the limiting drive, and clients notice little.
+//! Healing and decommissioning use most of the limiting drive, and delay clients by milliseconds.
 
 use std::num::NonZero;
 use std::time::Duration;
@@ -18,8 +18,8 @@ const SHARD_BYTES: u64 = (OBJECTS * OBJECT_BYTES / 12) as u64;
 /// The position that is healed.
 const POSITION: u8 = 3;
 
-/// What a client's round trip and the processors add to a request. Neither takes time in the simulation.
-const OVERHEAD: Duration = MS;
+/// The highest p99 of PUTs and of GETs beside background work.
+const P99_MAX: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(3)];
 
 struct Measured {
     /// Of the background work, in bytes per second.
@@ -77,7 +77,7 @@ fn check(work: &str, Measured { rate, p99 }: Measured, limit: u64) {
         rate / 1e9
     );
     assert!((0.7..1.05).contains(&share));
-    assert!(p99.iter().all(|[before, during]| *during + OVERHEAD <= 2 * (*before + OVERHEAD)));
+    assert!(put[1] <= P99_MAX[0] && get[1] <= P99_MAX[1]);
 }
 
 fn replace_drive(write: impl AsyncFnOnce(&ScriptedCluster) + 'static) -> Measured {

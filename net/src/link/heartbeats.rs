@@ -18,7 +18,7 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The time without output after which a waiting side sends a heartbeat.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The heartbeat interval of an idle client. It keeps firewalls from dropping the connection.
-pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(45);
 /// The time without input after which an idle server closes the connection.
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(90);
 /// The silence that a client assumes when the server's beacon (its periodic sign of life) becomes

@@ -35,7 +35,10 @@ fn idle_channels_stay_open_on_keepalives() {
         world.client.sleep(time).await;
         let beacons = time.div_duration_f64(BEACON_INTERVAL) as u64;
         let others = heartbeats_sent() - before - beacons;
-        assert!((54..=63).contains(&others), "{others}: not three channels, ten times, with echoes");
+        assert!(
+            (54..=63).contains(&others),
+            "{others}: not three channels, ten times, with echoes"
+        );
         assert_eq!((world.ask(1).await, world.network.dialed.get()), (3, 3));
     });
 }

@@ -27,7 +27,7 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
 /// The runs of one payload that are read and written at the same time, if there is memory.
-pub(super) const RUNS_IN_FLIGHT: usize = 4;
+pub(super) const RUNS_IN_FLIGHT: usize = 2;
 
 /// Makes shards of `layout` durable on the drives that lack them. Returns what became of each.
 pub(crate) async fn rebuild_shards(

@@ -6,10 +6,11 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::Target;
+use super::load::{Target, send_once};
 use super::work::{BUCKET, LISTED_BUCKET};
 use crate::chaos::{Ground, sum_of};
 use crate::fleet::{Fleet, Shape};
+use crate::s3::Request;
 use crate::server::{Launch, Layout};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(300);
@@ -69,6 +70,20 @@ impl Deployment {
         fleet.start(Vec::from_iter(fleet.nodes().filter(|node| !fleet.is_up(*node))))?;
         target.pids = fleet.nodes().map(|node| fleet.server(node).pid()).collect();
         fleet.await_ready(limit).map(drop)
+    }
+
+    /// Waits until every node stores objects. MinIO's report all drives online before each has
+    /// connected to the others, and meanwhile answer 503.
+    pub(super) fn await_writes(&self) -> Result<()> {
+        let (start, put) =
+            (Instant::now(), Request::new("PUT", BUCKET, "ready").body(&[0; 1 << 20]));
+        for launch in &self.fleet.launches {
+            while let Err(error) = send_once(&mut launch.client(LIMIT), &put) {
+                ensure!(start.elapsed() < LIMIT, "{} stores nothing: {error:#}", launch.address);
+                thread::sleep(Duration::from_millis(100));
+            }
+        }
+        Ok(())
     }
 
     /// Replaces drives by files, so that no server can recreate a directory and heal it.

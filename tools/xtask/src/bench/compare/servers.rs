@@ -164,6 +164,9 @@ fn erasure_coded(
         nodes.target.addresses = nodes.fleet.launches.iter().map(|launch| launch.address).collect();
     }
     user::create(&mut nodes.target)?;
+    if setup.is_cluster() {
+        nodes.await_writes()?;
+    }
     Ok(nodes)
 }
 
