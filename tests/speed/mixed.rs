@@ -44,7 +44,7 @@ fn small_reads_do_not_wait_behind_downloads() {
         "beside 8 downloads: 4 KiB {tiny:.0} ms, 8 bytes {footer:.0} ms, 110 KiB {sample:.0} ms"
     );
     // Both need one more round trip than an object that arrives with its record, and a sample has more bytes.
-    assert!(footer.max(sample) < 5.0 * tiny);
+    assert!(footer < 2.0 * tiny && sample < 3.0 * tiny);
     assert!(footer.max(sample) < 80.0, "a download takes 800 ms");
 }
 

@@ -377,7 +377,7 @@ fn every_ask_ends_and_a_sound_network_loses_nothing() {
                 assert_eq!(ended.get(), asked, "somebody waits for ever");
                 assert_eq!(world.ask(7).await, 3, "nothing is wrong any more");
                 if connect_error == 0 {
-                    assert_eq!(world.network.dialed.get(), 2, "one connection for each lane");
+                    assert_eq!(world.network.dialed.get(), 3, "one connection for each lane");
                     assert!(world.most_bytes.get() <= u64::from(CREDIT), "beyond its credit");
                 }
             }

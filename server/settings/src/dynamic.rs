@@ -85,7 +85,7 @@ impl DynamicConfig {
         let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
         let requests_max = parse_or_warn(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
         let drive_workers =
-            parse_or_warn(environment, "HEAL_DRIVE_WORKERS", |text| text.parse::<u16>().ok());
+            parse_or_warn(environment, "HEAL_DRIVE_WORKERS", |text| text.parse::<u64>().ok());
         let targets = |subsystems: &[&str]| {
             let each = subsystems.iter().map(|subsystem| webhook::targets(subsystem, environment));
             each.collect::<Result<Vec<_>, _>>().map(|targets| targets.concat())
@@ -94,7 +94,8 @@ impl DynamicConfig {
             parity: parity.collect::<Result<_, _>>()?,
             upload_expiry: upload_expiry(environment)?,
             scrub: scrub::pace(environment)?,
-            drive_workers: drive_workers.and_then(|count| NonZero::new(count.into())),
+            drive_workers: drive_workers
+                .and_then(|count| NonZero::new(u16::try_from(count).unwrap_or(u16::MAX).into())),
             expiry: ExpiryPace::of_speed(
                 environment.get("SCANNER_SPEED").map_or("", |one| one.value),
             ),
