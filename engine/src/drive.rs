@@ -23,6 +23,7 @@ mod dispatch;
 mod fast_path;
 mod format1;
 mod free_space;
+mod healing_queue;
 pub mod inspect;
 mod job;
 mod merging;
@@ -134,6 +135,7 @@ pub struct Drive<R: Runtime, S: Storage> {
     shard_check: ShardCheck,
     snapshot: snapshot::Snapshot,
     turns: turns::Turns,
+    healing_queue: healing_queue::HealingQueue,
 }
 
 /// The drive's in-memory state.

@@ -50,6 +50,17 @@ pub enum PeerServeError {
     Lost(LinkError),
 }
 
+impl PeerServeError {
+    /// Whether the peer only tries again: with other pools, or because this node answered too late.
+    pub fn is_routine(&self) -> bool {
+        match self {
+            Self::OtherPools => true,
+            Self::Handshake(error) => error.kind() == std::io::ErrorKind::BrokenPipe,
+            Self::Refused(_) | Self::Lost(_) => false,
+        }
+    }
+}
+
 /// Serves a connection until it ends, and drops `untrusted` once the peer is authenticated. Returns
 /// the peer's identity if known.
 pub async fn serve<R: Runtime, S: Stream>(

@@ -3,13 +3,16 @@
 use std::num::NonZero;
 use std::time::Duration;
 
+use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
 use basalt_world::processes;
 use basalt_world::scripted::{ScriptedCluster, Setting};
 
 use crate::clients::{Load, fill};
-use crate::hardware::{self, DRIVE, LINK_BYTES_PER_SECOND, MIB, MS, Staged, setting, time_until};
+use crate::hardware::{
+    self, DRIVE, LINK_BYTES_PER_SECOND, MIB, MS, Staged, UNCOUNTED, setting, time_until,
+};
 
 const OBJECT_BYTES: usize = 10 * MIB;
 const OBJECTS: usize = 120;
@@ -21,16 +24,26 @@ const POSITION: u8 = 3;
 /// The highest p99 of PUTs and of GETs beside background work.
 const P99_MAX: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(3)];
 
+/// What the clients do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Traffic {
+    /// Small PUTs, and GETs of 1 MiB. They never queue, so their p99 is the hardware's latency.
+    Small,
+    /// Also objects of 10 MiB, three GETs for each PUT, at about 4 GB/s.
+    Mixed,
+}
+
 struct Measured {
+    traffic: Traffic,
     /// Of the background work, in bytes per second.
     rate: f64,
     /// Of PUTs and GETs: before that work, and during it.
     p99: [[Duration; 2]; 2],
 }
 
-/// Small PUTs, and GETs of 1 MiB, from a client on each of the first three nodes.
-fn start_clients(cluster: &ScriptedCluster) -> [Load; 2] {
-    let [puts, gets] = [Load::default(), Load::default()];
+/// Starts clients on the first three nodes. Returns the small PUTs, the GETs of 1 MiB and the others.
+fn start_clients(cluster: &ScriptedCluster, traffic: Traffic) -> [Load; 3] {
+    let [puts, gets, large]: [Load; 3] = Default::default();
     for node in 0..3 {
         puts.client(cluster, node, 0).repeat(MS, async move |it, turn| {
             it.put(&format!("small/{node}/{turn}"), 4 << 10).await;
@@ -38,85 +51,112 @@ fn start_clients(cluster: &ScriptedCluster) -> [Load; 2] {
         gets.client(cluster, node, 0).repeat(MS, async move |it, turn| {
             it.get_range(&(turn % 8).to_string(), node * MIB, MIB).await;
         });
+        if traffic == Traffic::Mixed {
+            let clock = cluster.world.clone();
+            large.client(cluster, node, 1).repeat(3 * MS * node as u32, async move |it, turn| {
+                match (turn + node) % 4 {
+                    0 => it.put(&format!("{UNCOUNTED}/{node}/{turn}"), OBJECT_BYTES).await,
+                    _ => it.get(&((turn * 3 + node) % 8).to_string()).await,
+                }
+                clock.sleep(6 * MS).await;
+            });
+        }
     }
-    [puts, gets]
+    [puts, gets, large]
 }
 
-async fn usual_latencies(cluster: &ScriptedCluster) -> [Duration; 2] {
-    let loads = start_clients(cluster);
+async fn usual_latencies(cluster: &ScriptedCluster, traffic: Traffic) -> [Duration; 2] {
+    let loads = start_clients(cluster, traffic);
     cluster.pass(20 * MS).await;
-    loads.iter().for_each(|load| _ = load.take_p99());
+    loads[..2].iter().for_each(|load| _ = load.take_p99());
     cluster.pass(60 * MS).await;
     loads.iter().for_each(Load::stop);
-    loads.map(|load| load.take_p99())
+    [0, 1].map(|at| loads[at].take_p99())
 }
 
 /// Measures while `done` rises from a tenth of `bytes` to nine tenths.
 async fn measure(
     cluster: &ScriptedCluster,
-    usual: [Duration; 2],
+    (traffic, usual): (Traffic, [Duration; 2]),
     bytes: u64,
     done: impl Fn() -> u64,
 ) -> Measured {
     let (before, tenth) = (done(), bytes / 10);
     time_until(cluster, before + tenth, &done).await;
-    let loads = start_clients(cluster);
+    let loads = start_clients(cluster, traffic);
     let took = time_until(cluster, before + 9 * tenth, &done).await;
     let p99 = [0, 1].map(|at| [usual[at], loads[at].take_p99()]);
     loads.iter().for_each(Load::stop);
     time_until(cluster, before + bytes, &done).await;
     cluster.pass(100 * MS).await;
     assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
-    Measured { rate: 8.0 * tenth as f64 / took.as_secs_f64(), p99 }
+    Measured { traffic, rate: 8.0 * tenth as f64 / took.as_secs_f64(), p99 }
 }
 
-fn check(work: &str, Measured { rate, p99 }: Measured, limit: u64) {
+/// Prints the figures and checks the latencies. Returns the rate as a share of `limit`.
+fn report(work: &str, Measured { traffic, rate, p99 }: &Measured, limit: u64) -> f64 {
     let (share, [put, get]) = (rate / limit as f64, p99);
     println!(
-        "{work}: {:.1} GB/s, {share:.2} of the limit; p99 of PUT {put:.1?}, GET {get:.1?}",
+        "{work}, {traffic:?} traffic: {:.1} GB/s, {share:.2} of the limit; p99 of PUT {put:.1?}, GET {get:.1?}",
         rate / 1e9
     );
-    assert!((0.7..1.05).contains(&share));
     assert!(put[1] <= P99_MAX[0] && get[1] <= P99_MAX[1]);
+    share
 }
 
-fn replace_drive(write: impl AsyncFnOnce(&ScriptedCluster) + 'static) -> Measured {
+fn check_healing(work: &str, heal: impl Fn(Traffic) -> Measured) {
+    for traffic in [Traffic::Mixed, Traffic::Small] {
+        let measured = heal(traffic);
+        assert!((0.7..1.05).contains(&report(work, &measured, DRIVE.write)));
+        if traffic == Traffic::Mixed {
+            assert!(measured.p99.iter().all(|[usual, during]| *during <= 2 * *usual));
+        }
+    }
+}
+
+fn replace_drive(
+    traffic: Traffic,
+    write: impl AsyncFnOnce(&ScriptedCluster) + 'static,
+) -> Measured {
     let (staged, setting) = Staged::counted_in(setting(4));
     hardware::run(setting, async move |cluster| {
         write(cluster).await;
-        let (usual, bytes) = (usual_latencies(cluster).await, staged.on(0, POSITION));
+        let (bytes, usual) = (staged.on(0, POSITION), usual_latencies(cluster, traffic).await);
         cluster.pass(2_000 * MS).await;
         let place = &cluster.machine.places[0][usize::from(POSITION)];
         place.exchange();
         place.plug_in();
-        measure(cluster, usual, bytes, || staged.on(0, POSITION)).await
+        measure(cluster, (traffic, usual), bytes, || staged.on(0, POSITION)).await
     })
 }
 
 #[test]
 fn a_replaced_drive_heals_objects() {
-    let measured = replace_drive(async |cluster| fill(cluster, OBJECTS, OBJECT_BYTES).await);
-    check("healing objects of 10 MiB", measured, DRIVE.write);
+    check_healing("healing objects of 10 MiB", |traffic| {
+        replace_drive(traffic, async |cluster| fill(cluster, OBJECTS, OBJECT_BYTES).await)
+    });
 }
 
 #[test]
 fn a_replaced_drive_heals_one_object_of_many_parts() {
-    let measured = replace_drive(async |cluster| {
-        Load::default().client(cluster, 0, 0).upload("model", 150, 8 * MIB).await;
-        fill(cluster, 8, 3 * MIB).await;
+    check_healing("healing 150 parts of 8 MiB", |traffic| {
+        replace_drive(traffic, async |cluster| {
+            Load::default().client(cluster, 0, 0).upload("model", 150, 8 * MIB).await;
+            fill(cluster, 8, 3 * MIB).await;
+        })
     });
-    check("healing 150 parts of 8 MiB", measured, DRIVE.write);
 }
 
 #[test]
 fn a_replaced_drive_heals_objects_of_many_runs() {
-    let measured = replace_drive(async |cluster| fill(cluster, 12, 120 * MIB).await);
-    check("healing objects of 120 MiB", measured, DRIVE.write);
+    check_healing("healing objects of 120 MiB", |traffic| {
+        replace_drive(traffic, async |cluster| fill(cluster, 12, 120 * MIB).await)
+    });
 }
 
 #[test]
 fn drive_workers_limits_healing() {
-    let Measured { rate, .. } = replace_drive(async |cluster| {
+    let Measured { rate, .. } = replace_drive(Traffic::Small, async |cluster| {
         fill(cluster, 40, OBJECT_BYTES).await;
         let nodes = cluster.shared.serving();
         for store in nodes.iter().flat_map(|node| &node.stores) {
@@ -127,31 +167,39 @@ fn drive_workers_limits_healing() {
     assert!(rate < DRIVE.write as f64 / 4.0);
 }
 
-#[test]
-fn a_returned_node_catches_up() {
+fn catch_up(traffic: Traffic) -> Measured {
     let (staged, setting) = Staged::counted_in(Setting { sets: 1, cores: 2, ..setting(16) });
-    let measured = hardware::run(setting, async move |cluster| {
+    hardware::run(setting, async move |cluster| {
         let (ScriptedCluster { world, machine, shared }, node) = (cluster, POSITION.into());
         processes::kill(machine, shared, node, false);
         cluster.pass(1_000 * MS).await;
         fill(cluster, OBJECTS, OBJECT_BYTES).await;
-        let usual = usual_latencies(cluster).await;
+        let usual = usual_latencies(cluster, traffic).await;
         processes::launch(machine, shared, world, node);
-        measure(cluster, usual, SHARD_BYTES, || staged.on(0, POSITION)).await
-    });
-    check("catching up", measured, DRIVE.write);
+        measure(cluster, (traffic, usual), SHARD_BYTES, || staged.on(0, POSITION)).await
+    })
+}
+
+#[test]
+fn a_returned_node_catches_up() {
+    check_healing("catching up", catch_up);
+}
+
+fn decommission(traffic: Traffic) -> Measured {
+    let (staged, setting) =
+        Staged::counted_in(Setting { split: Some((SetIndex(1), 4)), ..setting(8) });
+    hardware::run(setting, async move |cluster| {
+        fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
+        let (bytes, usual) = (staged.on_set(0), usual_latencies(cluster, traffic).await);
+        cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
+        measure(cluster, (traffic, usual), bytes, || staged.on_set(1)).await
+    })
 }
 
 #[test]
 fn a_pool_is_decommissioned() {
-    let (staged, setting) =
-        Staged::counted_in(Setting { split: Some((SetIndex(1), 4)), ..setting(8) });
-    let measured = hardware::run(setting, async move |cluster| {
-        fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
-        let usual = usual_latencies(cluster).await;
-        cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
-        measure(cluster, usual, staged.on_set(0), || staged.on_set(1)).await
-    });
     // For each byte on its drives, the new pool receives 7/8 as shards and 3/8 as data to encode.
-    check("decommissioning, with parity", measured, 4 * LINK_BYTES_PER_SECOND * 8 / 10);
+    let (work, limit) = ("decommissioning, with parity", 4 * LINK_BYTES_PER_SECOND * 8 / 10);
+    assert!((0.7..1.05).contains(&report(work, &decommission(Traffic::Small), limit)));
+    report(work, &decommission(Traffic::Mixed), limit);
 }

@@ -74,6 +74,9 @@ pub(crate) fn set_links(cluster: &ScriptedCluster, bytes_per_second: u64) {
     }
 }
 
+/// The keys of uploads that [`Staged`] leaves out begin with this. Their shards must have one run.
+pub(crate) const UNCOUNTED: &str = "uncounted";
+
 /// Counts the bytes of large shards that reach each drive.
 #[derive(Default)]
 pub(crate) struct Staged(RefCell<BTreeMap<(SetIndex, DriveIndex), u64>>);
@@ -95,9 +98,13 @@ impl Staged {
 
 impl Tamper for Staged {
     fn request(&self, host: &SimHost, drive: DriveIndex, request: Request) -> Request {
-        if let Request::StageWrite { buffer, .. } | Request::StageWhole { buffer, .. } = &request {
-            let bytes = buffer.length_blocks().bytes();
-            *self.0.borrow_mut().entry((host.set(), drive)).or_default() += bytes;
+        match &request {
+            Request::StageWhole { key, .. } if key.name().starts_with(UNCOUNTED.as_bytes()) => {}
+            Request::StageWrite { buffer, .. } | Request::StageWhole { buffer, .. } => {
+                let bytes = buffer.length_blocks().bytes();
+                *self.0.borrow_mut().entry((host.set(), drive)).or_default() += bytes;
+            }
+            _ => {}
         }
         request
     }

@@ -1,6 +1,7 @@
 //! Requests that compete: small reads beside downloads, uploads beside a slow drive, and many readers
 //! of one object.
 
+use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Latency;
 use basalt_net::link::bytes_received;
@@ -56,12 +57,14 @@ fn upload_rate(latency: Latency) -> f64 {
         for number in 0..8 {
             let client = load.client(cluster, number % 3, number / 3);
             client.repeat(MS / 2 * number as u32, async move |it, turn| {
-                it.put(&format!("{number}/{turn}"), 10 * MIB).await;
+                // Uploads of one size would keep their phases, which change the rate by a tenth.
+                let bytes = 9 * MIB + crc64(&[number as u8, turn as u8]) as usize % (2 * MIB);
+                it.put(&format!("{number}/{turn}"), bytes).await;
             });
         }
         // Each core needs a few requests to find out that the drive is slow.
         time_until(cluster, 700 * MIB as u64, || load.bytes.get()).await;
-        load.rate(cluster, 100 * MS).await
+        load.rate(cluster, 300 * MS).await
     })
 }
 

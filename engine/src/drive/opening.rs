@@ -220,6 +220,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             merger: Merger::new(merges),
             snapshot: Default::default(),
             turns: Default::default(),
+            healing_queue: Default::default(),
             checkpointer: Checkpointer::new(checkpoints),
             read_copier: ReadCopier::new(read_copies),
             mirror_writer: MirrorWriter::new(mirrors),

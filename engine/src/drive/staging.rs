@@ -74,6 +74,8 @@ pub(super) struct Staging {
     pub(super) origin: Origin,
     data_blocks: u64,
     extents: Box<[Extent]>,
+    /// Whether its writes go through the [`super::healing_queue`].
+    is_healing: bool,
     /// For each run of the shard (up to 256 data blocks and their checksum block), whether its
     /// write has completed.
     written: Vec<bool>,
@@ -185,6 +187,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             origin: Origin { key, operation, life },
             data_blocks: length_blocks,
             extents,
+            is_healing: is_repair || self.is_learner(state.superblock.position),
             written: vec![false; length_blocks.div_ceil(RUN_BLOCKS) as usize],
             untouched_from: 0,
             in_flight: 0,
@@ -199,12 +202,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(Reply::Done)
     }
 
+    /// A learner gets a shard before its record, and so cannot tell healing from a client's upload.
+    fn is_learner(&self, position: u8) -> bool {
+        self.installed.borrow().drives.get(usize::from(position)).is_some_and(|it| !it.voting)
+    }
+
     pub(super) async fn stage_write(
         self: &Rc<Self>,
         payload: PayloadId,
         run: u64,
         buffer: SharedBuffer,
     ) -> Result<Reply> {
+        let mut queued = None;
+        if self.state.borrow().staging.get(&payload).is_some_and(|staging| staging.is_healing) {
+            queued = Some(self.healing_queue.admit(buffer.length_blocks(), &self.runtime).await);
+            // The drive may have been closed meanwhile.
+            self.check_writable()?;
+        }
         self.load_payload_row(payload).await?;
         let (at, over, number) = {
             let mut state = self.state.borrow_mut();
@@ -223,6 +237,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.runtime.spawn(async move {
             let write = async {
                 let result = drive.storage.write(at, buffer, WriteSync::Cached).await;
+                drop(queued);
                 let now = drive.runtime.now();
                 drive.state.borrow_mut().write_over(payload, number, at, &result, now);
                 over.advance(over.reached() + 1);

@@ -305,7 +305,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
 fn log_peer_end(peer: Option<NodeIndex>, ended: &PeerServeError) {
     match (peer, ended) {
         (Some(peer), _) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
-        (None, PeerServeError::OtherPools) => tracing::debug!("{ended}"),
+        (None, _) if ended.is_routine() => tracing::debug!("{ended}"),
         (None, _) => tracing::warn!(%ended, "a node was refused as a peer"),
     }
 }

@@ -29,7 +29,7 @@ use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::Peers;
 use basalt_net::reachability::Reachability;
-use basalt_net::service::{self, PeerServeError, Service};
+use basalt_net::service::{self, Service};
 use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::{ChannelKind, Identity};
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, RequestBatch};
@@ -348,7 +348,7 @@ impl LocalBootstrap {
         let runtime = self.runtime.clone();
         match service::serve(runtime, stream, identity, credit_bytes, Rc::new(self), ()).await {
             (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
-            (None, ended @ PeerServeError::OtherPools) => tracing::debug!("{ended}"),
+            (None, ended) if ended.is_routine() => tracing::debug!("{ended}"),
             (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
         }
     }

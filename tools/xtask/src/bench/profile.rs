@@ -41,10 +41,17 @@ impl Recording {
 
     pub(crate) fn finish(mut self, workload: &str) -> Result<()> {
         self.perf.wait().context("waiting for perf")?;
-        let mut report = Command::new("perf");
-        report.args(["report", "--stdio", "--sort", "symbol,dso", "--percent-limit", "0.5"]);
-        let output = command::output(report.arg("--input").arg(&self.file), REPORT_LIMIT)?;
         println!("  {workload}, where the server's time goes:");
+        self.print_shares("dso")?;
+        self.print_shares("symbol,dso")?;
+        std::fs::remove_file(&self.file)?;
+        Ok(())
+    }
+
+    fn print_shares(&self, sort_keys: &str) -> Result<()> {
+        let mut report = Command::new("perf");
+        report.args(["report", "--stdio", "--sort", sort_keys, "--percent-limit", "0.5"]);
+        let output = command::output(report.arg("--input").arg(&self.file), REPORT_LIMIT)?;
         let output = String::from_utf8_lossy(&output);
         let lines = output.lines().filter(|line| line.contains('%') && !line.starts_with('#'));
         for line in lines.take(SHOWN) {
@@ -53,7 +60,6 @@ impl Recording {
                 line.split_whitespace().filter(|word| *word != "-").collect::<Vec<_>>().join(" ")
             );
         }
-        std::fs::remove_file(&self.file)?;
         Ok(())
     }
 }
