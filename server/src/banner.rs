@@ -180,10 +180,9 @@ fn commands(out: &mut String, credentials: &Credentials, endpoint: &str, region:
     let _ = writeln!(out, "  export AWS_DEFAULT_REGION={region}");
     let _ = writeln!(out, "  aws --endpoint-url {endpoint} s3 mb s3://first-bucket");
     let _ = writeln!(out, "  aws --endpoint-url {endpoint} s3 cp FILE s3://first-bucket/");
-    let _ = writeln!(
-        out,
-        "  mc alias set basalt {endpoint} \"$AWS_ACCESS_KEY_ID\" \"$AWS_SECRET_ACCESS_KEY\"\n"
-    );
+    let keys = "\"$AWS_ACCESS_KEY_ID\" \"$AWS_SECRET_ACCESS_KEY\"";
+    let _ = writeln!(out, "  basalt alias set store {endpoint} {keys}");
+    let _ = writeln!(out, "  mc alias set basalt {endpoint} {keys}\n");
 }
 
 /// Where clients reach the server; the last is for this machine.

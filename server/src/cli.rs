@@ -1,4 +1,5 @@
 //! The command line: `basalt server`, the drive commands and the documentation commands.
+//! [`crate::client`] reads the commands of the S3 client.
 //!
 //! Flags shared with MinIO have MinIO's meaning. [`minio_flags`] lists MinIO's other flags.
 
@@ -19,7 +20,9 @@ use crate::minio::Minio;
 use minio_flags::{MINIO_FLAGS, MinioFlag};
 
 /// Where the help text is broken, so that it reads the same everywhere.
-const HELP_COLUMNS: usize = 100;
+pub(crate) const HELP_COLUMNS: usize = 100;
+/// The help lists the client's commands after the server's.
+const CLIENT_DISPLAY_ORDER: usize = 100;
 
 #[derive(Parser, Debug)]
 #[command(
@@ -94,7 +97,7 @@ pub enum Command {
     /// Generate man pages or the settings reference
     #[command(subcommand, hide = true)]
     Manual(Manual),
-    /// Print the version
+    /// Print the version; with enable, suspend or info, manage the versioning of a bucket
     Version,
 }
 
@@ -272,9 +275,15 @@ fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
     })
 }
 
+/// All commands, including those that [`crate::client`] parses. Reading one of those here fails.
+pub(crate) fn with_client_commands() -> clap::Command {
+    let listed = crate::client::commands().filter(|command| command.get_name() != "version");
+    Cli::command().subcommands(listed.map(|command| command.display_order(CLIENT_DISPLAY_ORDER)))
+}
+
 pub(crate) fn command() -> clap::Command {
     let with_hidden = |command: clap::Command| command.args(MINIO_FLAGS.map(MinioFlag::argument));
-    Cli::command()
+    with_client_commands()
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
         .mut_subcommand("minio", |minio| {
             minio.mut_subcommand("check", |check| {

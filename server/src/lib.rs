@@ -7,6 +7,7 @@ pub mod backup;
 pub mod banner;
 pub mod bench;
 pub mod cli;
+pub mod client;
 pub mod config;
 pub mod credentials;
 pub mod doctor;

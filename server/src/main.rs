@@ -10,6 +10,7 @@ use basalt_config::environment::{Environment, file};
 use basalt_config::error::CommandError;
 use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, GlobalFlags, Manual, Server};
+use basalt_server::client::{self, Outcome};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
 use basalt_server::{
@@ -22,15 +23,18 @@ use basalt_server::{
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = match Cli::read(std::env::args_os()) {
-        Ok(cli) => cli,
-        Err(error) => error.exit(),
+    let arguments = Vec::from_iter(std::env::args_os());
+    let program = client::program(&arguments);
+    let cli = match program.map(|program| client::run(program, arguments.clone())) {
+        Some(Outcome::Ended(code)) => return code,
+        Some(Outcome::Ready(ready, global)) => Cli { command: Command::Ready(ready), global },
+        None => Cli::read(arguments).unwrap_or_else(|error| error.exit()),
     };
     match run(&cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(refusal) => {
             report(&refusal, cli.global.json);
-            refusal.exit_code()
+            program.map_or(refusal.exit_code(), |program| program.exit_code(false))
         }
     }
 }

@@ -10,11 +10,11 @@ use basalt_config::environment::VARIABLES;
 use basalt_config::environment::value_files::WITH_FILE;
 use basalt_config::error::CommandError;
 use basalt_config::minio_variables::{Condition, RULES, Rule, Stop};
-use clap::{Arg, CommandFactory};
+use clap::Arg;
 use clap_complete::Shell;
 
+use crate::cli;
 use crate::cli::minio_flags::MINIO_FLAGS;
-use crate::cli::{self, Cli};
 
 const FLAGS: &str = "\
 # Settings
@@ -77,7 +77,7 @@ These [runtime settings](settings.md#runtime-settings) configure [message broker
 pub fn print_completion(shell: Shell) {
     // Without the flags that have no effect, which would be offered though they are hidden.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "basalt", &mut script);
+    clap_complete::generate(shell, &mut cli::with_client_commands(), "basalt", &mut script);
     print(&script);
 }
 

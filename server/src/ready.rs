@@ -5,6 +5,7 @@
 mod local;
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use basalt_bench::s3::{Access, Answer, Client, Credentials, Trust};
@@ -16,6 +17,7 @@ use clap::Args;
 use crate::bench;
 use crate::cli::GlobalFlags;
 
+const LOCAL: &str = "local";
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the server takes for a maintenance check.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -24,14 +26,14 @@ const NOTES: &str = "\
 Without a URL, it checks the server on this machine or in this container. The address comes from
 BASALT_ADDRESS, or else from the --address of the running server, or is port 9000. It tries HTTP and
 HTTPS, and does not verify that server's certificate. For a URL, it trusts the system's CAs and
-those in CAs/ under --certs-dir.
+those in CAs/ under --certs-dir. The alias `local` is the local server, unless it is set.
 
 Exit codes: 0 ready, 1 not ready within --timeout, 2 invalid arguments.";
 
 #[derive(Args, Debug)]
 #[command(after_help = NOTES)]
 pub struct Ready {
-    /// A node, such as https://node1:9000 [default: the local server]
+    /// A node, such as https://node1:9000, or an alias [default: the local server]
     #[arg(value_name = "URL")]
     url: Option<String>,
     /// Require only read quorum
@@ -42,15 +44,18 @@ pub struct Ready {
     maintenance: bool,
     /// Do not verify the certificate
     #[arg(long)]
-    insecure: bool,
+    pub(crate) insecure: bool,
     /// Fail after this time, such as 30s [default: wait without limit]
     #[arg(long, value_name = "TIME", value_parser = bench::duration)]
     timeout: Option<Duration>,
+    /// The client's configuration directory, if it is not the default one.
+    #[arg(skip)]
+    pub(crate) aliases: Option<PathBuf>,
 }
 
 /// The server to check.
 struct Target {
-    /// For messages: the URL, or `local`.
+    /// For messages: the URL or the alias.
     name: String,
     /// `host:port`.
     address: String,
@@ -107,17 +112,32 @@ impl Ready {
     ) -> Result<Target, CommandError> {
         let unverified =
             || Trust(TrustRoots::default().client_config(true).expect("it reads no file").into());
-        let Some(url) = &self.url else {
-            let (name, address) = ("local".to_owned(), local::address(environment)?);
+        let name = self.url.as_deref().unwrap_or(LOCAL).trim_end_matches('/').to_owned();
+        let alias =
+            self.url.as_ref().and_then(|_| basalt_client::find_alias(self.aliases.clone(), &name));
+        if alias.is_none() && name == LOCAL {
+            let address = local::address(environment)?;
             return Ok(Target { name, address, transports: vec![None, Some(unverified())] });
-        };
-        let origin = bench::origin(url)?;
+        }
+        if alias.is_none() && !name.contains([':', '.', '/']) {
+            return Err(CommandError::usage(
+                format!("the alias {name} is not set"),
+                "the argument is neither a URL nor an alias",
+                "set it with `basalt alias set`, or write a URL such as http://node1:9000",
+            ));
+        }
+        let origin = bench::origin(alias.as_ref().map_or(&name, |(url, _)| url))?;
+        // The client's CAs are for aliases, and the server's for URLs.
+        let of_client = alias.map(|(_, certs_dir)| certs_dir).filter(|it| it.join("CAs").exists());
+        let global =
+            &GlobalFlags { certs_dir: global.certs_dir.clone().or(of_client), ..global.clone() };
         let trust = match (origin.is_secure, self.insecure) {
             (false, _) => None,
             (true, true) => Some(unverified()),
             (true, false) => Some(bench::trust(global, environment)?),
         };
-        Ok(Target { name: url.clone(), address: origin.to_string(), transports: vec![trust] })
+        let name = self.url.clone().filter(|url| url.contains("://")).unwrap_or(name);
+        Ok(Target { name, address: origin.to_string(), transports: vec![trust] })
     }
 }
 

@@ -45,12 +45,24 @@ choose_drive() {
   echo "$drive"
 }
 
+# ARGUMENT...: whether one of them begins with an alias of the client.
+has_alias() {
+  local argument
+  for argument; do
+    if basalt alias export -- "${argument%%/*}" &>/dev/null; then return 0; fi
+  done
+  return 1
+}
+
 if [ $# -eq 0 ]; then
   command=(basalt server)
   if ! is_set VOLUMES ARGS ENDPOINTS CONFIG DATA_DIR DATA_DIR_FILE; then
     MINIO_DATA_DIR=$(choose_drive)
     export MINIO_DATA_DIR
   fi
+elif [[ $1 =~ ^(cat|cp|diff|du|ls|rm|stat)$ ]] && has_alias "${@:2}"; then
+  # The image of MinIO's client passes its command to `mc`. These commands are also programs.
+  command=(mc "$@")
 elif [ "$1" != minio ] && [ -n "$(type -P -- "$1")" ]; then
   command=("$@")
 else

@@ -1,5 +1,5 @@
-//! The smallest signed S3 client that serves as a load generator: one connection per client, no
-//! parsing beyond what is asked for, large bodies neither copied nor kept.
+//! A small signed S3 client, for the load generator and the client commands: one connection per
+//! client, no parsing beyond what is asked for, large bodies neither copied nor kept.
 
 mod access;
 mod checked;
@@ -12,7 +12,7 @@ mod xml;
 pub use access::Access;
 pub(crate) use checked::Rejection;
 pub use client::{Client, ListedKey, Payload, Request};
-pub use connection::{Answer, Unanswered};
+pub use connection::{Answer, Sink, Unanswered, Upload};
 pub use sign::{Credentials, sha256_hex};
 pub use stream::Trust;
 pub use xml::text_of;

@@ -1,4 +1,4 @@
-//! S3 requests over one connection, signed, for path-style addresses.
+//! Signs S3 requests and sends them over one connection.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use time::OffsetDateTime;
 
 use super::access::Access;
-use super::connection::{Answer, Connection, Unanswered};
-use super::sign::{Credentials, Signed, Signer, sha256_hex};
+use super::connection::{Answer, Connection, Sink, Unanswered, Upload};
+use super::sign::{ALGORITHM, Credentials, Signature, Signed, Signer, sha256_hex};
 use super::stream::Trust;
 use super::xml::text_of;
 
@@ -23,9 +23,20 @@ pub enum Payload<'a> {
     Hashed(&'a [u8], &'a str),
 }
 
+impl<'a> Payload<'a> {
+    /// The body, and the value of `x-amz-content-sha256`.
+    fn parts(self) -> (&'a [u8], &'a str) {
+        match self {
+            Self::Unsigned(body) => (body, UNSIGNED),
+            Self::Hashed(body, hash) => (body, hash),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     pub method: &'static str,
+    /// Empty if the host names the bucket.
     pub bucket: &'a str,
     pub key: &'a str,
     /// Plain names and values, sorted by name.
@@ -52,7 +63,7 @@ impl<'a> Request<'a> {
     /// Path and query, as they are sent and signed.
     pub fn target(&self) -> (String, String) {
         let path = match (self.bucket, self.key) {
-            ("", _) => "/".to_owned(),
+            ("", key) => format!("/{}", encode(key, true)),
             (bucket, "") => format!("/{bucket}"),
             (bucket, key) => format!("/{bucket}/{}", encode(key, true)),
         };
@@ -64,6 +75,7 @@ impl<'a> Request<'a> {
 pub struct Client {
     host: String,
     signer: Signer,
+    is_anonymous: bool,
     session_token: Option<String>,
     connection: Connection,
     head: Vec<u8>,
@@ -86,6 +98,7 @@ impl Client {
         let client = Self {
             host: address.to_owned(),
             signer: Signer::new(access.credentials.clone(), access.region.as_deref()),
+            is_anonymous: false,
             session_token: access.session_token.clone(),
             connection: Connection::new(address.to_owned(), timeout),
             head: Vec::new(),
@@ -98,6 +111,16 @@ impl Client {
 
     pub fn address(&self) -> &str {
         &self.host
+    }
+
+    /// Sends and signs this `Host` header instead of the address.
+    pub fn for_host(self, host: String) -> Self {
+        Self { host, ..self }
+    }
+
+    /// Sends requests without a signature.
+    pub fn anonymous(self) -> Self {
+        Self { is_anonymous: true, ..self }
     }
 
     /// From now on, over the same connection.
@@ -129,13 +152,71 @@ impl Client {
         request: &Request<'_>,
         sink: &mut dyn FnMut(&[u8]),
     ) -> Result<Answer, Unanswered> {
-        let body = self.prepare_head(request);
-        self.connection.exchange(&mut self.head, body, request.method != "HEAD", sink)
+        self.stream_both(request, None, &mut |_, piece| {
+            sink(piece);
+            Ok(())
+        })
+    }
+
+    /// As [`Self::stream`]. An `upload` is the body instead of the request's, which must be unsigned.
+    pub fn stream_both(
+        &mut self,
+        request: &Request<'_>,
+        upload: Option<Upload<'_>>,
+        sink: &mut Sink<'_>,
+    ) -> Result<Answer, Unanswered> {
+        let (mut body, hash) = request.payload.parts();
+        let bytes = upload.as_ref().map_or(body.len() as u64, |upload| upload.bytes);
+        let (path, query) = request.target();
+        self.sign_head(request.method, (&path, &query), request.headers, (bytes, hash));
+        let reader: &mut dyn std::io::BufRead = match upload {
+            Some(upload) => upload.reader,
+            None => &mut body,
+        };
+        let has_answer_body = request.method != "HEAD";
+        self.connection.exchange(&mut self.head, Upload { reader, bytes }, has_answer_body, sink)
+    }
+
+    /// The path and query of a URL that allows `request` for `seconds`.
+    pub fn presign(&mut self, request: &Request<'_>, seconds: u64) -> String {
+        let (scope, seconds) = (self.signer.scope(OffsetDateTime::now_utc()), seconds.to_string());
+        let mut query = vec![
+            ("X-Amz-Algorithm", ALGORITHM),
+            ("X-Amz-Credential", &scope.credential),
+            ("X-Amz-Date", &scope.date),
+            ("X-Amz-Expires", &seconds),
+            ("X-Amz-SignedHeaders", "host"),
+        ];
+        query.extend(self.session_token.as_deref().map(|token| ("X-Amz-Security-Token", token)));
+        query.extend(request.query);
+        query.sort_unstable();
+        let (path, query) = request.query(&query).target();
+        let (method, host) = (request.method, &self.host);
+        let canonical = format!("{method}\n{path}\n{query}\nhost:{host}\n\nhost\n{UNSIGNED}");
+        format!("{path}?{query}&X-Amz-Signature={}", self.signer.sign_canonical(&scope, &canonical))
+    }
+
+    /// The fields that authorise a form upload. `policy` encodes a document that covers the fields it gets.
+    pub fn sign_form(
+        &mut self,
+        policy: impl FnOnce(&[(&'static str, String)]) -> String,
+    ) -> Vec<(&'static str, String)> {
+        let scope = self.signer.scope(OffsetDateTime::now_utc());
+        let mut fields = vec![
+            ("x-amz-algorithm", ALGORITHM.to_owned()),
+            ("x-amz-credential", scope.credential),
+            ("x-amz-date", scope.date),
+        ];
+        fields.extend(self.session_token.clone().map(|token| ("x-amz-security-token", token)));
+        let policy = policy(&fields);
+        fields.extend([("x-amz-signature", self.signer.sign_text(&policy)), ("policy", policy)]);
+        fields
     }
 
     /// Sends only the head of a request. The caller sends its body by [`Client::send`] and [`Client::finish`].
     pub fn begin(&mut self, request: &Request<'_>) -> Result<(), Unanswered> {
-        self.prepare_head(request);
+        let ((body, hash), (path, query)) = (request.payload.parts(), request.target());
+        self.sign_head(request.method, (&path, &query), request.headers, (body.len() as u64, hash));
         self.connection.send(&self.head)
     }
 
@@ -158,7 +239,8 @@ impl Client {
         payload: Payload<'_>,
     ) -> Vec<u8> {
         let target = target.split_once('?').unwrap_or((target, ""));
-        let body = self.sign_head(method, target, headers, payload);
+        let (body, hash) = payload.parts();
+        self.sign_head(method, target, headers, (body.len() as u64, hash));
         [&self.head, body].concat()
     }
 
@@ -167,53 +249,44 @@ impl Client {
         self.exchange(request, !request.starts_with(b"HEAD "))
     }
 
-    fn exchange(&mut self, bytes: &[u8], has_body: bool) -> Result<Answer, Unanswered> {
-        let mut body = Vec::new();
-        let mut sink = |piece: &[u8]| body.extend_from_slice(piece);
-        let answer = self.connection.exchange(&mut Vec::new(), bytes, has_body, &mut sink)?;
+    fn exchange(&mut self, mut bytes: &[u8], has_body: bool) -> Result<Answer, Unanswered> {
+        let (mut body, upload) =
+            (Vec::new(), Upload { bytes: bytes.len() as u64, reader: &mut bytes });
+        let mut sink = |_: &Answer, piece: &[u8]| std::io::Write::write_all(&mut body, piece);
+        let answer = self.connection.exchange(&mut Vec::new(), upload, has_body, &mut sink)?;
         Ok(Answer { body, ..answer })
     }
 
-    fn prepare_head<'a>(&mut self, request: &Request<'a>) -> &'a [u8] {
-        let (path, query) = request.target();
-        self.sign_head(request.method, (&path, &query), request.headers, request.payload)
-    }
-
-    /// Signs a request and keeps its head for sending; returns its body.
-    fn sign_head<'a>(
+    /// Signs a request and keeps its head for sending.
+    fn sign_head(
         &mut self,
         method: &str,
         (path, query): (&str, &str),
         headers: &[(&str, &str)],
-        payload: Payload<'a>,
-    ) -> &'a [u8] {
-        let (body, hash) = match payload {
-            Payload::Unsigned(body) => (body, UNSIGNED),
-            Payload::Hashed(body, hash) => (body, hash),
-        };
+        (body_bytes, hash): (u64, &str),
+    ) {
         let token = self.session_token.as_deref().map(|token| ("x-amz-security-token", token));
         let headers = [headers, token.as_slice()].concat();
         let signed =
             Signed { method, path, query, host: &self.host, payload_hash: hash, headers: &headers };
-        let signature = self.signer.sign(&signed, OffsetDateTime::now_utc());
         let mut head = String::with_capacity(512);
-        let mark = if query.is_empty() { "" } else { "?" };
-        let _infallible = write!(
-            head,
-            "{method} {path}{mark}{query} HTTP/1.1\r\nhost: {}\r\nx-amz-content-sha256: {hash}\r\n\
-             x-amz-date: {}\r\nauthorization: {}\r\ncontent-length: {}\r\n",
-            self.host,
-            signature.date,
-            signature.authorization,
-            body.len()
-        );
+        let (mark, host) = (if query.is_empty() { "" } else { "?" }, &self.host);
+        let _infallible = write!(head, "{method} {path}{mark}{query} HTTP/1.1\r\nhost: {host}\r\n");
+        if !self.is_anonymous {
+            let Signature { date, authorization } =
+                self.signer.sign(&signed, OffsetDateTime::now_utc());
+            let _infallible = write!(
+                head,
+                "x-amz-content-sha256: {hash}\r\nx-amz-date: {date}\r\nauthorization: {authorization}\r\n"
+            );
+        }
+        let _infallible = write!(head, "content-length: {body_bytes}\r\n");
         for (name, value) in headers {
             let _infallible = write!(head, "{name}: {value}\r\n");
         }
         head.push_str("\r\n");
         self.head.clear();
         self.head.extend_from_slice(head.as_bytes());
-        body
     }
 
     pub fn make_bucket(&mut self, bucket: &str) -> Result<()> {

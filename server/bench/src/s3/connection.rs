@@ -1,6 +1,6 @@
 //! One keep-alive HTTP/1.1 connection. Bodies are handed out in pieces of one reused buffer.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use super::stream::{Stream, Trust};
@@ -38,6 +38,15 @@ impl Answer {
     }
 }
 
+/// Takes each piece of a response's body, after its head. An error closes the connection.
+pub type Sink<'a> = dyn FnMut(&Answer, &[u8]) -> io::Result<()> + 'a;
+
+/// A request body that is read while it is sent.
+pub struct Upload<'a> {
+    pub reader: &'a mut dyn BufRead,
+    pub bytes: u64,
+}
+
 /// How far a request got that has no answer.
 #[derive(Debug)]
 pub enum Unanswered {
@@ -69,6 +78,8 @@ pub(crate) struct Connection {
     end: usize,
 }
 
+type BodySink<'a> = dyn FnMut(&[u8]) -> io::Result<()> + 'a;
+
 enum Framing {
     Length(u64),
     Chunked,
@@ -96,9 +107,9 @@ impl Connection {
     pub(crate) fn exchange(
         &mut self,
         head: &mut Vec<u8>,
-        body: &[u8],
+        body: Upload<'_>,
         has_answer_body: bool,
-        sink: &mut dyn FnMut(&[u8]),
+        sink: &mut Sink<'_>,
     ) -> Result<Answer, Unanswered> {
         self.open()?;
         match self.converse(head, body, has_answer_body, sink) {
@@ -134,17 +145,12 @@ impl Connection {
     fn converse(
         &mut self,
         head: &mut Vec<u8>,
-        body: &[u8],
+        body: Upload<'_>,
         has_answer_body: bool,
-        sink: &mut dyn FnMut(&[u8]),
+        sink: &mut Sink<'_>,
     ) -> io::Result<(Answer, bool)> {
-        let stream = self.stream.as_mut().expect("opened by the caller");
-        let sent = if body.len() <= ONE_WRITE_BYTES {
-            head.extend_from_slice(body);
-            stream.write_all(head)
-        } else {
-            stream.write_all(head).and_then(|()| stream.write_all(body))
-        };
+        let sent = self.send_request(head, body)?;
+        let is_sent = sent.is_ok();
         // A server that refuses a request may answer before the body has ended, and close.
         let head = match (sent, self.read_final_head()) {
             (_, Ok(head)) => head,
@@ -152,9 +158,29 @@ impl Connection {
         };
         let Head { mut answer, framing, close } = head;
         if has_answer_body && !matches!(answer.status, 204 | 304) {
-            answer.body_bytes = self.read_body(&framing, sink)?;
+            answer.body_bytes = self.read_body(&framing, &mut |piece| sink(&answer, piece))?;
         }
-        Ok((answer, close || matches!(framing, Framing::UntilClose)))
+        Ok((answer, close || !is_sent || matches!(framing, Framing::UntilClose)))
+    }
+
+    /// The outer error is that of the body's reader, and the inner one that of the connection.
+    fn send_request(&mut self, head: &mut Vec<u8>, body: Upload<'_>) -> io::Result<io::Result<()>> {
+        let stream = self.stream.as_mut().expect("opened by the caller");
+        let mut rest = body.reader.take(body.bytes);
+        if body.bytes <= ONE_WRITE_BYTES as u64 {
+            rest.read_to_end(head)?;
+        }
+        let mut sent = stream.write_all(head);
+        while sent.is_ok() && rest.limit() > 0 {
+            let piece = rest.fill_buf()?;
+            if piece.is_empty() {
+                return Err(io::Error::other("the body is shorter than its declared length"));
+            }
+            let length = piece.len();
+            sent = stream.write_all(piece);
+            rest.consume(length);
+        }
+        Ok(sent)
     }
 
     fn read_final_head(&mut self) -> io::Result<Head> {
@@ -181,7 +207,7 @@ impl Connection {
         }
     }
 
-    fn read_body(&mut self, framing: &Framing, sink: &mut dyn FnMut(&[u8])) -> io::Result<u64> {
+    fn read_body(&mut self, framing: &Framing, sink: &mut BodySink<'_>) -> io::Result<u64> {
         match framing {
             Framing::Length(length) => {
                 self.read_exactly(*length, sink)?;
@@ -192,20 +218,20 @@ impl Connection {
         }
     }
 
-    fn read_exactly(&mut self, mut left: u64, sink: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+    fn read_exactly(&mut self, mut left: u64, sink: &mut BodySink<'_>) -> io::Result<()> {
         while left > 0 {
             if self.start == self.end {
                 self.receive()?;
             }
             let take = left.min((self.end - self.start) as u64) as usize;
-            sink(&self.buffer[self.start..self.start + take]);
+            sink(&self.buffer[self.start..self.start + take])?;
             self.start += take;
             left -= take as u64;
         }
         Ok(())
     }
 
-    fn read_chunks(&mut self, sink: &mut dyn FnMut(&[u8])) -> io::Result<u64> {
+    fn read_chunks(&mut self, sink: &mut BodySink<'_>) -> io::Result<u64> {
         let mut total = 0;
         loop {
             let line = self.read_line()?;
@@ -222,12 +248,12 @@ impl Connection {
         }
     }
 
-    fn read_until_close(&mut self, sink: &mut dyn FnMut(&[u8])) -> io::Result<u64> {
+    fn read_until_close(&mut self, sink: &mut BodySink<'_>) -> io::Result<u64> {
         let mut total = 0;
         loop {
             let pending = &self.buffer[self.start..self.end];
             total += pending.len() as u64;
-            sink(pending);
+            sink(pending)?;
             self.start = self.end;
             match self.receive() {
                 Ok(()) => {}
@@ -341,11 +367,17 @@ mod tests {
         Connection::new(address.to_string(), Duration::from_secs(5))
     }
 
+    fn no_body(reader: &mut io::Empty) -> Upload<'_> {
+        Upload { reader, bytes: 0 }
+    }
+
     fn get(connection: &mut Connection) -> (Answer, Vec<u8>) {
         let mut body = Vec::new();
         let mut head = b"GET / HTTP/1.1\r\n\r\n".to_vec();
         let answer = connection
-            .exchange(&mut head, b"", true, &mut |piece| body.extend_from_slice(piece))
+            .exchange(&mut head, no_body(&mut io::empty()), true, &mut |_, piece| {
+                body.write_all(piece)
+            })
             .expect("an answer");
         (answer, body)
     }
@@ -365,7 +397,12 @@ mod tests {
         assert_eq!(get(&mut connection).0.status, 204);
         let (answer, body) = get(&mut connection);
         assert_eq!((answer.body_bytes, &body[..]), (10, &b"to the end"[..]));
-        let again = connection.exchange(&mut b"GET /".to_vec(), b"", true, &mut |_| {});
+        let again = connection.exchange(
+            &mut b"GET /".to_vec(),
+            no_body(&mut io::empty()),
+            true,
+            &mut |_, _| Ok(()),
+        );
         assert!(matches!(again, Err(Unanswered::NotSent(_))), "nobody listens any more: {again:?}");
     }
 
@@ -373,7 +410,8 @@ mod tests {
     fn a_short_body_is_an_error_and_the_outcome_unknown() {
         let mut connection = serve(vec![b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc"]);
         let mut head = b"PUT / HTTP/1.1\r\n\r\n".to_vec();
-        let answer = connection.exchange(&mut head, b"", true, &mut |_| {});
+        let answer =
+            connection.exchange(&mut head, no_body(&mut io::empty()), true, &mut |_, _| Ok(()));
         assert!(matches!(answer, Err(Unanswered::Unknown(_))), "{answer:?}");
     }
 }

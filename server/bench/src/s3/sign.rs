@@ -1,4 +1,4 @@
-//! AWS signature version 4 for a request header.
+//! AWS signature version 4, for request headers, presigned URLs and forms.
 //!
 //! The key of a day is derived once and kept, so that a small request costs a few SHA-256 blocks.
 
@@ -8,6 +8,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 
+pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// A server without a configured region accepts any.
 const DEFAULT_REGION: &str = "us-east-1";
 
@@ -53,6 +54,12 @@ pub(crate) struct Signature {
     pub(crate) authorization: String,
 }
 
+/// The time of a signature, and the access key with its credential scope.
+pub(crate) struct Scope {
+    pub(crate) date: String,
+    pub(crate) credential: String,
+}
+
 impl Signer {
     pub(crate) fn new(credentials: Credentials, region: Option<&str>) -> Self {
         let region = region.unwrap_or(DEFAULT_REGION).to_owned();
@@ -65,18 +72,37 @@ impl Signer {
         }
     }
 
-    pub(crate) fn sign(&mut self, request: &Signed<'_>, now: OffsetDateTime) -> Signature {
+    /// Selects the key for the signatures that follow.
+    pub(crate) fn scope(&mut self, now: OffsetDateTime) -> Scope {
         let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
         let date = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
         if self.day != day {
             self.day_key = derive_key(&self.credentials.secret, &day, &self.region, self.service);
             self.day.clone_from(&day);
         }
+        Scope { date, credential: format!("{}/{}", self.credentials.access, self.scope_text()) }
+    }
+
+    fn scope_text(&self) -> String {
+        format!("{}/{}/{}/aws4_request", self.day, self.region, self.service)
+    }
+
+    pub(crate) fn sign_text(&self, text: &str) -> String {
+        hex(&hmac(&self.day_key, text.as_bytes()))
+    }
+
+    pub(crate) fn sign_canonical(&self, Scope { date, .. }: &Scope, request: &str) -> String {
+        let digest = sha256_hex(request.as_bytes());
+        self.sign_text(&format!("{ALGORITHM}\n{date}\n{}\n{digest}", self.scope_text()))
+    }
+
+    pub(crate) fn sign(&mut self, request: &Signed<'_>, now: OffsetDateTime) -> Signature {
+        let scope = self.scope(now);
         let Signed { method, path, query, host, payload_hash, headers } = request;
         let always = [
             ("host", *host),
             ("x-amz-content-sha256", *payload_hash),
-            ("x-amz-date", date.as_str()),
+            ("x-amz-date", scope.date.as_str()),
         ];
         let mut headers = [&always[..], *headers].concat();
         headers.sort_unstable();
@@ -87,14 +113,10 @@ impl Signer {
             let _infallible = writeln!(canonical, "{name}:{value}");
         }
         let _infallible = write!(canonical, "\n{names}\n{payload_hash}");
-        let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
-        let digest = sha256_hex(canonical.as_bytes());
-        let to_sign = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}");
-        let signature = hex(&hmac(&self.day_key, to_sign.as_bytes()));
-        let access = &self.credentials.access;
+        let signature = self.sign_canonical(&scope, &canonical);
+        let Scope { date, credential } = scope;
         let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={access}/{scope}, SignedHeaders={names}, \
-             Signature={signature}"
+            "{ALGORITHM} Credential={credential}, SignedHeaders={names}, Signature={signature}"
         );
         Signature { date, authorization }
     }

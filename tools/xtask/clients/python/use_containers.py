@@ -193,7 +193,8 @@ def any_user_and_read_only_root() -> None:
     server.read_generated_credentials()
     put(server.client())
     assert "anonymous volume" in podman.logs(server.name)
-    checked = server.shell("mc alias set own http://localhost:9000 user password && mc ready own")
+    log_in = 'mc alias set own http://localhost:9000 "$BASALT_ROOT_USER" "$BASALT_ROOT_PASSWORD"'
+    checked = server.shell(f". /data/.basalt-root && {log_in} && mc ready own && mc mb own/made")
     assert checked.returncode == 0, checked.stdout
     server.stop()
 

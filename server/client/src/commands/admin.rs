@@ -1,0 +1,68 @@
+//! `admin`: the list of its commands.
+
+mod access_keys;
+mod config;
+mod heal;
+mod info;
+mod policies;
+mod pools;
+mod service;
+mod trace;
+mod users;
+
+use clap::Subcommand;
+
+use crate::error::Result;
+use crate::session::Session;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Show the nodes, drives and usage
+    Info(info::Info),
+    /// Manage users
+    #[command(subcommand)]
+    User(users::User),
+    /// Manage groups
+    #[command(subcommand)]
+    Group(users::Group),
+    /// Manage policies, and attach them to users and groups
+    #[command(subcommand)]
+    Policy(policies::Command),
+    /// Manage the access keys of applications
+    #[command(subcommand)]
+    Accesskey(access_keys::Command),
+    /// Show and change the runtime settings
+    #[command(subcommand)]
+    Config(config::Command),
+    /// Show the healing of drives, or check and heal objects
+    Heal(heal::Heal),
+    /// Restart, stop or freeze all nodes
+    #[command(subcommand)]
+    Service(service::Command),
+    /// Move all data off a pool
+    #[command(subcommand, visible_alias = "decom")]
+    Decommission(pools::Decommission),
+    /// Follow, pause or resume the move of data to a new pool
+    #[command(subcommand)]
+    Rebalance(pools::Rebalance),
+    /// Print the requests of all nodes as they end
+    Trace(trace::Trace),
+}
+
+impl Command {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Accesskey(command) => command.run(session, access_keys::Spelling::AccessKey),
+            Self::Info(command) => command.run(session),
+            Self::User(command) => command.run(session),
+            Self::Group(command) => command.run(session),
+            Self::Policy(command) => command.run(session),
+            Self::Config(command) => command.run(session),
+            Self::Heal(command) => command.run(session),
+            Self::Service(command) => command.run(session),
+            Self::Decommission(command) => command.run(session),
+            Self::Rebalance(command) => command.run(session),
+            Self::Trace(command) => command.run(session),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! `admin policy`
+
+use clap::{ArgGroup, Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::users::Named;
+use crate::error::{Context, Error, Result, unless};
+use crate::input::read_input;
+use crate::output::{Field, without_empty};
+use crate::remote::{Remote, admin};
+use crate::session::Session;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Create or replace a policy
+    #[command(alias = "add")]
+    Create {
+        #[command(flatten)]
+        policy: Named,
+        /// The policy in JSON; - is standard input
+        file: String,
+    },
+    /// Delete a policy
+    #[command(visible_alias = "rm")]
+    Remove(Named),
+    /// List the policies
+    #[command(visible_alias = "ls")]
+    List { alias: String },
+    /// Print a policy
+    Info {
+        #[command(flatten)]
+        policy: Named,
+        /// Also write its document to this file
+        #[arg(long, short = 'f', value_name = "FILE")]
+        policy_file: Option<String>,
+    },
+    /// Give policies to a user or a group
+    Attach(Attachment),
+    /// Take policies from a user or a group
+    Detach(Attachment),
+    /// Show who has which policies
+    Entities {
+        alias: String,
+        #[arg(long, short)]
+        user: Vec<String>,
+        #[arg(long, short)]
+        group: Vec<String>,
+        #[arg(long, short)]
+        policy: Vec<String>,
+    },
+    /// Earlier releases of `mc` replaced all policies of `user=NAME` or `group=NAME` with this.
+    #[command(hide = true)]
+    Set { alias: String, policies: String, entity: String },
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("entity").required(true))]
+pub(crate) struct Attachment {
+    alias: String,
+    #[arg(required = true, value_name = "POLICY")]
+    policies: Vec<String>,
+    #[arg(long, short, group = "entity")]
+    user: Option<String>,
+    #[arg(long, short, group = "entity")]
+    group: Option<String>,
+}
+
+impl Command {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let print =
+            |name: &str, text: String| session.output.success(json!({ "policy": name }), text);
+        match self {
+            Self::Create { policy: Named { alias, name }, file } => {
+                let (remote, document) = (session.remote(&alias)?, read_input(Some(&file))?);
+                let created = remote.send(
+                    &admin::call("PUT", "add-canned-policy").query("name", &name).body(document),
+                );
+                created.context(|| format!("cannot create the policy `{name}` from {file}"))?;
+                print(&name, format!("Created policy `{name}` successfully."));
+            }
+            Self::Remove(Named { alias, name }) => {
+                let removed = session
+                    .remote(&alias)?
+                    .send(&admin::call("DELETE", "remove-canned-policy").query("name", &name));
+                removed.context(|| format!("cannot remove the policy `{name}`"))?;
+                print(&name, format!("Removed policy `{name}` successfully."));
+            }
+            Self::List { alias } => {
+                let all = session.remote(&alias)?.json(&admin::call("GET", "list-canned-policies"));
+                let all = all.context(|| "cannot list the policies".to_owned())?;
+                all.as_object()
+                    .into_iter()
+                    .flatten()
+                    .for_each(|(name, _)| print(name, name.clone()));
+            }
+            Self::Info { policy: Named { alias, name }, policy_file } => {
+                let info = info(&*session.remote(&alias)?, &name)?;
+                if let Some(file) = policy_file {
+                    std::fs::write(&file, info["Policy"].to_string())
+                        .context(|| format!("cannot write {file}"))?;
+                }
+                session
+                    .output
+                    .success(json!({ "policy": name, "policyInfo": info }), info.to_string());
+            }
+            Self::Attach(attachment) => attachment.send(session, "attach", ("Attached", "To"))?,
+            Self::Detach(attachment) => attachment.send(session, "detach", ("Detached", "From"))?,
+            Self::Entities { alias, user, group, policy } => {
+                let call = admin::call("GET", "idp/builtin/policy-entities");
+                let call =
+                    call.queries("user", user).queries("group", group).queries("policy", policy);
+                let result = session.remote(&alias)?.decrypted_json(&call);
+                let result = result.context(|| "cannot list who has which policies".to_owned())?;
+                session.output.success(json!({ "result": result }), mappings(&result));
+            }
+            Self::Set { alias, policies, entity } => {
+                let named =
+                    entity.split_once('=').filter(|(kind, _)| matches!(*kind, "user" | "group"));
+                let (kind, name) =
+                    named.ok_or_else(|| Error::usage(&entity, "write user=NAME or group=NAME"))?;
+                let call =
+                    admin::call("PUT", "set-user-or-group-policy").query("policyName", &policies);
+                let set = session
+                    .remote(&alias)?
+                    .send(&call.query("userOrGroup", name).query("isGroup", kind == "group"));
+                set.context(|| format!("cannot set the policies of `{name}`"))?;
+                print(&policies, format!("Policy `{policies}` is set on {kind} `{name}`"));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn info(remote: &Remote, name: &str) -> Result<Value> {
+    let info =
+        remote.json(&admin::call("GET", "info-canned-policy").query("name", name).query("v", 2));
+    info.context(|| format!("cannot read the policy `{name}`"))
+}
+
+impl Attachment {
+    fn send(
+        self,
+        session: &Session,
+        operation: &str,
+        (done, preposition): (&str, &str),
+    ) -> Result<()> {
+        let Self { alias, policies, user, group } = self;
+        let (remote, kind) =
+            (session.remote(&alias)?, if user.is_some() { "User" } else { "Group" });
+        let name = user.as_deref().or(group.as_deref()).unwrap_or_default();
+        let body = remote
+            .encrypt(without_empty(json!({ "policies": policies, "user": user, "group": group })));
+        let sent = remote
+            .send(&admin::call("POST", &format!("idp/builtin/policy/{operation}")).body(body));
+        unless("XMinioAdminPolicyChangeAlreadyApplied", sent)
+            .context(|| format!("cannot {operation} policies of `{name}`"))?;
+        let text =
+            format!("{done} Policies: [{}]\n{preposition} {kind}: {name}", policies.join(" "));
+        let fields = json!({ format!("policies{done}"): policies, "user": user, "group": group });
+        session.output.success(without_empty(fields), text);
+        Ok(())
+    }
+}
+
+fn mappings(result: &Value) -> String {
+    let mut lines = Vec::new();
+    for (kind, lists) in
+        [("user", &["policies"][..]), ("group", &["policies"]), ("policy", &["users", "groups"])]
+    {
+        for mapping in result[format!("{kind}Mappings")].items() {
+            lines.push(format!("{kind} {}", mapping[kind].text()));
+            lines.extend(
+                lists.iter().map(|list| format!("  {list}: {}", mapping[list].texts().join(", "))),
+            );
+            let groups = mapping["memberOfMappings"].items().iter();
+            lines.extend(groups.map(|it| {
+                format!(
+                    "  from group {}: {}",
+                    it["group"].text(),
+                    it["policies"].texts().join(", ")
+                )
+            }));
+        }
+    }
+    lines.join("\n")
+}

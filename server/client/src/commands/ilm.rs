@@ -1,0 +1,185 @@
+//! `ilm rule`. An edit changes only the elements that its flags name, and keeps all others.
+
+mod rule;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::error::{Context, Error, Result, unless};
+use crate::input::read_json;
+use crate::location::RemotePath;
+use crate::output::{Field, table};
+use crate::remote::xml;
+use crate::session::Session;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Manage the rules
+    #[command(subcommand)]
+    Rule(RuleCommand),
+    // Earlier releases of `mc` had no `rule`.
+    #[command(flatten)]
+    Direct(RuleCommand),
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum RuleCommand {
+    /// Add a rule
+    Add(Change),
+    /// Change the rule that --id names
+    Edit(Change),
+    /// List the rules
+    #[command(visible_alias = "ls")]
+    List { bucket: String },
+    /// Delete rules
+    #[command(visible_alias = "rm")]
+    Remove {
+        bucket: String,
+        /// The rule to delete
+        #[arg(long, required_unless_present = "all", conflicts_with = "all")]
+        id: Option<String>,
+        /// Delete all rules
+        #[arg(long, requires = "force")]
+        all: bool,
+        /// Confirm --all
+        #[arg(long)]
+        force: bool,
+    },
+    /// Print the rules as JSON
+    Export { bucket: String },
+    /// Replace the rules by the JSON on standard input
+    Import { bucket: String },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Change {
+    /// ALIAS/BUCKET[/PREFIX]
+    target: String,
+    /// The rule's id [default for a new rule: random]
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    flags: rule::Flags,
+}
+
+impl Command {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let (Self::Rule(command) | Self::Direct(command)) = self;
+        match command {
+            RuleCommand::Add(change) => change.apply(session, true),
+            RuleCommand::Edit(change) => change.apply(session, false),
+            RuleCommand::List { bucket } => show(session, &bucket, false),
+            RuleCommand::Export { bucket } => show(session, &bucket, true),
+            RuleCommand::Remove { bucket, id, all, .. } => {
+                let path = session.bucket(&bucket)?;
+                let mut rules = if all { Vec::new() } else { read(&path)? };
+                if let Some(id) = &id {
+                    rules.remove(position(&rules, id)?);
+                }
+                write(&path, rules)?;
+                let text = format!(
+                    "Removed {} from {bucket}.",
+                    id.as_ref().map_or("all rules".into(), |id| format!("rule `{id}`"))
+                );
+                session.output.success(
+                    json!({ "id": id.unwrap_or_default(), "target": bucket, "all": all }),
+                    text,
+                );
+                Ok(())
+            }
+            RuleCommand::Import { bucket } => {
+                let (path, document) = (session.bucket(&bucket)?, read_json(None)?);
+                if document["Rules"].items().is_empty() {
+                    return Err(Error::usage(
+                        "the document has no `Rules`",
+                        "pass the output of `ilm rule export`",
+                    ));
+                }
+                write(&path, document["Rules"].items().iter().map(rule::from_json).collect())?;
+                let text = format!("Lifecycle configuration imported successfully to `{bucket}`.");
+                session.output.success(json!({ "target": bucket }), text);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Change {
+    fn apply(mut self, session: &Session, is_new: bool) -> Result<()> {
+        let (target, path) = (&self.target, session.in_bucket(&self.target)?);
+        if !path.key().is_empty() && self.flags.prefix.replace(path.key().to_owned()).is_some() {
+            return Err(Error::usage(
+                "the target and --prefix both name a prefix",
+                "leave one out",
+            ));
+        }
+        let random = || is_new.then(|| format!("{:016x}", fastrand::u64(..)));
+        let id = self
+            .id
+            .or_else(random)
+            .ok_or_else(|| Error::usage("--id is missing", "see `ilm rule ls`"))?;
+        let mut rules = read(&path)?;
+        if is_new {
+            rules.retain(|rule| rule["ID"] != id);
+            rules.push(json!({ "ID": id, "Status": "Enabled", "Filter": "" }));
+        }
+        let at = position(&rules, &id)?;
+        self.flags.apply(&mut rules[at])?;
+        write(&path, rules)?;
+        let text = match is_new {
+            true => format!("Lifecycle configuration rule added with ID `{id}` to {target}."),
+            false => format!("Lifecycle configuration rule with ID `{id}` modified in {target}."),
+        };
+        session.output.success(json!({ "target": target, "id": id }), text);
+        Ok(())
+    }
+}
+
+fn show(session: &Session, bucket: &str, is_export: bool) -> Result<()> {
+    let rules = read(&session.bucket(bucket)?)?;
+    if rules.is_empty() {
+        let error = Error::response(
+            404,
+            "NoSuchLifecycleConfiguration".into(),
+            format!("`{bucket}` has no lifecycle rules"),
+        );
+        return Err(Error { remedy: "add one with `ilm rule add`", ..error });
+    }
+    let config = json!({ "Rules": Vec::from_iter(rules.iter().map(rule::to_json)) });
+    let head = ["ID", "STATUS", "FILTER", "ACTIONS"].map(str::to_owned);
+    let rows = Vec::from_iter([head].into_iter().chain(rules.iter().map(rule::row)));
+    let text = if is_export { config.to_string() } else { table(&rows) };
+    session.output.success(json!({ "target": bucket, "config": config }), text);
+    Ok(())
+}
+
+fn position(rules: &[Value], id: &str) -> Result<usize> {
+    let found = rules.iter().position(|rule| rule["ID"] == id);
+    found.ok_or_else(|| Error::new(format!("the bucket has no rule `{id}`"), "see `ilm rule ls`"))
+}
+
+fn read(bucket: &RemotePath) -> Result<Vec<Value>> {
+    let document = bucket.remote.document(&bucket.bucket_call("GET", "lifecycle"));
+    let document = unless("NoSuchLifecycleConfiguration", document);
+    let document = document.context(|| format!("cannot read the lifecycle rules of `{bucket}`"))?;
+    Ok(document.unwrap_or_default()["Rule"]
+        .items()
+        .iter()
+        .filter(|it| it.is_object())
+        .cloned()
+        .collect())
+}
+
+fn write(bucket: &RemotePath, rules: Vec<Value>) -> Result<()> {
+    let call = match rules.is_empty() {
+        true => bucket.bucket_call("DELETE", "lifecycle"),
+        false => bucket
+            .bucket_call("PUT", "lifecycle")
+            .document(xml::write("LifecycleConfiguration", &json!({ "Rule": rules }))),
+    };
+    bucket
+        .remote
+        .send(&call)
+        .map(drop)
+        .context(|| format!("cannot change the lifecycle rules of `{bucket}`"))
+}

@@ -1,0 +1,186 @@
+//! Walks a directory tree in the order of an S3 listing.
+
+use std::collections::BinaryHeap;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::{Entries, Entry, Listing};
+use crate::error::{Context, Error, Result};
+
+/// Unfinished downloads have this suffix, and are never listed.
+pub(crate) const PARTIAL_SUFFIX: &str = ".basalt-part";
+/// A larger directory is read once for each batch of names.
+const BATCH_NAMES: usize = 200_000;
+
+pub(super) fn list(path: &str, listing: Listing) -> Entries {
+    if path.ends_with('/') {
+        return Box::new(Walk::new(path, listing, BATCH_NAMES));
+    }
+    let name = path.rsplit('/').next().unwrap_or_default().to_owned();
+    let entry = fs::metadata(path).map(|metadata| Entry::of_file(name, &metadata));
+    Box::new(std::iter::once(entry.map_err(Error::from)))
+}
+
+struct Walk {
+    root: String,
+    listing: Listing,
+    batch_names: usize,
+    /// From the root to the directory that is being listed.
+    open: Vec<Directory>,
+    errors: Vec<Error>,
+}
+
+#[derive(Default)]
+struct Directory {
+    /// Relative to the root.
+    path: String,
+    /// The device and the inode, to detect a loop of symbolic links.
+    id: Option<(u64, u64)>,
+    /// The next names, in descending order. Those of directories end with `/`.
+    names: Vec<String>,
+    /// The last name of the batches so far.
+    last: Option<String>,
+    is_read: bool,
+}
+
+impl Walk {
+    fn new(root: &str, listing: Listing, batch_names: usize) -> Self {
+        let id = fs::metadata(root).ok().map(|it| (it.dev(), it.ino()));
+        let open = vec![Directory { id, ..Directory::default() }];
+        Self { root: root.to_owned(), listing, batch_names, open, errors: Vec::new() }
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        if self.listing.keeps_links { fs::symlink_metadata(path) } else { fs::metadata(path) }
+    }
+
+    /// Reads the smallest names after the previous batch.
+    fn read_batch(&mut self, directory: &mut Directory) -> io::Result<()> {
+        let mut smallest = BinaryHeap::new();
+        directory.is_read = true;
+        let mut has_more = false;
+        for found in fs::read_dir(format!("{}{}", self.root, directory.path))? {
+            let found = found?;
+            let Ok(mut name) = found.file_name().into_string() else {
+                if directory.last.is_none() {
+                    let cause = format!("the name of {:?} is not UTF-8", found.path());
+                    self.errors.push(Error::new(cause, "rename it"));
+                }
+                continue;
+            };
+            let kind = found.file_type()?;
+            let links_to_directory = || self.metadata(&found.path()).is_ok_and(|it| it.is_dir());
+            if kind.is_dir() || kind.is_symlink() && links_to_directory() {
+                name.push('/');
+            }
+            if directory.last.as_ref() < Some(&name) && !name.ends_with(PARTIAL_SUFFIX) {
+                smallest.push(name);
+            }
+            if smallest.len() > self.batch_names {
+                has_more = smallest.pop().is_some();
+            }
+        }
+        directory.names = smallest.into_sorted_vec();
+        directory.names.reverse();
+        (directory.last, directory.is_read) = (directory.names.first().cloned(), !has_more);
+        Ok(())
+    }
+
+    /// Returns the entry for `name`, or enters or skips it.
+    fn visit(&mut self, name: String) -> Result<Option<Entry>> {
+        let path = format!("{}{name}", self.root);
+        let metadata = match self.metadata(Path::new(&path)) {
+            // It was deleted meanwhile. A broken link may instead lead to a missing mount.
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound && !Path::new(&path).is_symlink() =>
+            {
+                return Ok(None);
+            }
+            metadata => metadata.context(|| format!("cannot read `{path}`"))?,
+        };
+        if !(metadata.is_dir() && self.listing.is_recursive) {
+            let is_special = !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink());
+            return Ok((!is_special).then(|| Entry::of_file(name, &metadata)));
+        }
+        let id = Some((metadata.dev(), metadata.ino()));
+        if self.open.iter().any(|directory| directory.id == id) {
+            let cause = format!("`{path}` links to a directory that contains it");
+            return Err(Error::new(cause, "remove the link"));
+        }
+        if !name.ends_with('/') {
+            let cause = format!("`{path}` became a directory while it was listed");
+            return Err(Error::new(cause, "run the command again"));
+        }
+        self.open.push(Directory { path: name, id, ..Directory::default() });
+        Ok(None)
+    }
+}
+
+impl Iterator for Walk {
+    type Item = Result<Entry>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(error) = self.errors.pop() {
+                return Some(Err(error));
+            }
+            let mut directory = self.open.pop()?;
+            if directory.names.is_empty() && !directory.is_read {
+                let read = self.read_batch(&mut directory);
+                let read =
+                    read.context(|| format!("cannot list `{}{}`", self.root, directory.path));
+                self.errors.extend(read.err());
+            }
+            let Some(name) = directory.names.pop() else { continue };
+            let name = format!("{}{name}", directory.path);
+            self.open.push(directory);
+            if let Some(entry) = self.visit(name).transpose() {
+                return Some(entry);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    /// An error is shown as `!`.
+    fn walk(root: &Path, listing: Listing, batch_names: usize) -> Vec<String> {
+        let walk = Walk::new(&format!("{}/", root.display()), listing, batch_names);
+        walk.map(|entry| entry.map_or_else(|_| "!".to_owned(), |entry| entry.name)).collect()
+    }
+
+    #[test]
+    fn names_come_in_the_order_of_keys_whatever_the_batch_size() {
+        let (root, names) =
+            (tempfile::tempdir().unwrap(), ["a-b", "a.b", "a/b", "a/c/d", "a0", "ü"]);
+        fs::create_dir_all(root.path().join("a/c")).unwrap();
+        for name in names.iter().chain(&[".a.basalt-part"]) {
+            fs::write(root.path().join(name), "").unwrap();
+        }
+        for batch_names in [1, 2, 5, 100] {
+            assert_eq!(walk(root.path(), Listing::RECURSIVE, batch_names), names);
+        }
+    }
+
+    #[test]
+    fn a_broken_link_or_a_loop_is_an_error_and_the_rest_is_listed() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("real")).unwrap();
+        fs::write(root.path().join("real/file"), "").unwrap();
+        for (link, to) in [("broken", "nothing"), ("linked", "real"), ("loop", ".")] {
+            symlink(to, root.path().join(link)).unwrap();
+        }
+        assert_eq!(
+            walk(root.path(), Listing::RECURSIVE, 9),
+            ["!", "linked/file", "!", "real/file"]
+        );
+        let keeping = Listing { keeps_links: true, ..Listing::RECURSIVE };
+        assert_eq!(walk(root.path(), keeping, 9), ["broken", "linked", "loop", "real/file"]);
+    }
+}

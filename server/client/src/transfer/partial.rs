@@ -1,0 +1,229 @@
+//! A download in progress: a hidden file beside its target, which it replaces once it is verified.
+//!
+//! Behind the data, the file of a large object has a slot with the CRC of each finished part. A
+//! later run keeps the parts whose bytes match their slots. The slots are cut off at the end.
+//!
+//! Invariant: a key never leads out of the target folder, neither by `..` nor by a symbolic link.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use crc_fast::{CrcAlgorithm, Digest, crc64_nvme};
+use rustix::fs::OFlags;
+
+use super::attributes::{self, Stored};
+use super::checksum::{self, Crc, Expected};
+use super::chunk::read_range;
+use super::parts::Parts;
+use super::source::Source;
+use crate::error::{Error, Result};
+use crate::listing::PARTIAL_SUFFIX;
+
+const SLOT_BYTES: u64 = 8;
+
+pub(super) struct Partial {
+    file: File,
+    path: PathBuf,
+    target: PathBuf,
+}
+
+/// Creates `root`, and the directories of `name` below it. Returns the last of them.
+fn create_parents(root: &str, name: &str) -> Result<PathBuf> {
+    let is_plain = |segment| !matches!(segment, "" | "." | "..") && !segment.contains('\0');
+    if !name.strip_suffix('/').unwrap_or(name).split('/').all(is_plain) {
+        let remedy = "copy this object alone, and name the file";
+        return Err(Error::new("its key has an empty segment, `.` or `..`", remedy));
+    }
+    let mut path = PathBuf::from(if root.is_empty() { "." } else { root });
+    if !path.is_dir() {
+        fs::create_dir_all(&path)?;
+    }
+    for segment in name.rsplit_once('/').into_iter().flat_map(|(parents, _)| parents.split('/')) {
+        path.push(segment);
+        let is_directory = || fs::symlink_metadata(&path).is_ok_and(|it| it.is_dir());
+        match (!is_directory()).then(|| fs::create_dir(&path)) {
+            // Another thread may have created it.
+            Some(Err(error)) if error.kind() == io::ErrorKind::AlreadyExists && !is_directory() => {
+                let cause = format!("`{}` is a file or a symbolic link", path.display());
+                return Err(Error::new(cause, "remove it, or copy into another directory"));
+            }
+            Some(Err(error)) if error.kind() != io::ErrorKind::AlreadyExists => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
+    }
+    Ok(path)
+}
+
+pub(super) fn create_folder(root: &str, name: &str) -> Result<()> {
+    if name.is_empty() {
+        Ok(fs::create_dir_all(root)?)
+    } else {
+        create_parents(root, name).map(drop)
+    }
+}
+
+impl Partial {
+    pub(super) fn open(root: &str, name: &str) -> Result<Self> {
+        let (directory, name) =
+            (create_parents(root, name)?, name.rsplit('/').next().unwrap_or(name));
+        if name.ends_with(PARTIAL_SUFFIX) {
+            let cause = format!(
+                "names that end with {PARTIAL_SUFFIX} are reserved for unfinished downloads"
+            );
+            return Err(Error::new(cause, "copy this object alone, and name the file"));
+        }
+        let path = directory.join(format!(".{:016x}{PARTIAL_SUFFIX}", crc64_nvme(name.as_bytes())));
+        let mut options = File::options();
+        options.read(true).write(true).create(true).custom_flags(OFlags::NOFOLLOW.bits() as i32);
+        let file = options.open(&path)?;
+        // Another process may have renamed the file between the opening and the lock.
+        let is_locked = !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if !is_locked || fs::symlink_metadata(&path)?.ino() != file.metadata()?.ino() {
+            return Err(Error::new("another download is writing this file", "wait until it ends"));
+        }
+        Ok(Self { file, path, target: directory.join(name) })
+    }
+
+    pub(super) fn write_whole(&self, source: &Source) -> Result<Stored> {
+        if self.file.metadata()?.len() > 0 {
+            self.file.set_len(0)?;
+        }
+        source.read_whole(&mut |piece| Ok((&self.file).write_all(piece)?))
+    }
+
+    /// Calls `count` with the length of each finished part.
+    pub(super) fn write_parts(
+        &self,
+        source: &Source,
+        parts: Parts,
+        count: &(dyn Fn(u64) + Sync),
+    ) -> Result<Stored> {
+        let (expected, identity) = (source.expected(), crc64_nvme(source.identity().as_bytes()));
+        let algorithm = match expected {
+            Some(Expected::Crc(algorithm, _)) => algorithm,
+            _ => CrcAlgorithm::Crc64Nvme,
+        };
+        let crcs = parts.run(|number, range| {
+            let slot_at = parts.object_bytes + u64::from(number - 1) * SLOT_BYTES;
+            let crc = match self.kept_part(algorithm, range.clone(), slot_at, identity)? {
+                Some(crc) => crc,
+                None => self.write_part(source, algorithm, range)?,
+            };
+            self.file.write_all_at(&(crc.value ^ identity).to_le_bytes(), slot_at)?;
+            count(crc.bytes);
+            Ok(crc)
+        })?;
+        source.check_unchanged()?;
+        checksum::check(crcs.iter().map(|crc| crc.bytes).sum::<u64>() == parts.object_bytes)?;
+        match expected {
+            Some(Expected::Crc(_, value)) => {
+                checksum::check(Crc::combine(algorithm, crcs.into_iter()) == value)?
+            }
+            Some(Expected::Md5(md5)) => {
+                checksum::check(
+                    checksum::md5_hex(read_range(&self.file, 0..parts.object_bytes))? == md5,
+                )?;
+            }
+            None => {}
+        }
+        self.file.set_len(parts.object_bytes)?;
+        self.file.sync_data()?;
+        Ok(source.headers())
+    }
+
+    /// The CRC of a part that an earlier run has written from the same source.
+    fn kept_part(
+        &self,
+        algorithm: CrcAlgorithm,
+        range: Range<u64>,
+        slot_at: u64,
+        identity: u64,
+    ) -> Result<Option<Crc>> {
+        let mut slot = [0; SLOT_BYTES as usize];
+        if self.file.read_exact_at(&mut slot, slot_at).is_err() || u64::from_le_bytes(slot) == 0 {
+            return Ok(None);
+        }
+        let mut digest = Digest::new(algorithm);
+        checksum::for_each_piece(read_range(&self.file, range), |piece| digest.update(piece))?;
+        Ok(Some(Crc::of(&digest)).filter(|crc| crc.value ^ identity == u64::from_le_bytes(slot)))
+    }
+
+    fn write_part(
+        &self,
+        source: &Source,
+        algorithm: CrcAlgorithm,
+        range: Range<u64>,
+    ) -> Result<Crc> {
+        let (mut digest, start) = (Digest::new(algorithm), range.start);
+        source.read(range, &mut |piece| {
+            self.file.write_all_at(piece, start + digest.get_amount())?;
+            digest.update(piece);
+            Ok(())
+        })?;
+        Ok(Crc::of(&digest))
+    }
+
+    /// Keeps the file only if a later run may continue it.
+    pub(super) fn abandon(&self, error: &Error) {
+        let is_large = self.file.metadata().is_ok_and(|it| it.len() > super::parts::PART_BYTES);
+        if !(error.is_transient() && is_large) {
+            // The error that ended the download is the one to report.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+
+    /// With the source's time, a later comparison finds any newer version.
+    pub(super) fn commit(self, modified_ms: u64, attributes: Option<&str>) -> Result<()> {
+        let commit = || {
+            self.file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(modified_ms))?;
+            if let Some(replaced) = regular_file(&self.target) {
+                self.file.set_permissions(replaced.permissions())?;
+            }
+            attributes.map_or(Ok(()), |attributes| attributes::restore(&self.file, attributes))?;
+            fs::rename(&self.path, &self.target)
+        };
+        commit().map_err(Error::from).inspect_err(|error| self.abandon(error))
+    }
+}
+
+fn regular_file(path: &Path) -> Option<fs::Metadata> {
+    fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_cannot_leave_the_target_folder() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
+        [&root, &outside].map(fs::create_dir).into_iter().for_each(|made| made.unwrap());
+        std::os::unix::fs::symlink(&outside, root.join("link")).unwrap();
+        let root = format!("{}/", root.display());
+        for key in ["../outside/a", "a/../../outside/a", "/a", "a//b", "./a", "..", "link/a", "a\0"]
+        {
+            assert!(Partial::open(&root, key).is_err(), "{key}");
+        }
+        assert!(create_folder(&root, "../outside/a/").is_err());
+        assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+        Partial::open(&root, "a../..b").unwrap().commit(0, None).unwrap();
+    }
+
+    #[test]
+    fn two_downloads_do_not_share_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = format!("{}/", directory.path().display());
+        let first = Partial::open(&root, "a").unwrap();
+        assert!(Partial::open(&root, "a").is_err());
+        assert!(!directory.path().join("a").exists());
+        first.commit(0, None).unwrap();
+        assert!(Partial::open(&root, "a").is_ok());
+    }
+}

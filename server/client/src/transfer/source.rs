@@ -1,0 +1,204 @@
+//! An open file or object that is being copied, and the checks that it has stayed the same.
+
+use std::fs::{File, Metadata};
+use std::io::Write;
+use std::ops;
+use std::sync::Arc;
+
+use basalt_bench::s3::Answer;
+use basalt_wire::percent;
+use crc_fast::CrcAlgorithm;
+
+use super::attributes::{Attributes, Headers, Stored};
+use super::checksum::{self, Crc, Expected};
+use super::chunk::{Chunk, read_range};
+use super::download::{Range, download};
+use super::parts::{PART_BYTES, Parts};
+use crate::error::{Error, Result};
+use crate::listing::Entry;
+use crate::location::{Location, RemotePath};
+use crate::output::Field;
+use crate::remote::Remote;
+
+pub(super) enum Source {
+    File { file: Arc<File>, name: String, metadata: Metadata },
+    Object(Object),
+}
+
+pub(super) struct Object {
+    path: RemotePath,
+    version: Option<String>,
+    listed_bytes: u64,
+    /// Only of an object that is read in parts.
+    head: Option<Answer>,
+}
+
+impl Object {
+    /// The headers that name it as the source of a copy.
+    pub(super) fn copy_headers(&self) -> Headers {
+        let mut source = b"/".to_vec();
+        percent::encode_into(self.path.path().as_bytes(), true, &mut source);
+        let mut source = String::from_utf8(source).expect("it is percent-encoded");
+        source.extend(self.version.iter().map(|id| format!("?versionId={}", percent::encoded(id))));
+        let etag =
+            self.head.iter().map(|head| ("x-amz-copy-source-if-match".into(), head.etag.clone()));
+        etag.chain([("x-amz-copy-source".to_owned(), source)]).collect()
+    }
+
+    fn read(&self, range: Range, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<Answer> {
+        let etag = self.head.as_ref().map(|head| head.etag.as_str());
+        download(&self.path, self.version.as_deref(), etag, range, sink)
+    }
+}
+
+impl Source {
+    pub(super) fn open(location: &Location, entry: &Entry) -> Result<Self> {
+        let path = match location {
+            Location::Remote(path) => path.clone(),
+            Location::Local(path) => {
+                let file = Arc::new(File::open(path)?);
+                return Ok(Self::File { metadata: file.metadata()?, name: path.clone(), file });
+            }
+        };
+        let version = entry.version.clone();
+        let head = || path.head(version.as_deref())?.ok_or_else(Error::not_found);
+        let head = (entry.size > PART_BYTES).then(head).transpose()?;
+        let head = head.filter(|head| head.length > Some(PART_BYTES));
+        Ok(Self::Object(Object { path, version, listed_bytes: entry.size.min(PART_BYTES), head }))
+    }
+
+    /// `None` if it is copied in one piece.
+    pub(super) fn parts(&self) -> Result<Option<Parts>> {
+        let bytes = match self {
+            Self::File { metadata, .. } => Some(metadata.len()),
+            Self::Object(object) => object.head.as_ref().and_then(|head| head.length),
+        };
+        bytes.filter(|bytes| *bytes > PART_BYTES).map(Parts::of).transpose()
+    }
+
+    /// The object, if a request to `remote` can copy it.
+    pub(super) fn object_in(&self, remote: &Remote) -> Option<&Object> {
+        match self {
+            Self::Object(object) if object.path.remote.is_same_account(remote) => Some(object),
+            _ => None,
+        }
+    }
+
+    /// The metadata of a file, or of an object with [parts](Self::parts).
+    pub(super) fn headers(&self) -> Stored {
+        match self {
+            Self::File { name, metadata, .. } => Stored::of_file(name, metadata),
+            Self::Object(object) => object.head.as_ref().map(Stored::of_object).unwrap_or_default(),
+        }
+    }
+
+    /// Text that changes with the content.
+    pub(super) fn identity(&self) -> String {
+        match self {
+            Self::File { metadata, .. } => format!("{} {:?}", metadata.len(), metadata.modified()),
+            Self::Object(Object { head, .. }) => {
+                format!("{:?}", head.as_ref().map(|it| (&it.etag, it.length)))
+            }
+        }
+    }
+
+    /// The tags as a query, if they are to be preserved.
+    pub(super) fn tags(&self, attributes: &Attributes) -> Result<String> {
+        let (Self::Object(object), true) = (self, attributes.preserve) else {
+            return Ok(String::new());
+        };
+        let call =
+            object.path.call("GET").query("tagging", "").queries("versionId", &object.version);
+        let document = match object.path.remote.document(&call) {
+            Err(error) if error.status() == Some(501) => return Ok(String::new()),
+            document => document?,
+        };
+        let pairs = document["TagSet"]["Tag"].items().iter();
+        let pairs =
+            pairs.map(|tag| ["Key", "Value"].map(|it| percent::encoded(tag[it].text())).join("="));
+        Ok(Vec::from_iter(pairs).join("&"))
+    }
+
+    /// Reads a source without parts, and verifies it.
+    pub(super) fn read_whole(&self, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<Stored> {
+        match self {
+            Self::Object(object) => object.read(Range::All, sink).map(|it| Stored::of_object(&it)),
+            Self::File { metadata, .. } => {
+                self.read(0..metadata.len(), sink)?;
+                self.check_unchanged().map(|()| self.headers())
+            }
+        }
+    }
+
+    pub(super) fn read(
+        &self,
+        range: ops::Range<u64>,
+        sink: &mut dyn FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        match self {
+            Self::Object(object) => object.read(Range::Of(range), sink).map(drop),
+            Self::File { file, .. } => {
+                let mut outcome = Ok(());
+                checksum::for_each_piece(read_range(file, range), |piece| {
+                    outcome = outcome.clone().and_then(|()| sink(piece));
+                })?;
+                outcome
+            }
+        }
+    }
+
+    /// All of a source without parts.
+    pub(super) fn whole(&self) -> Result<(Chunk, Stored)> {
+        let object = match self {
+            Self::Object(object) => object,
+            Self::File { metadata, .. } => {
+                return Ok((self.chunk(0..metadata.len())?, self.headers()));
+            }
+        };
+        let (mut chunk, mut room) = (Chunk::buffer(object.listed_bytes)?, PART_BYTES);
+        let stored = self.read_whole(&mut |piece| {
+            room = room.checked_sub(piece.len() as u64).ok_or_else(changed)?;
+            Ok(chunk.write_all(piece)?)
+        })?;
+        Ok((chunk, stored))
+    }
+
+    pub(super) fn chunk(&self, range: ops::Range<u64>) -> Result<Chunk> {
+        if let Self::File { file, .. } = self {
+            return Chunk::of_file(file, range);
+        }
+        let mut chunk = Chunk::buffer(range.end - range.start)?;
+        self.read(range, &mut |piece| Ok(chunk.write_all(piece)?))?;
+        Ok(chunk)
+    }
+
+    /// The checksum that the parts must add up to.
+    pub(super) fn expected(&self) -> Option<Expected> {
+        match self {
+            Self::Object(object) => object.head.as_ref().and_then(Expected::of),
+            Self::File { .. } => None,
+        }
+    }
+
+    /// Checks the CRC-64s of the uploaded parts, if they passed through this process.
+    pub(super) fn verify(&self, parts: impl Iterator<Item = Option<Crc>>) -> Result<()> {
+        if let (Some(Expected::Crc(algorithm @ CrcAlgorithm::Crc64Nvme, value)), Some(parts)) =
+            (self.expected(), parts.collect::<Option<Vec<Crc>>>())
+        {
+            checksum::check(Crc::combine(algorithm, parts.into_iter()) == value)?;
+        }
+        self.check_unchanged()
+    }
+
+    /// The requests for an object have a precondition instead.
+    pub(super) fn check_unchanged(&self) -> Result<()> {
+        let Self::File { file, metadata, .. } = self else { return Ok(()) };
+        let now = file.metadata()?;
+        let is_same = now.len() == metadata.len() && now.modified()? == metadata.modified()?;
+        if is_same { Ok(()) } else { Err(changed()) }
+    }
+}
+
+fn changed() -> Error {
+    Error::new("it changed while it was copied", "run the command again once it is complete")
+}

@@ -1,0 +1,254 @@
+//! Transfers through a proxy that breaks connections, and with stores that misbehave.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::{fs, thread};
+
+use basalt_harness::{SECRET, USER};
+
+use crate::shell::Shell;
+
+const MIB: u64 = 1 << 20;
+/// Three parts of 16 MiB, and a short one.
+const LARGE_BYTES: u64 = 49 * MIB;
+
+#[expect(clippy::disallowed_methods, reason = "real sockets need real threads")]
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    thread::spawn(work);
+}
+
+/// Serves each connection to a new port on its own thread.
+fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    spawn(move || {
+        for (stream, serve) in listener.incoming().map(|it| (it.unwrap(), serve.clone())) {
+            spawn(move || serve(stream));
+        }
+    });
+    address
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Fault {
+    #[default]
+    None,
+    /// Breaks the connection that carries the 20th MiB.
+    Break,
+    /// Changes a bit there.
+    Corrupt,
+    /// Holds back all transfers of the second part.
+    Stall,
+}
+
+#[derive(Default)]
+struct Wire {
+    fault: Fault,
+    bytes: u64,
+}
+
+/// Sets the alias `p` to a proxy of the server.
+fn proxy(shell: &Shell) -> Arc<Mutex<Wire>> {
+    let (wire, server) = (Arc::new(Mutex::new(Wire::default())), shell.cluster.addresses[0]);
+    let shared = Arc::clone(&wire);
+    let address = listen(move |client| {
+        let server = TcpStream::connect(server).unwrap();
+        let (back, wire) =
+            ([&server, &client].map(|it| it.try_clone().unwrap()), Arc::clone(&shared));
+        spawn(move || pass(back, &wire));
+        pass([client, server], &shared);
+    });
+    shell.ok(&format!("basalt alias set p http://{address} {USER} '{SECRET}'"));
+    wire
+}
+
+fn pass([mut from, mut to]: [TcpStream; 2], wire: &Mutex<Wire>) {
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(length @ 1..) = from.read(&mut buffer) {
+        let mut wire = wire.lock().unwrap();
+        wire.bytes += length as u64;
+        let head = String::from_utf8_lossy(&buffer[..length.min(1024)]);
+        match wire.fault {
+            Fault::Stall if head.contains("partNumber=2&") || head.contains("bytes=16777216-") => {
+                drop(wire);
+                // Until the client is killed.
+                _ = std::io::copy(&mut from, &mut std::io::sink());
+                break;
+            }
+            Fault::Break | Fault::Corrupt if wire.bytes > 20 * MIB && length > 4096 => {
+                if std::mem::take(&mut wire.fault) == Fault::Break {
+                    break;
+                }
+                buffer[length - 1] ^= 1;
+            }
+            _ => {}
+        }
+        drop(wire);
+        if to.write_all(&buffer[..length]).is_err() {
+            break;
+        }
+    }
+    _ = [from, to].map(|stream| stream.shutdown(Shutdown::Both));
+}
+
+fn with_large_object() -> (Shell, impl Fn(Fault) -> u64) {
+    let shell = Shell::with_server();
+    shell.ok(&format!(
+        "head -c {LARGE_BYTES} /dev/urandom > large; basalt mb s/bucket; basalt cp large s/bucket"
+    ));
+    let wire = proxy(&shell);
+    // Sets the next fault, and returns the bytes since the last call.
+    (shell, move |fault| {
+        std::mem::replace(&mut *wire.lock().unwrap(), Wire { fault, bytes: 0 }).bytes
+    })
+}
+
+#[test]
+fn a_broken_connection_is_retried() {
+    let (shell, inject) = with_large_object();
+    for script in [
+        "basalt cp large p/bucket/up; basalt cat s/bucket/up | cmp - large",
+        "basalt cp p/bucket/large down; cmp down large",
+        "basalt cat p/bucket/large | cmp - large",
+    ] {
+        inject(Fault::Break);
+        shell.ok(script);
+        assert!(inject(Fault::None) > LARGE_BYTES);
+    }
+}
+
+#[test]
+fn corrupted_bytes_never_get_the_name_of_the_target() {
+    let (shell, inject) = with_large_object();
+    shell.ok("mkdir out; echo before > out/large");
+    for script in [
+        "cp p/bucket/large out",
+        "cat p/bucket/large > /dev/null",
+        "cp large p/bucket/up",
+        "cp p/bucket/large s/bucket/up",
+    ] {
+        inject(Fault::Corrupt);
+        shell.fails(&format!("basalt {script}"), 1, "checksum");
+    }
+    assert_eq!(
+        shell.ok("ls -A out; cat out/large; basalt ls s/bucket/up; basalt ls -I s/bucket"),
+        "large\nbefore\n"
+    );
+}
+
+#[test]
+fn a_second_run_sends_only_the_parts_that_a_killed_one_lacks() {
+    let (shell, inject) = with_large_object();
+    let has_other_parts = |is_upload: bool| match is_upload {
+        true => {
+            let uploads = shell.cluster.client(0).get("/bucket?uploads=");
+            basalt_bench::s3::text_of(&uploads, "UploadId").pop().is_some_and(|id| {
+                let parts = shell.cluster.client(0).get(&format!("/bucket/up?uploadId={id}"));
+                basalt_bench::s3::text_of(&parts, "PartNumber").len() == 3
+            })
+        }
+        false => fs::read_dir(shell.path("out")).into_iter().flatten().any(|partial| {
+            let bytes = fs::read(partial.unwrap().path()).unwrap();
+            let slots = bytes.get(LARGE_BYTES as usize..).unwrap_or_default();
+            slots.chunks(8).filter(|slot| *slot != [0; 8]).count() == 3
+        }),
+    };
+    for (copy, is_upload) in [("cp large p/bucket/up", true), ("cp p/bucket/large out/", false)] {
+        inject(Fault::Stall);
+        let mut first = shell.command(&format!("exec basalt {copy}")).spawn().unwrap();
+        shell.cluster.wait_until("three parts have arrived", || has_other_parts(is_upload));
+        first.kill().and_then(|()| first.wait()).unwrap();
+        assert!(!shell.path("out/large").exists());
+        inject(Fault::None);
+        shell.ok(&format!("basalt {copy}"));
+        // The proxy may still have been reading what the first run sent.
+        assert!(inject(Fault::None) < 33 * MIB, "{copy}");
+    }
+    shell.ok("basalt cat s/bucket/up | cmp - large; cmp out/large large");
+    assert_eq!(shell.ok("ls -A out; basalt ls -I s/bucket"), "large\n");
+}
+
+/// Sets the alias `m` to a store that responds with a status and a body to each request's head.
+/// Returns the heads that it has received.
+fn mock(shell: &Shell, respond: fn(&str) -> (u16, String)) -> Arc<Mutex<Vec<String>>> {
+    let heads = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&heads);
+    let address = listen(move |stream| {
+        let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+        while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head).unwrap() > 0 {}
+        let length =
+            head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        std::io::copy(&mut reader.take(length.unwrap_or(0)), &mut std::io::sink()).unwrap();
+        let (status, body) = respond(&head);
+        seen.lock().unwrap().push(head);
+        let length = body.len();
+        _ = write!(
+            &stream,
+            "HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
+    });
+    shell.ok(&format!("basalt alias set m http://{address} key secret --api s3v4"));
+    heads
+}
+
+fn page(keys: &[&str], end: &str) -> (u16, String) {
+    let keys: String = keys
+        .iter()
+        .map(|key| format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>"))
+        .collect();
+    (200, format!("<ListBucketResult>{keys}{end}</ListBucketResult>"))
+}
+
+#[test]
+fn nothing_is_removed_after_a_listing_that_cannot_be_trusted() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match head.split([' ', '?']).nth(1).unwrap() {
+        _ if head.contains("continuation-token") => (403, String::new()),
+        "/fails" => page(
+            &["b"],
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>",
+        ),
+        "/ends" => page(&["b"], "<IsTruncated>true</IsTruncated>"),
+        "/unsorted" => page(&["b", "a"], ""),
+        "/website" => (200, "<html></html>".to_owned()),
+        _ => (200, "x".to_owned()),
+    });
+    shell.ok("mkdir out; touch out/a out/c");
+    for bucket in ["fails", "ends", "unsorted", "website"] {
+        shell.fails(&format!("basalt mirror --remove m/{bucket} out"), 1, "nothing was removed");
+        assert_eq!(shell.ok("ls out"), "a\nb\nc\n");
+    }
+}
+
+#[test]
+fn keys_that_would_leave_the_target_fail_and_the_others_are_copied() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match head.contains("list-type") {
+        true => page(&["../escaped", "/escaped", "a/../../escaped", "good", "link/escaped"], ""),
+        false => (200, "x".to_owned()),
+    });
+    shell.ok("mkdir out; ln -s .. out/link");
+    for copy in ["cp -r m/bucket/ out", "mirror m/bucket out"] {
+        shell.fails(&format!("basalt {copy}"), 1, "cannot copy");
+        assert_eq!(shell.ok("find . -name escaped -o -name good; rm out/good"), "./out/good\n");
+    }
+}
+
+#[test]
+fn a_store_that_refuses_crcs_gets_an_md5() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head.contains("x-amz-checksum") {
+        true => (501, "<Error><Code>NotImplemented</Code></Error>".to_owned()),
+        false => (200, "<Result><UploadId>1</UploadId></Result>".to_owned()),
+    });
+    shell.ok("echo 1 > small; head -c 17000000 /dev/zero > large; basalt cp small m/bucket/; basalt cp large m/bucket/");
+    let heads = heads.lock().unwrap();
+    let stored = Vec::from_iter(
+        heads.iter().filter(|it| it.starts_with("PUT") && !it.contains("x-amz-checksum")),
+    );
+    assert!(
+        stored.len() == 3 && stored.iter().all(|head| head.contains("content-md5: ")),
+        "{stored:?}"
+    );
+}
