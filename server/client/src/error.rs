@@ -56,6 +56,11 @@ impl Error {
             (_, "NoSuchBucket") => "check the bucket's name, or create it with `mb`",
             (_, "BucketAlreadyOwnedByYou") => "add --ignore-existing to accept an existing bucket",
             (_, "BucketNotEmpty") => "add --force to delete the bucket with all its objects",
+            (400 | 403, _) if message.contains("WORM") => {
+                "wait until the retention ends, or add --bypass if its mode is governance"
+            }
+            (400, "") => "check whether the server uses http or https",
+            (_, "XMinioAdminRebalanceNotStarted") => "",
             (403, _) => "use an access key whose policy allows this request",
             (404, _) => "check the name",
             (412, _) => "the object changed while it was read; run the command again",

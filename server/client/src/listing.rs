@@ -15,7 +15,7 @@ use crate::error::{Context, Result};
 use crate::location::Location;
 use crate::units::epoch_ms;
 
-pub(crate) use local::PARTIAL_SUFFIX;
+pub(crate) use local::{PARTIAL_SUFFIX, is_partial};
 
 pub(crate) type Entries = Box<dyn Iterator<Item = Result<Entry>>>;
 

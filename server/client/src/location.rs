@@ -8,7 +8,7 @@ use std::{fmt, fs, io};
 
 use basalt_bench::s3::Answer;
 
-use crate::error::{Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Listing};
 use crate::remote::Remote;
 use crate::remote::call::Call;
@@ -136,7 +136,12 @@ impl Location {
     /// Whether it is a directory, a store, a bucket, or a prefix with entries in `listing`.
     pub(crate) fn is_folder(&self, listing: Listing) -> Result<bool> {
         match self {
-            Self::Local(path) => Ok(fs::metadata(path).is_ok_and(|it| it.is_dir())),
+            Self::Local(path) => match fs::metadata(path) {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    Err(error).context(|| format!("cannot read `{path}`"))
+                }
+                metadata => Ok(metadata.is_ok_and(|it| it.is_dir())),
+            },
             Self::Remote(remote) if remote.key().is_empty() => Ok(true),
             Self::Remote(_) => listing.has_entries(&self.as_folder()),
         }

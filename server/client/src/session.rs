@@ -57,7 +57,7 @@ pub struct Flags {
 }
 
 pub(crate) struct Session {
-    program: Program,
+    pub(crate) program: Program,
     pub(crate) flags: Flags,
     pub(crate) output: Output,
     pub(crate) aliases: Aliases,
@@ -91,13 +91,13 @@ impl Session {
     }
 
     /// Guards against a mistyped alias, which would make `mb` or an upload create a local directory.
-    /// Scripts for `mc` may rely on that, and get only a warning.
-    pub(crate) fn check_local_target(&self, target: &Location) -> Result<()> {
+    /// Downloads and scripts for `mc` may rely on that, and get only a warning.
+    pub(crate) fn check_local_target(&self, target: &Location, is_download: bool) -> Result<()> {
         let Location::Local(path) = target else { return Ok(()) };
         match path.split_once('/') {
             Some((name, _)) if is_valid_name(name) && !Path::new(name).exists() => {
                 let cause = format!("`{name}` is neither an alias nor a directory");
-                if self.program == Program::Basalt {
+                if self.program == Program::Basalt && !is_download {
                     let remedy = "set the alias with `alias set`, or begin a local path with ./";
                     return Err(Error::usage(cause, remedy));
                 }

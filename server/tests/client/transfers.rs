@@ -118,6 +118,9 @@ fn mistakes_are_refused_before_anything_happens() {
         ("rm -r s/bucket", "add --force"),
         ("rm -r --force s", "--dangerous"),
         ("rm -r --force ''", "empty"),
+        ("rm --version-id '' s/bucket/file", "--version-id"),
+        ("cp file s/bucket/file s/bucket/both/", "would replace"),
+        ("anonymous set download 's/bucket/????'", "any character"),
         ("rb --force s/bucket/file", "whole bucket"),
         ("cp -r s/bucket s/bucket/copy", "is within"),
     ] {
@@ -149,4 +152,28 @@ fn a_folder_does_not_include_others_whose_names_begin_with_its_own() {
         mkdir -p in/log in/logs; touch in/log/a in/logs/b; basalt mb s/bucket >&2; basalt mirror in s/bucket >&2
         basalt cp -r s/bucket/log out >&2; basalt rm -r --force s/bucket/log; ls out");
     assert_eq!(said, "Removed `s/bucket/log/a`.\nlog\n");
+    shell.fails("basalt rm -r --force s/bucket/log", 1, "no such");
+    shell.ok("basalt stat s/bucket/logs/b");
+}
+
+#[test]
+fn mirror_keeps_the_old_name_of_a_file_that_it_cannot_copy() {
+    let shell = Shell::with_server();
+    shell.ok("mkdir in; seq 9 > in/old; basalt mb s/bucket; basalt mirror in s/bucket");
+    shell.ok("basalt quota set s/bucket --size 1KiB; mv in/old in/new; seq 9999 >> in/new");
+    shell.fails("basalt mirror --remove in s/bucket", 1, "nothing was removed");
+    shell.ok("basalt stat s/bucket/old");
+}
+
+#[test]
+fn a_bucket_that_stays_public_is_not_reported_as_private() {
+    let shell = Shell::with_server();
+    let statement = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket*"}"#;
+    shell.ok(&format!(
+        r#"echo '{{"Statement":[{statement}]}}' > wide; echo '{{"Statement":null}}' > null"#
+    ));
+    shell.ok("basalt mb s/bucket; basalt anonymous set-json wide s/bucket");
+    shell.fails("basalt anonymous set private s/bucket", 1, "`bucket*`");
+    shell.fails("basalt anonymous set-json null s/bucket", 1, "statements");
+    assert_eq!(shell.ok("basalt anonymous list s/bucket"), "bucket* => readonly\n");
 }

@@ -4,6 +4,7 @@ mod policy;
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
+use wildmatch::WildMatch;
 
 use crate::error::{Context, Error, Result, unless};
 use crate::input::read_json;
@@ -11,7 +12,7 @@ use crate::listing::Listing;
 use crate::location::{Location, RemotePath};
 use crate::output::without_empty;
 use crate::remote::call::Call;
-use crate::session::Session;
+use crate::session::{Program, Session};
 use policy::{Access, Policy};
 
 #[derive(Subcommand, Debug)]
@@ -103,21 +104,32 @@ impl Target {
         let (Self { target }, path) = (self, session.in_bucket(&self.target)?);
         let reads = matches!(permission, Permission::Download | Permission::Public);
         let writes = matches!(permission, Permission::Upload | Permission::Public);
+        if path.key().contains('?') && (reads || writes) {
+            let cause = "a policy takes the `?` in this prefix for any character";
+            return Err(Error::usage(cause, "write the policy, and apply it with `set-json`"));
+        }
         let (mut policy, access) = (read(&path)?, Access { reads, writes });
         policy.set(path.bucket(), path.key(), access);
         write(&path, &policy)?;
-        for (resource, wider) in policy.public_resources() {
-            if wider.reads && !reads || wider.writes && !writes {
-                let Some(prefix) =
-                    resource.strip_suffix('*').map(|it| it.split_once('/').map_or("", |it| it.1))
-                else {
-                    continue;
-                };
-                if prefix.starts_with(path.key()) || path.key().starts_with(prefix) {
-                    let cause =
-                        format!("the bucket policy still allows {} to `{resource}`", wider.name());
-                    session.output.warn(&Error::new(cause, "set that prefix to `private` too"));
+        let prefix = format!("{}/{}", path.bucket(), path.key());
+        for (pattern, wider) in policy.public_resources() {
+            let is_covered = pattern.ends_with('*') && WildMatch::new(&pattern).matches(&prefix);
+            let literal = pattern.split(['*', '?']).next().unwrap_or_default();
+            let overlaps =
+                literal.starts_with(&prefix) || literal != pattern && prefix.starts_with(literal);
+            if overlaps && (wider.reads && !reads || wider.writes && !writes) {
+                let cause = format!(
+                    "the bucket policy still has the permission `{}` for `{pattern}`",
+                    wider.name()
+                );
+                let remains = Error::new(
+                    cause,
+                    "set that prefix to `private`, or edit the policy with `get-json` and `set-json`",
+                );
+                if is_covered && session.program == Program::Basalt {
+                    return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
                 }
+                session.output.warn(&remains);
             }
         }
         let permission = policy.permission(path.bucket(), path.key());
@@ -147,7 +159,7 @@ impl Target {
         let path = session.in_bucket(&self.target)?;
         let resources = read(&path)?.public_resources().into_iter();
         for (resource, access) in
-            resources.filter(|(resource, _)| resource.starts_with(path.path()))
+            resources.filter(|(it, _)| it.starts_with(path.path()) || !it.contains('/'))
         {
             let allow = match (access.reads, access.writes) {
                 (true, true) => "readwrite",

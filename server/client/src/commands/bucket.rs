@@ -50,7 +50,7 @@ impl Mb {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         for target in &self.targets {
             let location = session.locate(target)?;
-            session.check_local_target(&location)?;
+            session.check_local_target(&location, false)?;
             let created = match location {
                 Location::Local(path) => fs::create_dir_all(path).map_err(Error::from),
                 Location::Remote(_) => self.create(&session.in_bucket(target)?),

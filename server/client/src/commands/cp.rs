@@ -1,5 +1,6 @@
 //! `cp`: decides which sources there are, and what their copies are called.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use clap::Args;
@@ -34,9 +35,7 @@ impl Cp {
         let mut sources: Vec<Location> =
             self.paths.iter().map(|it| session.locate(it)).collect::<Result<_>>()?;
         let target = sources.pop().expect("clap requires two paths");
-        if sources.iter().all(Location::is_local) {
-            session.check_local_target(&target)?;
-        }
+        session.check_local_target(&target, !sources.iter().all(Location::is_local))?;
         // A key that may only write cannot list the target.
         let is_folder =
             target.name().is_empty() || target.is_folder(Listing::default()).unwrap_or(false);
@@ -44,8 +43,12 @@ impl Cp {
             let cause = format!("there are several sources, and `{target}` is no folder");
             return Err(Error::usage(cause, "end the target with a slash"));
         }
+        let mut names = BTreeSet::new();
         if self.recursive {
             check_target(&sources, &target)?;
+        } else if let Some(second) = sources.iter().find(|source| !names.insert(source.name())) {
+            let cause = format!("`{second}` would replace the copy of another source");
+            return Err(Error::usage(cause, "copy it to another name"));
         }
         let list = |queue: &Queue<'_>| {
             for source in &sources {

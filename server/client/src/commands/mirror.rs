@@ -1,6 +1,6 @@
 //! `mirror`: copies what differs, and then deletes what the source lacks.
 //!
-//! Invariant: nothing is deleted until both listings have ended without an error.
+//! Invariant: nothing is deleted until both listings and all copies have ended without an error.
 
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 
@@ -71,22 +71,23 @@ impl Mirror {
         }
         let list = |queue: &Queue<'_>| self.queue_differences(session, queue, (&source, &target));
         queue::run(session, &self.options, list, |extra| match extra {
-            Some(extra) if self.remove => self.remove_extra(session, &target, extra),
-            None if self.remove => {
+            _ if !self.remove => Ok(()),
+            // A failed copy may be a renamed file, whose only copy in the target has the old name.
+            Some(extra) if !session.output.has_failed() => {
+                self.remove_extra(session, &target, extra)
+            }
+            _ => {
                 let skipped = Error::new(
-                    "a listing has failed",
+                    "a listing or a copy has failed",
                     "correct that error, and run the command again",
                 );
                 Err(skipped).context(|| format!("nothing was removed from `{target}`"))
             }
-            _ => Ok(()),
         })
     }
 
     fn check(&self, session: &Session, source: &Location, target: &Location) -> Result<()> {
-        if source.is_local() {
-            session.check_local_target(target)?;
-        }
+        session.check_local_target(target, !source.is_local())?;
         cp::check_target(std::slice::from_ref(source), target)?;
         if self.remove {
             cp::check_target(std::slice::from_ref(target), source)?;

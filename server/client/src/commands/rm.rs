@@ -4,18 +4,19 @@ use std::fs;
 use std::path::Path;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entries, Entry, Listing, Subject};
 use crate::location::Location;
 use crate::removal::{Removal, Removed};
-use crate::session::Session;
+use crate::session::{Program, Session};
 use crate::units::AgeFilter;
 
 #[derive(Args, Debug)]
 pub(crate) struct Rm {
-    /// Objects or local files; with --recursive, folders or prefixes
+    /// Objects or local files; with --recursive, folders
     #[arg(required = true, value_name = "TARGET")]
     targets: Vec<String>,
     /// Delete everything below the target
@@ -34,7 +35,8 @@ pub(crate) struct Rm {
     #[arg(long, requires = "versions")]
     non_current: bool,
     /// Delete this version
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "incomplete"])]
+    #[arg(long, alias = "vid", value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["recursive", "versions", "incomplete"])]
     version_id: Option<String>,
     /// Abort incomplete multipart uploads instead
     #[arg(long, short = 'I', conflicts_with = "versions")]
@@ -91,7 +93,8 @@ impl Rm {
         let print = |removed: Removed| self.print(session, &removed);
         let mut removal = Removal::new(&session.output, target.parent(), listing.subject, &print);
         removal.bypasses_governance = self.bypass;
-        for entry in self.entries(&target, listing)?.filter_map(|entry| session.output.check(entry))
+        for entry in
+            self.entries(session, &target, listing)?.filter_map(|entry| session.output.check(entry))
         {
             if !self.age.allows(entry.modified_ms) || self.non_current && !entry.is_noncurrent {
                 continue;
@@ -113,9 +116,12 @@ impl Rm {
         Ok(())
     }
 
-    fn entries(&self, target: &Location, listing: Listing) -> Result<Entries> {
+    fn entries(&self, session: &Session, target: &Location, listing: Listing) -> Result<Entries> {
         let name = target.name().to_owned();
-        if self.recursive {
+        // Only `mc` takes a name that is no folder for a prefix, which also matches its neighbours.
+        if self.recursive
+            && (name.is_empty() || target.is_local() || session.program == Program::Mc)
+        {
             return Ok(listing.of(target));
         }
         if matches!(target, Location::Remote(path) if path.key().is_empty()) {

@@ -9,10 +9,15 @@ use std::path::Path;
 use super::{Entries, Entry, Listing};
 use crate::error::{Context, Error, Result};
 
-/// Unfinished downloads have this suffix, and are never listed.
 pub(crate) const PARTIAL_SUFFIX: &str = ".basalt-part";
 /// A larger directory is read once for each batch of names.
 const BATCH_NAMES: usize = 200_000;
+
+/// Whether it is the name of an unfinished download. Those are never listed.
+pub(crate) fn is_partial(name: &str) -> bool {
+    let hash = name.strip_prefix('.').and_then(|name| name.strip_suffix(PARTIAL_SUFFIX));
+    hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|it| it.is_ascii_hexdigit()))
+}
 
 pub(super) fn list(path: &str, listing: Listing) -> Entries {
     if path.ends_with('/') {
@@ -36,7 +41,7 @@ struct Walk {
 struct Directory {
     /// Relative to the root.
     path: String,
-    /// The device and the inode, to detect a loop of symbolic links.
+    /// The device and the inode, to detect a loop of symbolic links and a replaced directory.
     id: Option<(u64, u64)>,
     /// The next names, in descending order. Those of directories end with `/`.
     names: Vec<String>,
@@ -45,15 +50,29 @@ struct Directory {
     is_read: bool,
 }
 
+fn id_of(path: &str) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|it| (it.dev(), it.ino()))
+}
+
 impl Walk {
     fn new(root: &str, listing: Listing, batch_names: usize) -> Self {
-        let id = fs::metadata(root).ok().map(|it| (it.dev(), it.ino()));
-        let open = vec![Directory { id, ..Directory::default() }];
+        let open = vec![Directory { id: id_of(root), ..Directory::default() }];
         Self { root: root.to_owned(), listing, batch_names, open, errors: Vec::new() }
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         if self.listing.keeps_links { fs::symlink_metadata(path) } else { fs::metadata(path) }
+    }
+
+    /// The files of a directory that was moved or unmounted must not be taken for deleted.
+    fn check_in_place(&self, directory: &Directory) -> Result<()> {
+        let path = format!("{}{}", self.root, directory.path);
+        // A caller that keeps links removes directories itself.
+        if self.listing.keeps_links || id_of(&path) == directory.id {
+            return Ok(());
+        }
+        let cause = format!("`{path}` was moved, deleted or unmounted while it was listed");
+        Err(Error::new(cause, "check it, and run the command again"))
     }
 
     /// Reads the smallest names after the previous batch.
@@ -75,7 +94,7 @@ impl Walk {
             if kind.is_dir() || kind.is_symlink() && links_to_directory() {
                 name.push('/');
             }
-            if directory.last.as_ref() < Some(&name) && !name.ends_with(PARTIAL_SUFFIX) {
+            if directory.last.as_ref() < Some(&name) && !is_partial(&name) {
                 smallest.push(name);
             }
             if smallest.len() > self.batch_names {
@@ -96,6 +115,9 @@ impl Walk {
             Err(error)
                 if error.kind() == io::ErrorKind::NotFound && !Path::new(&path).is_symlink() =>
             {
+                let directory = self.open.pop().expect("the name is from an open directory");
+                self.check_in_place(&directory)?;
+                self.open.push(directory);
                 return Ok(None);
             }
             metadata => metadata.context(|| format!("cannot read `{path}`"))?,
@@ -133,7 +155,10 @@ impl Iterator for Walk {
                     read.context(|| format!("cannot list `{}{}`", self.root, directory.path));
                 self.errors.extend(read.err());
             }
-            let Some(name) = directory.names.pop() else { continue };
+            let Some(name) = directory.names.pop() else {
+                self.errors.extend(self.check_in_place(&directory).err());
+                continue;
+            };
             let name = format!("{}{name}", directory.path);
             self.open.push(directory);
             if let Some(entry) = self.visit(name).transpose() {
@@ -157,15 +182,34 @@ mod tests {
 
     #[test]
     fn names_come_in_the_order_of_keys_whatever_the_batch_size() {
-        let (root, names) =
-            (tempfile::tempdir().unwrap(), ["a-b", "a.b", "a/b", "a/c/d", "a0", "ü"]);
+        let (root, names) = (
+            tempfile::tempdir().unwrap(),
+            ["a-b", "a.b", "a/b", "a/c/d", "a0", "x.basalt-part", "ü"],
+        );
         fs::create_dir_all(root.path().join("a/c")).unwrap();
-        for name in names.iter().chain(&[".a.basalt-part"]) {
+        for name in names.iter().chain(&[".0123456789abcdef.basalt-part"]) {
             fs::write(root.path().join(name), "").unwrap();
         }
         for batch_names in [1, 2, 5, 100] {
             assert_eq!(walk(root.path(), Listing::RECURSIVE, batch_names), names);
         }
+    }
+
+    #[test]
+    fn a_file_may_vanish_during_the_walk_but_not_its_directory() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("root");
+        fs::create_dir(&root).unwrap();
+        for name in ["a", "b", "c", "d"] {
+            fs::write(root.join(name), "").unwrap();
+        }
+        let mut walk = Walk::new(&format!("{}/", root.display()), Listing::RECURSIVE, 9);
+        assert_eq!(walk.next().unwrap().unwrap().name, "a");
+        fs::remove_file(root.join("b")).unwrap();
+        assert_eq!(walk.next().unwrap().unwrap().name, "c");
+        // An unmount leaves an empty directory of the same name.
+        fs::rename(&root, home.path().join("moved")).and_then(|()| fs::create_dir(&root)).unwrap();
+        assert!(walk.next().unwrap().unwrap_err().cause.contains("unmounted"));
     }
 
     #[test]

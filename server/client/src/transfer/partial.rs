@@ -21,7 +21,7 @@ use super::chunk::read_range;
 use super::parts::Parts;
 use super::source::Source;
 use crate::error::{Error, Result};
-use crate::listing::PARTIAL_SUFFIX;
+use crate::listing::{PARTIAL_SUFFIX, is_partial};
 
 const SLOT_BYTES: u64 = 8;
 
@@ -72,10 +72,8 @@ impl Partial {
     pub(super) fn open(root: &str, name: &str) -> Result<Self> {
         let (directory, name) =
             (create_parents(root, name)?, name.rsplit('/').next().unwrap_or(name));
-        if name.ends_with(PARTIAL_SUFFIX) {
-            let cause = format!(
-                "names that end with {PARTIAL_SUFFIX} are reserved for unfinished downloads"
-            );
+        if is_partial(name) {
+            let cause = format!("the name `{name}` is reserved for unfinished downloads");
             return Err(Error::new(cause, "copy this object alone, and name the file"));
         }
         let path = directory.join(format!(".{:016x}{PARTIAL_SUFFIX}", crc64_nvme(name.as_bytes())));

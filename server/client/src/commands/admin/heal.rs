@@ -40,6 +40,7 @@ struct Totals {
     items_healed: u64,
     objects: u64,
     objects_healed: u64,
+    objects_degraded: u64,
     bytes: u64,
 }
 
@@ -73,8 +74,10 @@ impl Heal {
                 _ => {}
             }
         }
-        let (Totals { items, items_healed, objects, objects_healed, bytes }, seconds) =
-            (totals, began.elapsed().as_secs());
+        let (
+            Totals { items, items_healed, objects, objects_healed, objects_degraded, bytes },
+            seconds,
+        ) = (totals, began.elapsed().as_secs());
         let fields = json!({
             "type": "summary", "objects_scanned": objects, "objects_healed": objects_healed,
             "items_scanned": items, "items_healed": items_healed, "size": bytes, "duration": seconds,
@@ -85,6 +88,10 @@ impl Heal {
             readable_duration(seconds)
         );
         session.output.success(fields, text);
+        if objects_degraded > 0 && !self.dry_run {
+            let cause = format!("{objects_degraded} of {objects} objects still lack shards");
+            session.output.warn(&Error::new(cause, "`admin info` shows which drives are offline"));
+        }
         Ok(())
     }
 }
@@ -97,6 +104,7 @@ impl Totals {
         if item["type"] == "object" {
             (self.objects, self.objects_healed) =
                 (self.objects + 1, self.objects_healed + is_healed);
+            self.objects_degraded += u64::from(after["color"] != "green");
             self.bytes += item["objectSize"].number();
         }
         let (name, detail) =

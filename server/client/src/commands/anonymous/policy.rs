@@ -67,6 +67,9 @@ impl Policy {
             || Error::new("the policy is no JSON object with statements", "correct the document");
         let members = document.as_object_mut().ok_or_else(invalid)?;
         let statements = members.remove("Statement");
+        if statements.as_ref().is_some_and(Value::is_null) {
+            return Err(invalid());
+        }
         // Such a document would otherwise delete the bucket's policy.
         if statements.is_none() && !members.is_empty() {
             return Err(invalid());
@@ -97,8 +100,9 @@ impl Policy {
             let patterns = statement["Resource"]
                 .texts()
                 .into_iter()
-                .filter_map(|it| it.strip_prefix(ARN_PREFIX));
-            for pattern in patterns.filter(|it| it.contains('/') && (allows(READ) || allows(WRITE)))
+                .map(|it| it.strip_prefix(ARN_PREFIX).unwrap_or(it));
+            for pattern in
+                patterns.filter(|it| it.contains(['/', '*']) && (allows(READ) || allows(WRITE)))
             {
                 let access = resources.entry(pattern.to_owned()).or_default();
                 *access = Access {
