@@ -8,7 +8,7 @@ services:
       default:
         aliases: [warehouse.minio]
   setup:
-    image: localhost/mc
+    image: ${IMAGE}
     depends_on: [minio]
     entrypoint:
       - /bin/sh

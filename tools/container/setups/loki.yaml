@@ -21,7 +21,7 @@ services:
       default:
         aliases: [loki-minio-0.loki-minio-svc.default.svc]
   setup:
-    image: localhost/mc
+    image: ${IMAGE}
     depends_on: [minio]
     entrypoint:
       - /bin/sh

@@ -9,7 +9,7 @@ services:
       test: [CMD, curl, -f, "http://localhost:9000/minio/health/live"]
       timeout: 3s
   setup:
-    image: localhost/mc
+    image: ${IMAGE}
     depends_on:
       minio: {condition: service_healthy}
     entrypoint:

@@ -7,7 +7,7 @@ services:
     volumes: ["${FOLDER}/volumes/storage:/data:z"]
     healthcheck: {test: [CMD, mc, ready, local], timeout: 10s}
   setup:
-    image: localhost/mc
+    image: ${IMAGE}
     depends_on:
       minio: {condition: service_healthy}
     entrypoint:

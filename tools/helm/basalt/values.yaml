@@ -14,6 +14,23 @@ storage:
   size: 100Gi
   className: ""
 
+# Several pools, in the order in which they were added. An entry can set nodes, drivesPerNode and storage, which default to the
+# values above. All but one need a name, which becomes a part of their pods' names. The pool that a release had before this
+# list was set must stay first and without a name. Remove an entry only after its decommission is complete.
+#   - {}
+#   - {name: second, nodes: 4, drivesPerNode: 8, storage: {size: 4Ti}}
+pools: []
+
+# A job creates the following after each install and upgrade. The fields are those of MinIO's chart. It deletes nothing, so
+# whatever is removed from these lists stays on the server.
+#   - {name: photos, policy: none, versioning: true, objectlocking: false}    # policy: none, download, upload or public
+buckets: []
+#   - name: read-photos
+#     statements: [{effect: Allow, actions: ["s3:GetObject"], resources: ["arn:aws:s3:::photos/*"]}]
+policies: []
+#   - {accessKey: gallery, existingSecret: gallery, existingSecretKey: secretKey, policy: read-photos}    # or secretKey
+users: []
+
 # RuntimeDefault forbids io_uring, so the nodes use epoll, which needs more CPU. To allow io_uring, put
 # tools/container/seccomp.json on every machine as /var/lib/kubelet/seccomp/basalt.json, and set
 # {type: Localhost, localhostProfile: basalt.json}. Both meet the Pod Security level "restricted"; Unconfined does not.

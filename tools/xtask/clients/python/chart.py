@@ -1,6 +1,7 @@
 """Checks of the Helm chart. Kubernetes' API server admits its pods, and Podman runs one as a kubelet would."""
 
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -14,6 +15,12 @@ from podman import attempt, run, wait_until
 
 CHART = REPOSITORY / "tools/helm/basalt"
 VALUES = f"image={MINIMAL},existingSecret=root,tlsSecret=tls"
+CONTENTS = """
+pools: [{nodes: 1, drivesPerNode: 2}, {name: second, nodes: 1, drivesPerNode: 2}]
+buckets: [{name: photos, policy: download, versioning: true}, {name: locked, objectlocking: true}]
+policies: [{name: locker, statements: [{actions: ["s3:PutObject"], resources: ["arn:aws:s3:::locked/*"]}]}]
+users: [{accessKey: app, secretKey: "-a:b $(x) secret", policy: "locker,readonly"}]
+"""
 
 
 def make_certificate(name: str) -> None:
@@ -25,6 +32,12 @@ def make_certificate(name: str) -> None:
 def pod_template(values: str) -> Any:
     documents = yaml.safe_load_all(run("helm", "template", "store", CHART, "--set", f"{VALUES},{values}"))
     return next(found for found in documents if found["kind"] == "StatefulSet")["spec"]["template"]
+
+
+def with_contents(kind: str) -> list[Any]:
+    Path("contents.yaml").write_text(CONTENTS)
+    rendered = run("helm", "template", "store", CHART, "--set", VALUES, "--values=contents.yaml")
+    return [found for found in yaml.safe_load_all(rendered) if found and found["kind"] == kind]
 
 
 @contextmanager
@@ -63,6 +76,8 @@ def pod_security() -> None:
         run("kubectl", "label", "namespace", "restricted", "pod-security.kubernetes.io/enforce=restricted")
         installed = run("helm", "install", "store", CHART, "--set", VALUES)
         assert "PodSecurity" not in installed, installed
+        Path("job.json").write_text(json.dumps(with_contents("Job")[0]))
+        run("kubectl", "create", "--dry-run=server", "--warnings-as-errors", "--filename=job.json")
         for values in ["nodes=4", "seccompProfile.type=Localhost,seccompProfile.localhostProfile=basalt.json"]:
             admitted = admit(values)
             assert admitted.returncode == 0, admitted.stdout
@@ -92,3 +107,51 @@ def tls_without_a_ca() -> None:
         run("podman", "run", "--detach", *options, *node, image, *container["args"])
     run("podman", "exec", "store-0", "basalt", "ready", f"--timeout={podman.HANG_SECONDS}s")
     run("podman", "exec", "store-1", "timeout", podman.HANG_SECONDS, "mc", "ready", "local")
+
+
+def pools_and_contents() -> None:
+    """Two pools start with TLS, the job creates its contents, and a second job changes nothing."""
+    domain = "store-nodes.default.svc.cluster.local"
+    make_certificate(f"DNS:*.{domain}")
+    (secret,), (job,) = with_contents("Secret"), with_contents("Job")
+    files = {f"setup/{name}": text for name, text in secret["stringData"].items()}
+    files |= dict.fromkeys(["certs/public.crt", "certs/CAs/tls.crt"], Path("tls.crt").read_text())
+    for name, text in (files | {"certs/private.key": Path("tls.key").read_text()}).items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    secrets = secret["stringData"] | {"rootUser": "operator", "rootPassword": "operator-secret"}
+
+    def start(container: Any, *options: str) -> str:
+        env = {it["name"]: it.get("value") or secrets[it["valueFrom"]["secretKeyRef"]["key"]] for it in container["env"]}
+        arguments = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], word) for word in container["args"]]
+        common = ["--user=65532:65532", "--read-only", "--cap-drop=ALL", "--network=pools"]
+        return run("podman", "run", *common, *(f"--env={it}={env[it]}" for it in env), *options, MINIMAL, *arguments)
+
+    run("podman", "network", "create", "pools")
+    for pool in with_contents("StatefulSet"):
+        name = f"{pool['metadata']['name']}-0"
+        node = [f"--name={name}", f"--hostname={name}", f"--network-alias={name}.{domain}", "--volume=./certs:/certs:ro"]
+        node += [f"--volume={name}-{drive}:/drives/{drive}" for drive in range(2)]
+        (container,) = pool["spec"]["template"]["spec"]["containers"]
+        start(container, "--detach", "--env=KUBERNETES_SERVICE_HOST=kubernetes.invalid", *node)
+
+    Path("config").mkdir()
+    Path("config").chmod(0o777)
+    mounts = ["--rm", "--volume=./config:/config", "--volume=./certs:/config/certs:ro", "--volume=./setup:/setup:ro"]
+    spec = job["spec"]["template"]["spec"]
+
+    def client(command: str) -> str:
+        return start({"env": [{"name": "MC_CONFIG_DIR", "value": "/config"}], "args": command.split()}, *mounts)
+
+    def apply() -> list[str]:
+        for container in spec["initContainers"] + spec["containers"]:
+            start(container, *mounts)
+        commands = ["ls store", "anonymous get-json store/photos", "version info store/photos", "admin user info store app"]
+        return [client(command) for command in commands]
+
+    buckets, policy, versioning, user = first = apply()
+    assert "locked/" in buckets and "s3:GetObject" in policy and "enabled" in versioning and "locker" in user, first
+    assert client("admin decommission status store").count("/drives/") == 2
+    client("cp /setup/policy-0.json store/photos/")
+    assert apply() == first
+    assert client("cat store/photos/policy-0.json") == secret["stringData"]["policy-0.json"]

@@ -277,7 +277,7 @@ def checks(with_minio: bool) -> dict[str, Callable[[], None]]:
         found["testcontainers" + suffix] = partial(run_testcontainers, image)
     others = [no_arguments, any_user_and_read_only_root, health_checks, health_check_finds_the_address_flag]
     others += [volume_left_by_minio, entry_point, minimal_image, example_compose_file]
-    others += [chart.pod_security, chart.tls_without_a_ca]
+    others += [chart.pod_security, chart.tls_without_a_ca, chart.pools_and_contents]
     return found | {check.__name__.replace("_", "-"): check for check in others}
 
 
