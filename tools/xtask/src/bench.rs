@@ -6,6 +6,7 @@
 mod brokers;
 mod catalog;
 mod cgroup;
+mod client;
 mod cluster;
 mod compare;
 mod compression;
@@ -180,6 +181,10 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "work", "crowd", "beside"])]
     catalog: bool,
+    /// Instead, compare the binary's client with MinIO's mc: many small files (--keys), and a large one
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "crowd", "beside"])]
+    client: bool,
     /// Profile this server with `perf record` in the last round of each workload
     #[arg(long)]
     profile: bool,
@@ -241,6 +246,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         Options { compression, .. } if !compression.is_empty() => compression::run,
         Options { brokers: true, .. } => brokers::run,
         Options { catalog: true, .. } => catalog::run,
+        Options { client: true, .. } => client::run,
         Options { start: true, .. } => start::run,
         Options { memory: Some(_), .. } => memory::run,
         _ => compare::run,

@@ -11,6 +11,15 @@ pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
     basalt_bench::probe::cpu::seconds(format!("/proc/{pid}").as_ref())
 }
 
+/// As [`cpu_seconds`], of all children that this process has waited for.
+pub(crate) fn cpu_seconds_of_children() -> Result<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let fields = stat.rsplit_once(") ").context("/proc/self/stat has no name")?.1.split(' ');
+    let ticks: Result<f64, _> = fields.skip(13).take(2).map(str::parse::<f64>).sum();
+    Ok(ticks? / TICKS_PER_SECOND)
+}
+
 /// As [`cpu_seconds`], to the nanosecond, of the threads that are there now.
 pub(crate) fn exact_cpu_seconds(pid: u32) -> Result<f64> {
     let mut nanos = 0;
