@@ -25,6 +25,8 @@ HERE = Path(__file__).parent
 ISOLATED = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PROGRAMS = ["server", "previous", "mc", "minio"]
 LOG_LINES = 25
+# The machines of these tests have no program from MinIO. Their `mc` is the server's binary.
+WITHOUT_MINIO = ["tests.drives", "tests.nodes"]
 
 
 def check_inventory() -> bool:
@@ -78,6 +80,8 @@ def main() -> bool:
     if options.inside:
         os.umask(0o022)
         programs = Programs(*(getattr(options, program).resolve() for program in PROGRAMS))
+        if PROCEDURES[options.inside[0]].test.__module__ in WITHOUT_MINIO:
+            programs.mc = programs.server
         return run_here(options.inside[0], Lab(Path(options.inside[1]), programs))
     names = [name for name in PROCEDURES if any(part in name for part in options.only or [""])]
     if not names:

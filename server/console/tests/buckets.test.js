@@ -102,6 +102,35 @@ test("a bucket is made by the keyboard alone, set up and removed", async () => {
   assert.equal((await node.s3("HEAD", "/website")).status, 404);
 });
 
+test("a public prefix opens only its own objects, and marks the bucket", async () => {
+  const status = async (path) => (await fetch(`${node.url}/gallery${path}`)).status;
+  const badge = person.role("row").filter({ hasText: "gallery" }).getByText("Public");
+  const denial = { ...allow("s3:GetObject"), Effect: "Deny", Principal: "*" };
+  denial.Resource = ["arn:aws:s3:::gallery/open/draft"];
+  await node.put("/gallery");
+  await node.put("/gallery?policy", JSON.stringify({ Version: "2012-10-17", Statement: [denial] }));
+  const paths = ["/open/a", "/open/draft", "/opened"];
+  for (const path of paths) await node.put(`/gallery${path}`, "content");
+  await open("gallery", "access");
+  await person.press("Add prefix");
+  await person.fill({ Prefix: "*" });
+  assert(await person.field("Prefix").evaluate((field) => field.matches(":invalid")));
+  await person.submit("Make public", { Prefix: "open/" });
+  await seesIn(person, "Public prefixes", "open/*");
+  assert.deepEqual(await Promise.all([...paths, "/"].map(status)), [200, 403, 403, 403]);
+  await person.open("buckets");
+  await badge.waitFor();
+
+  await open("gallery", "access");
+  await person.press("Delete open/*");
+  await person.submit("Delete");
+  assert.equal(await status("/open/a"), 403);
+  assert.equal(JSON.parse(await node.get("/gallery?policy")).Statement[0].Effect, "Deny");
+  await person.open("buckets");
+  await person.sees("gallery");
+  assert.equal(await badge.count(), 0);
+});
+
 test("object lock and a compliance default need confirmation", async () => {
   const mode = () => headerOfNewObject("vault", "x-amz-object-lock-mode");
   await person.open("buckets");

@@ -164,14 +164,14 @@ def an_unrecoverable_object(lab: Lab, page: Text) -> None:
     for disk in list(node.drives.values())[:3]:
         corrupt_blocks(disk, repeats)
     node.run("systemctl start basalt")
-    node.attempt(page("mc admin heal", {"BUCKET": "photos"}))
+    node.attempt(page("basalt admin heal", {"BUCKET": "photos"}))
 
     assert node.run(page("grep -v")) == "unrecoverable\tphotos\t2024/a.jpg\tnull"
     node.run(page("BUCKET=photos"))
     assert node.run(page("basalt_admin")).count("/mnt/drive") == 3
-    assert not node.attempt(page("mc cat"))[1].endswith("\nreadable")
-    node.run(page("mc rm"))
-    node.run(page("mc cp"))
+    assert not node.attempt(page("basalt cat"))[1].endswith("\nreadable")
+    node.run(page("basalt rm"))
+    node.run(page("basalt cp"))
     assert node.run(page("basalt_wait")) == "healthy"
     node.verify("store/photos")
 
@@ -276,7 +276,7 @@ def heal_on_demand(lab: Lab, page: Text) -> None:
     node.run("mc cp /home/objects/2024/a.jpg store/photos/2024/; basalt_wait; systemctl stop basalt")
     corrupt_blocks(node.drives[2], repeats)
     node.run("systemctl start basalt")
-    node.run(page("mc admin heal", {"ALIAS/bucket/prefix": "--scan deep store/photos/2024"}))
+    node.run(page("basalt admin heal", {"ALIAS/bucket/prefix": "--scan deep store/photos/2024"}))
     verify_without(node, 1, 3)
 
 
@@ -325,7 +325,7 @@ def give_up_a_lost_set(lab: Lab, _: Text, steps: Text, __: Text) -> None:
     node.run(steps("give-up-set"))
     await_log(node, "erasure set was replaced")
     node.run("basalt_wait")
-    assert "< " in node.run(steps("mc diff"))
+    assert "< " in node.run(steps("basalt diff"))
     node.verify("store/photos")
     node.run("mc admin user info store alice")
 

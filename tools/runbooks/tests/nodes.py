@@ -78,7 +78,7 @@ def restart_node_by_node(lab: Lab, page: Text) -> None:
     for node, client in zip(nodes, nodes[1:] + nodes[:1], strict=True):
         restart(node, page, client)
     starts = [node.journal().count(" serving") for node in nodes]
-    nodes[0].run(page("mc admin service restart") + " store --json")
+    nodes[0].run(page("basalt admin service restart") + " store --json")
     wait_until(
         "all restarts", lambda: all(it.journal().count(" serving") > n for it, n in zip(nodes, starts, strict=True))
     )
@@ -91,7 +91,7 @@ def restart_node_by_node(lab: Lab, page: Text) -> None:
     "operating/upgrades.md#upgrade-node-by-node",
     "operating/upgrades.md#from-020",
     "runbooks/rolling-restart.md",
-    skips=["mc admin service restart"],
+    skips=["basalt admin service restart"],
 )
 def interrupt_roll_back_and_finish_an_upgrade(lab: Lab, page: Text, steps: Text, notes: Text, runbook: Text) -> None:
     first, second, *_, last = nodes = lab.cluster(1, lab.programs.previous)

@@ -66,7 +66,8 @@ impl AdminApi {
         let buckets = Vec::from_iter(used.iter().map(|(bucket, _)| bucket));
         self.auth.judge_as_s3_client(requester);
         let access = self.auth.access_to_each(requester, &buckets).await?;
-        for ((bucket, usage), access) in used.into_iter().zip(access) {
+        let public = self.auth.public_among(&buckets).await;
+        for ((bucket, usage), access) in used.iter().zip(access) {
             if !access.reads && !access.writes {
                 continue;
             }
@@ -81,6 +82,7 @@ impl AdminApi {
                     "versioningSuspended": bucket.versioning == Versioning::Suspended,
                     "locking": bucket.lock.is_some(),
                     "replication": bucket.replication.is_some(),
+                    "public": public.as_ref().map(|names| names.contains(bucket.name.as_str())),
                     "tags": null,
                     "quota": bucket.quota_bytes.map(|_| {
                         let described = quota::document(bucket.quota_bytes);

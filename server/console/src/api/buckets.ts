@@ -19,6 +19,8 @@ export interface Bucket {
     versioning: boolean;
     locking: boolean;
     replication: boolean;
+    /** Null if the policies could not be listed. */
+    public: boolean | null;
     quota: { size: number } | null;
   };
 }

@@ -1,12 +1,14 @@
-// The settings that control who can use a bucket: policy, public access block, ownership and CORS.
+// The settings that control who can use a bucket: policy, public prefixes, public access block, ownership and CORS.
 
+import { Plus } from "lucide-preact";
 import { PolicyEditor } from "../access/editor";
 import * as buckets from "../api/buckets";
+import * as prefixes from "../api/public-prefixes";
 import { useLoad } from "../state";
-import { FormDialog, show } from "../ui/dialog";
+import { FormDialog, confirmDeletion, show } from "../ui/dialog";
 import { Check, Choices, Field, Select, type Values } from "../ui/form";
-import { Badge, Badges, Code } from "../ui/parts";
-import { type BucketProps, Rules, Setting } from "./cards";
+import { Badge, Badges, Button, Card, Code } from "../ui/parts";
+import { type BucketProps, CardBody, Item, Rules, Setting } from "./cards";
 
 const BLOCKS: Record<string, string> = {
   BlockPublicPolicy: "Block public policies",
@@ -66,6 +68,60 @@ export const Policy = ({ bucket, can }: BucketProps) => (
     save={(values) => buckets.setPolicy(bucket, values.text("policy"))}
   />
 );
+
+export function PublicPrefixes({ bucket, can }: BucketProps) {
+  const load = useLoad(() => prefixes.all(bucket));
+  const mayEdit = can("s3:PutBucketPolicy");
+  const add = () =>
+    show(
+      <FormDialog
+        title="Public prefix"
+        verb="Make public"
+        done="The prefix is public"
+        onSubmit={(values) => prefixes.add(bucket, values.text("prefix"))}
+      >
+        <Field
+          label="Prefix"
+          name="prefix"
+          required
+          pattern="[^*?$\/][^*?$]*"
+          placeholder="public/"
+          hint="Anyone who knows a key that begins with this can download the object. Leave out the bucket, a leading slash, *, ? and $."
+        />
+      </FormDialog>,
+    );
+  const item = ({ pattern, actions }: prefixes.PublicPrefix) => {
+    const remove = () =>
+      confirmDeletion(`public access to ${pattern}`, "The objects stay.", () =>
+        prefixes.remove(bucket, pattern),
+      );
+    return (
+      <Item
+        name={pattern}
+        facts={[["Allows", actions.join(", ")]]}
+        onDelete={mayEdit ? remove : undefined}
+      />
+    );
+  };
+  return (
+    <Card
+      title="Public prefixes"
+      about="What the access policy allows without credentials."
+      actions={
+        mayEdit &&
+        load.data && (
+          <Button icon={Plus} onClick={add}>
+            Add prefix
+          </Button>
+        )
+      }
+    >
+      <CardBody load={load}>
+        {(all) => (all.length > 0 ? <ul>{all.map(item)}</ul> : <p class="muted">None</p>)}
+      </CardBody>
+    </Card>
+  );
+}
 
 const CORS_LABELS = {
   AllowedOrigin: "Origins",

@@ -70,6 +70,7 @@ function All() {
                   <Database />
                   {name}
                 </a>
+                {details?.public && <Badge tone="warn">Public</Badge>}
                 {details?.versioning && <Badge>Versioned</Badge>}
                 {details?.locking && <Badge>Object lock</Badge>}
                 {details?.replication && <Badge>Replication rules</Badge>}

@@ -6,7 +6,7 @@ import * as buckets from "../api/buckets";
 import { type Can, usePermissions } from "../api/permissions";
 import { href, route, useLoad } from "../state";
 import { Empty, Loaded, Page, Tabs } from "../ui/parts";
-import { Blocks, Cors, Ownership, Policy } from "./access";
+import { Blocks, Cors, Ownership, Policy, PublicPrefixes } from "./access";
 import type { BucketProps } from "./cards";
 import { Encryption } from "./encryption";
 import { Deletion, Quota, Versioning } from "./general";
@@ -27,6 +27,7 @@ const SECTIONS: Record<string, Entry[]> = {
     ["tags", "s3:GetBucketTagging", ({ bucket }) => <Tags place={{ bucket }} />],
   ],
   Access: [
+    ["public prefixes", "s3:GetBucketPolicy", PublicPrefixes],
     ["access policy", "s3:GetBucketPolicy", Policy],
     ["public access block", "s3:GetBucketPublicAccessBlock", Blocks],
     ["CORS", "s3:GetBucketCORS", Cors],

@@ -1,6 +1,6 @@
-//! Decides which buckets a caller sees in ListBuckets and in consoles.
+//! Decides which buckets a caller sees in ListBuckets and in consoles, and which of them are public.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::yielding;
 use basalt_iam::policy::{Action, ConditionValues, Name};
@@ -89,6 +89,21 @@ impl Authorizer {
             yielder.tick().await;
         }
         Ok(each)
+    }
+
+    /// The names of those of `buckets` whose policy allows something to everybody. `None` if the
+    /// policies cannot be listed, as during an upgrade.
+    pub async fn public_among<'a>(&self, buckets: &[&'a Bucket]) -> Option<BTreeSet<&'a str>> {
+        let names = buckets.iter().map(|bucket| (bucket.incarnation, bucket.name.as_str()));
+        let (names, mut public) = (BTreeMap::from_iter(names), BTreeSet::new());
+        let mut note = |incarnation, text| {
+            let name = names.get(&incarnation).copied();
+            public.extend(
+                name.filter(|name| self.policies.read(name, text).is_ok_and(|it| it.is_public())),
+            );
+        };
+        self.store.buckets().visit_policies(&mut note).await.ok()?;
+        Some(public)
     }
 
     /// The access to those of `buckets` whose policy applies to the caller. `None` if each bucket has to be
