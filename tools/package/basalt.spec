@@ -14,7 +14,7 @@ Summary: S3-compatible, erasure-coded object store
 License: Apache-2.0
 Requires(pre): /usr/sbin/useradd
 Requires(post): coreutils
-Recommends: ca-certificates
+Recommends: ca-certificates, curl, jq
 Provides: user(basalt) group(basalt)
 
 %description

@@ -120,12 +120,13 @@ is_at_least "$(command -v npm >/dev/null && node --print process.versions.node)"
   provide nodejs ${node%.*} 'node npm npx' download "https://nodejs.org/dist/v$node/node-v$node-linux-${arch/amd/x}.tar.gz"
 
 if has_conda; then
+  provide actionlint 1.7.12 actionlint
   once vault-2.0.1 conda vault=2.0.1
   minio_releases=(2025.01.20.14.49.07)
   if "$full"; then minio_releases+=(2024.12.18.13.15.44 2024.02.06.21.36.22 2023.08.23.10.07.06); fi
   for release in "${minio_releases[@]}"; do once "minio-$release" conda "minio-server=$release"; done
 else
-  echo "SKIPPED: Vault, MinIO and Kubernetes come from conda-forge. Install micromamba."
+  echo "SKIPPED: actionlint, Vault, MinIO and Kubernetes come from conda-forge. Install micromamba."
 fi
 
 "$full" || exit 0

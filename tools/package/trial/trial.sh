@@ -8,6 +8,7 @@ if [ "$(systemd-detect-virt)" != systemd-nspawn ] || [ ! -d /packages ]; then
 fi
 
 endpoint=http://127.0.0.1:9000
+docs=/usr/share/doc/basalt/docs
 
 # METHOD PATH [ARGUMENTS OF CURL]
 s3() {
@@ -59,6 +60,20 @@ the_debian_package_installs_and_starts_nothing() {
   complete -p basalt
 }
 
+# The commands of the page's console blocks, in order. Two of them must fail.
+the_tutorial_needs_only_the_package() {
+  cd "$(mktemp -d -p /srv)"
+  basalt server data --address 127.0.0.1:9000 &
+  await curl --silent --fail $endpoint/minio/health/ready
+  awk '/^\$ /{ print substr($0, 3); document = /<<EOF/; next } document { print; document = !/^EOF/ }' \
+    $docs/getting-started/tutorial.md >commands
+  bash commands >said 2>errors
+  [ "$(tail -n 1 said)" = 'Hello, world' ]
+  [ "$(grep --count --extended-regexp '^(error|curl): ' errors)" = 2 ]
+  kill $!
+  wait $!
+}
+
 the_unit_is_ready_when_it_serves() {
   echo BASALT_ADDRESS=127.0.0.1:9000 >>/etc/default/basalt
   timeout 90 systemctl enable --now basalt
@@ -107,6 +122,27 @@ END
   get
   chown -R basalt: /mnt/drive3
   await is StatusText 'serving: 4 of 4 drives online'
+}
+
+# The new drive is an empty directory, because this system has no block devices.
+the_runbooks_replace_a_drive_and_restart() {
+  URL=http://127.0.0.1:9100 ACCESS_KEY=operator SECRET_KEY='a good $ecret'
+  . $docs/runbooks/functions.sh
+  basalt alias set store "$URL" "$ACCESS_KEY" "$SECRET_KEY"
+  basalt mirror $docs store/photos/docs
+  [ "$(basalt_wait)" = healthy ]
+  systemctl stop basalt
+  rm -r /mnt/drive2
+  install -d -o basalt -g basalt /mnt/drive2
+  start
+  runuser -u basalt -- basalt replace /mnt/drive2
+  await logged 'drive healed'
+  [ "$(basalt_wait)" = healthy ]
+  basalt admin service restart store
+  [ "$(basalt_wait)" = healthy ]
+  [ -z "$(basalt_degraded)" ]
+  basalt mirror store/photos/docs /srv/docs
+  diff --recursive $docs /srv/docs
 }
 
 a_file_that_systemd_passes_over_stops_the_start() {
@@ -174,9 +210,11 @@ for check in \
   the_checksums_hold \
   the_archive_serves_from_an_empty_folder \
   the_debian_package_installs_and_starts_nothing \
+  the_tutorial_needs_only_the_package \
   the_unit_is_ready_when_it_serves \
   an_upgrade_waits_for_the_restart_by_an_administrator \
   the_file_of_minio_is_taken_and_a_wrong_owner_is_told \
+  the_runbooks_replace_a_drive_and_restart \
   a_file_that_systemd_passes_over_stops_the_start \
   https_is_served_once_there_are_certificates \
   a_purge_stops_the_server_and_keeps_its_drives \

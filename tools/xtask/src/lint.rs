@@ -1,5 +1,5 @@
-//! `cargo xtask lint`: checks the Rust dependencies, and runs the usual linter on TypeScript, JavaScript, Python and
-//! shell files. The files in `.ci/unlinted.txt` are older than these checks and exempt. A linter is installed when a file
+//! `cargo xtask lint`: checks the Rust dependencies, and runs the usual linter on TypeScript, JavaScript, Python, shell and
+//! workflow files. The files in `.ci/unlinted.txt` are older than these checks and exempt. A linter is installed when a file
 //! needs it.
 
 use std::collections::BTreeSet;
@@ -23,10 +23,14 @@ enum Language {
     Python,
     Shell,
     TypeScript,
+    Workflow,
 }
 
 impl Language {
     fn of(path: &str, content: &str) -> Option<Self> {
+        if path.starts_with(".github/workflows/") {
+            return Some(Self::Workflow);
+        }
         let interpreter = content.lines().next().filter(|line| line.starts_with("#!/"));
         let mut words = interpreter.unwrap_or_default().split(['/', ' ']);
         let named = |word: &str| match word {
@@ -63,20 +67,21 @@ fn lint_scripts(listed: &str) -> Verdict {
         (Language::Python, "python3"),
         (Language::Shell, "shellcheck"),
         (Language::TypeScript, "npx"),
+        (Language::Workflow, "actionlint"),
     ] {
         let files: Vec<_> =
             new.clone().filter(|path| language_of(path) == Some(language)).collect();
         if files.is_empty() {
             continue;
         }
-        if command::find_program(program).is_none() {
+        let Some(program) = command::find_program(program) else {
             println!("SKIPPED: linting {language:?}. Install {program}.");
             continue;
-        }
+        };
         let mut linter = Command::new(program);
         let outcome = match language {
             Language::Python => python(&files),
-            Language::Shell => succeed(linter.args(&files)),
+            Language::Shell | Language::Workflow => succeed(linter.args(&files)),
             Language::TypeScript => {
                 succeed(linter.args(["--yes", OXLINT, "--deny-warnings"]).args(&files))
             }

@@ -89,6 +89,8 @@ enum Task {
     Bench(Box<bench::Options>),
     /// Make the Debian package, the rpm and archives, with checksums and the list of dependencies
     Package(package::Options),
+    /// Make all files of a release: the packages, the chart and the images; needs root
+    Release(package::release::Options),
     /// Run a command under a seccomp filter that forbids io_uring, as in a container
     WithoutIoUring(without_io_uring::Options),
 }
@@ -119,6 +121,7 @@ fn main() -> ExitCode {
         Task::Images(options) => images::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Package(options) => package::run(&options),
+        Task::Release(options) => package::release::run(&options),
         Task::WithoutIoUring(options) => without_io_uring::run(&options),
     };
     match outcome {

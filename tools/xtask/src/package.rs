@@ -1,4 +1,4 @@
-//! `cargo xtask package`: builds all release artifacts in `target/package`.
+//! `cargo xtask package`: builds the packages and archives in `target/package`.
 //!
 //! The output is reproducible for a given commit and binary: timestamps are the commit's, files
 //! belong to root, entries are sorted by name, and no path or name of the build machine is
@@ -6,6 +6,7 @@
 
 mod dependencies;
 mod formats;
+pub(crate) mod release;
 mod tree;
 mod trial;
 
@@ -44,24 +45,8 @@ struct Release {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    if let Some(hindrance) = hindrance() {
-        anyhow::bail!(hindrance);
-    }
-    let date = match std::env::var("SOURCE_DATE_EPOCH") {
-        Ok(date) => date,
-        Err(_) => said(git().args(["log", "-1", "--format=%ct"]))?,
-    };
-    let program = match options.server.is_some() {
-        true => server::program(options.server.as_deref())?,
-        false => build(&date)?,
-    };
-    let release = Release { program, date, dependencies: Dependencies::find()? };
-    let folder = command::target().join("package");
-    if folder.exists() {
-        fs::remove_dir_all(&folder).context("removing former packages")?;
-    }
-    fs::create_dir_all(&folder)?;
-    let checksums = pack(&release, &folder)?;
+    let (release, folder) = (make(options.server.as_deref())?, folder());
+    let checksums = write_checksums(&folder)?;
     println!("{}:\n{checksums}", folder.display());
     let mut verdict = Verdict::of(true);
     if options.test {
@@ -70,6 +55,30 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         println!("{verdict}");
     }
     Ok(verdict)
+}
+
+fn folder() -> PathBuf {
+    command::target().join("package")
+}
+
+/// Replaces the contents of [`folder`].
+fn make(server: Option<&Path>) -> Result<Release> {
+    if let Some(hindrance) = hindrance() {
+        anyhow::bail!(hindrance);
+    }
+    let date = match std::env::var("SOURCE_DATE_EPOCH") {
+        Ok(date) => date,
+        Err(_) => said(git().args(["log", "-1", "--format=%ct"]))?,
+    };
+    let program = if server.is_some() { server::program(server)? } else { build(&date)? };
+    let (release, folder) =
+        (Release { program, date, dependencies: Dependencies::find()? }, folder());
+    if folder.exists() {
+        fs::remove_dir_all(&folder).context("removing former packages")?;
+    }
+    fs::create_dir_all(&folder)?;
+    pack(&release, &folder)?;
+    Ok(release)
 }
 
 /// Why nothing can be packed here.
@@ -106,8 +115,8 @@ fn build(date: &str) -> Result<PathBuf> {
     Ok(folder.join("release/basalt"))
 }
 
-/// Fills an empty folder; returns the checksums.
-fn pack(release: &Release, folder: &Path) -> Result<String> {
+/// Fills an empty folder.
+fn pack(release: &Release, folder: &Path) -> Result<()> {
     let scratch = tempfile::tempdir_in(command::target())?;
     let tree = scratch.path().join("tree");
     let symbols = format!("basalt-{VERSION}-linux-{}.debug", std::env::consts::ARCH);
@@ -116,14 +125,20 @@ fn pack(release: &Release, folder: &Path) -> Result<String> {
     formats::rpm(release, &tree, &scratch.path().join("rpm"), folder)?;
     formats::debian(release, &tree, folder)?;
     formats::source(folder)?;
-    fs::write(folder.join(format!("basalt-{VERSION}.cdx.json")), release.dependencies.bill())?;
+    let bill = format!("basalt-{VERSION}-linux-{}.cdx.json", std::env::consts::ARCH);
+    Ok(fs::write(folder.join(bill), release.dependencies.bill())?)
+}
+
+fn write_checksums(folder: &Path) -> Result<String> {
     let checksums = said(Command::new("sha256sum").current_dir(folder).args(files(folder)?))?;
     fs::write(folder.join(CHECKSUMS), format!("{checksums}\n"))?;
     Ok(checksums)
 }
 
 fn pack_again(release: &Release, checksums: &str) -> Result<String> {
-    let again = pack(release, tempfile::tempdir_in(command::target())?.path())?;
+    let folder = tempfile::tempdir_in(command::target())?;
+    pack(release, folder.path())?;
+    let again = write_checksums(folder.path())?;
     ensure!(again == checksums, "now they are\n{again}");
     Ok(String::new())
 }

@@ -10,11 +10,17 @@ use anyhow::{Context, Result};
 use super::tree::{PROGRAM, copy, set_dates, set_mode, write};
 use super::{Release, VERSION, files, git, said, sources};
 
-/// `bin` and `share`, to be unpacked anywhere.
-pub(super) fn archive(release: &Release, tree: &Path, folder: &Path) -> Result<()> {
+/// `date` is in seconds since 1970.
+pub(super) fn reproducible_tar(date: &str) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--format=gnu", "--sort=name", "--owner=root:0", "--group=root:0"]);
-    tar.args(["--use-compress-program=gzip --no-name", &format!("--mtime=@{}", release.date)]);
+    tar.args(["--use-compress-program=gzip --no-name", &format!("--mtime=@{date}")]);
+    tar
+}
+
+/// `bin` and `share`, to be unpacked anywhere.
+pub(super) fn archive(release: &Release, tree: &Path, folder: &Path) -> Result<()> {
+    let mut tar = reproducible_tar(&release.date);
     tar.arg(format!("--transform=s,^usr,basalt-{VERSION},"));
     tar.arg("--file").arg(folder.join(format!("basalt-{VERSION}-linux-{ARCH}.tar.gz")));
     said(tar.current_dir(tree).args(["usr/bin", "usr/share"])).map(drop)

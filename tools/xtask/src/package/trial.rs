@@ -60,7 +60,7 @@ fn make(root: &Path) -> Result<()> {
     // What it mounts meanwhile ends with it, however it ends: so nothing is mounted where the folder is removed.
     let mut make = Command::new("unshare");
     make.args(["--mount", "mmdebstrap", "--mode=root", "--variant=apt"]);
-    make.args(["--include=systemd,dbus,passwd,curl,openssl,rpm", "--dpkgopt=force-unsafe-io"]);
+    make.args(["--include=systemd,dbus,passwd,curl,jq,openssl,rpm", "--dpkgopt=force-unsafe-io"]);
     command::lower_priority(&mut make);
     said(make.args(["--aptopt=Acquire::Retries \"5\"", "bookworm"]).arg(root)).map(drop)
 }
