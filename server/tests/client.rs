@@ -1,4 +1,5 @@
 //! Tests the client commands of the binary, against real servers and against faulty stores.
+#![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 #[path = "client/faults.rs"]
 mod faults;

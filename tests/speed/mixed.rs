@@ -57,7 +57,7 @@ fn upload_rate(latency: Latency) -> f64 {
         for number in 0..8 {
             let client = load.client(cluster, number % 3, number / 3);
             client.repeat(MS / 2 * number as u32, async move |it, turn| {
-                // Uploads of one size would keep their phases, which change the rate by a tenth.
+                // Uploads of one size would keep their phases, which change the rate by up to a fifth.
                 let bytes = 9 * MIB + crc64(&[number as u8, turn as u8]) as usize % (2 * MIB);
                 it.put(&format!("{number}/{turn}"), bytes).await;
             });

@@ -128,6 +128,7 @@ fn mistakes_are_refused_before_anything_happens() {
         shell.fails(&format!("mc {script}"), 1, part);
     }
     shell.fails("basalt cp file mistyped/bucket/", 2, "neither an alias nor a directory");
+    shell.fails("basalt cp file 's/bucket?acl=/'", 1, "not valid");
     shell.fails("basalt cp file s/missing/", 1, "create it with `mb`");
     assert!(!shell.path("mistyped").exists() && !shell.path("moved").exists());
     assert_eq!(

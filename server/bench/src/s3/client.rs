@@ -64,8 +64,8 @@ impl<'a> Request<'a> {
     pub fn target(&self) -> (String, String) {
         let path = match (self.bucket, self.key) {
             ("", key) => format!("/{}", encode(key, true)),
-            (bucket, "") => format!("/{bucket}"),
-            (bucket, key) => format!("/{bucket}/{}", encode(key, true)),
+            (bucket, "") => format!("/{}", encode(bucket, true)),
+            (bucket, key) => format!("/{}/{}", encode(bucket, true), encode(key, true)),
         };
         (path, join_query(self.query))
     }

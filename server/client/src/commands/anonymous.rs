@@ -111,7 +111,7 @@ impl Target {
         let (mut policy, access) = (read(&path)?, Access { reads, writes });
         policy.set(path.bucket(), path.key(), access);
         write(&path, &policy)?;
-        let prefix = format!("{}/{}", path.bucket(), path.key());
+        let (prefix, mut reached) = (format!("{}/{}", path.bucket(), path.key()), access.name());
         for (pattern, wider) in policy.public_resources() {
             let is_covered = pattern.ends_with('*') && WildMatch::new(&pattern).matches(&prefix);
             let literal = pattern.split(['*', '?']).next().unwrap_or_default();
@@ -124,20 +124,20 @@ impl Target {
                 );
                 let remains = Error::new(
                     cause,
-                    "set that prefix to `private`, or edit the policy with `get-json` and `set-json`",
+                    "withdraw it with `set private` for a prefix, or else with `get-json` and `set-json`",
                 );
                 if is_covered && session.program == Program::Basalt {
                     return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
                 }
                 session.output.warn(&remains);
+                reached = if is_covered { "custom" } else { reached };
             }
         }
         let permission = policy.permission(path.bucket(), path.key());
         let fields = json!({ "operation": "set", "bucket": target, "permission": permission });
-        session.output.success(
-            fields,
-            format!("Access permission for `{target}` is set to `{}`", access.name()),
-        );
+        session
+            .output
+            .success(fields, format!("Access permission for `{target}` is set to `{reached}`"));
         Ok(())
     }
 

@@ -1,12 +1,15 @@
 //! `ls`
 
+use std::path::Path;
+
 use clap::Args;
 use serde_json::json;
 
 use crate::error::Result;
-use crate::listing::{Entry, Listing};
+use crate::listing::{Entries, Entry, Listing};
+use crate::location::Location;
 use crate::output::without_empty;
-use crate::session::Session;
+use crate::session::{Program, Session};
 use crate::units::{now_ms, readable_time, size, timestamp};
 
 #[derive(Args, Debug)]
@@ -37,7 +40,9 @@ impl Ls {
             let location = location.folder_or_prefix(listing).unwrap_or(location);
             let (url, mut versions, mut totals) =
                 (location.absolute(), Vec::<Entry>::new(), (0, 0));
-            for entry in listing.of(&location).filter_map(|entry| session.output.check(entry)) {
+            for entry in
+                entries(session, listing, &location).filter_map(|entry| session.output.check(entry))
+            {
                 if versions.first().is_some_and(|first| first.name != entry.name) {
                     self.print(session, &url, &std::mem::take(&mut versions));
                 }
@@ -82,4 +87,18 @@ impl Ls {
             session.output.success(fields, format!("[{time}] {bytes:>6} {columns}"));
         }
     }
+}
+
+/// `mc` takes a missing local name for a prefix in its directory. Scripts that wait with `mc ls NAME` rely on that.
+fn entries(session: &Session, listing: Listing, location: &Location) -> Entries {
+    let is_missing = location.is_local() && !Path::new(location.path()).exists();
+    if session.program != Program::Mc || !is_missing || location.name().is_empty() {
+        return listing.of(location);
+    }
+    let prefix = location.name().to_owned();
+    let directory = Location::Local(location.absolute()).parent();
+    let entries = Listing::default().of(&directory);
+    Box::new(
+        entries.filter(move |entry| entry.as_ref().map_or(true, |it| it.name.starts_with(&prefix))),
+    )
 }
