@@ -16,7 +16,7 @@ from podman import attempt, run, wait_until
 CHART = REPOSITORY / "tools/helm/basalt"
 VALUES = f"image={MINIMAL},existingSecret=root,tlsSecret=tls"
 CONTENTS = """
-pools: [{nodes: 1, drivesPerNode: 2}, {name: second, nodes: 1, drivesPerNode: 2}]
+pools: [{nodes: 2, drivesPerNode: 1}, {name: second, nodes: 2, drivesPerNode: 1}]
 buckets: [{name: photos, policy: download, versioning: true}, {name: locked, objectlocking: true}]
 policies: [{name: locker, statements: [{actions: ["s3:PutObject"], resources: ["arn:aws:s3:::locked/*"]}]}]
 users: [{accessKey: app, secretKey: "-a:b $(x) secret", policy: "locker,readonly"}]
@@ -129,15 +129,16 @@ def pools_and_contents() -> None:
 
     run("podman", "network", "create", "pools")
     for pool in with_contents("StatefulSet"):
-        name = f"{pool['metadata']['name']}-0"
-        node = [f"--name={name}", f"--hostname={name}", f"--network-alias={name}.{domain}", "--volume=./certs:/certs:ro"]
-        node += [f"--volume={name}-{drive}:/drives/{drive}" for drive in range(2)]
         (container,) = pool["spec"]["template"]["spec"]["containers"]
-        start(container, "--detach", "--env=KUBERNETES_SERVICE_HOST=kubernetes.invalid", *node)
+        for name in [f"{pool['metadata']['name']}-{number}" for number in range(pool["spec"]["replicas"])]:
+            node = [f"--name={name}", f"--hostname={name}", f"--network-alias={name}.{domain}"]
+            node += ["--volume=./certs:/certs:ro", f"--volume={name}:/drives/0"]
+            start(container, "--detach", "--env=KUBERNETES_SERVICE_HOST=kubernetes.invalid", *node)
 
     Path("config").mkdir()
     Path("config").chmod(0o777)
     mounts = ["--rm", "--volume=./config:/config", "--volume=./certs:/config/certs:ro", "--volume=./setup:/setup:ro"]
+    mounts.append(f"--timeout={podman.HANG_SECONDS}")
     spec = job["spec"]["template"]["spec"]
 
     def client(command: str) -> str:
