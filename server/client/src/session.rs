@@ -95,6 +95,7 @@ impl Session {
     pub(crate) fn check_local_target(&self, target: &Location, is_download: bool) -> Result<()> {
         let Location::Local(path) = target else { return Ok(()) };
         match path.split_once('/') {
+            Some((_, "")) if is_download => Ok(()),
             Some((name, _)) if is_valid_name(name) && !Path::new(name).exists() => {
                 let cause = format!("`{name}` is neither an alias nor a directory");
                 if self.program == Program::Basalt && !is_download {

@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use crc_fast::{CrcAlgorithm, Digest, crc64_nvme};
@@ -107,11 +108,12 @@ impl Partial {
             Some(Expected::Crc(algorithm, _)) => algorithm,
             _ => CrcAlgorithm::Crc64Nvme,
         };
+        let writing = Mutex::new(());
         let crcs = parts.run(|number, range| {
             let slot_at = parts.object_bytes + u64::from(number - 1) * SLOT_BYTES;
             let crc = match self.kept_part(algorithm, range.clone(), slot_at, identity)? {
                 Some(crc) => crc,
-                None => self.write_part(source, algorithm, range)?,
+                None => self.write_part(source, algorithm, range, &writing)?,
             };
             self.file.write_all_at(&(crc.value ^ identity).to_le_bytes(), slot_at)?;
             count(crc.bytes);
@@ -157,10 +159,14 @@ impl Partial {
         source: &Source,
         algorithm: CrcAlgorithm,
         range: Range<u64>,
+        writing: &Mutex<()>,
     ) -> Result<Crc> {
         let (mut digest, start) = (Digest::new(algorithm), range.start);
         source.read(range, &mut |piece| {
+            // The kernel admits one writer to a file, and the others would spin there.
+            let turn = writing.lock().expect("not poisoned");
             self.file.write_all_at(piece, start + digest.get_amount())?;
+            drop(turn);
             digest.update(piece);
             Ok(())
         })?;
