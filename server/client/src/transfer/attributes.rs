@@ -107,7 +107,7 @@ impl Attributes {
     }
 }
 
-/// Whoever wrote the object chose the values, so they never make a program set-user-ID.
+/// The values come from the uploader and are untrusted, so the set-user-ID bit is never restored.
 pub(super) fn restore(file: &File, attributes: &str) -> io::Result<()> {
     let value =
         |name| attributes.split('/').find_map(|it| it.strip_prefix(name)?.strip_prefix(':'));
