@@ -126,7 +126,7 @@ if has_conda; then
   if "$full"; then minio_releases+=(2024.12.18.13.15.44 2024.02.06.21.36.22 2023.08.23.10.07.06); fi
   for release in "${minio_releases[@]}"; do once "minio-$release" conda "minio-server=$release"; done
 else
-  echo "SKIPPED: actionlint, Vault, MinIO and Kubernetes come from conda-forge. Install micromamba."
+  echo "SKIPPED: actionlint, Vault, MinIO, Kubernetes and Trino's Java come from conda-forge. Install micromamba."
 fi
 
 "$full" || exit 0
@@ -137,6 +137,8 @@ if command -v mvn >/dev/null; then once kafka-4.4.0 maven tools/harness/kafka.po
 if has_conda; then
   once containers conda \
     docker-compose=5.5.1 kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+  # Only Trino uses this Java, so it is not linked into the search path.
+  once openjdk-25 conda openjdk=25.0.2
 fi
 
 # The step `aarch64` needs Rust's standard library for that target. conda-forge's comes with the

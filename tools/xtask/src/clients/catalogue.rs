@@ -81,6 +81,9 @@ const ICEBERG_SPARK: Origin = Origin::Maven {
     project: "iceberg-spark",
     client: &script("spark", "pyspark", "use_catalog_spark.py"),
 };
+const ICEBERG_TRINO: Origin =
+    Origin::Trino { client: &script("aws", "minio", "use_catalog_trino.py") };
+const ICEBERG_CLICKHOUSE: Origin = script("clickhouse", "chdb-core", "use_catalog_clickhouse.py");
 
 const MINIO_JAVA: Origin =
     Origin::Maven { project: "minio", client: &script("aws", "minio", "use_minio_java.py") };
@@ -95,7 +98,7 @@ const H5DUMP: Origin = Origin::Beside {
     client: &script("aws", "botocore", "use_h5dump.py"),
 };
 
-static CLIENTS: [Client; 32] = [
+static CLIENTS: [Client; 34] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
     library("botocore-model", true, script("aws", "botocore", "use_every_operation.py")),
@@ -132,6 +135,8 @@ static CLIENTS: [Client; 32] = [
         Origin::Java { project: "iceberg", source: "CatalogSuites.java" },
     ),
     library("iceberg-spark", true, ICEBERG_SPARK),
+    library("iceberg-trino", true, ICEBERG_TRINO),
+    library("iceberg-clickhouse", true, ICEBERG_CLICKHOUSE),
 ];
 
 /// Those of the form that was asked for, or those named.

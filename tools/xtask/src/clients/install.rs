@@ -17,6 +17,8 @@ use crate::command;
 const LIMIT: Duration = Duration::from_secs(1800);
 const COPY_DEPENDENCIES: &str =
     "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+/// Where `install.sh` puts the Java of Trino, below `target`. The other clients use the machine's.
+const TRINO_JAVA: &str = "toolchains/openjdk-25/bin/java";
 
 pub(crate) enum Origin {
     Python(Python),
@@ -36,6 +38,10 @@ pub(crate) enum Origin {
     Java {
         project: &'static str,
         source: &'static str,
+    },
+    /// A client that starts Trino from the archives in `maven-trino`. Its version is Trino's.
+    Trino {
+        client: &'static Origin,
     },
     /// Our Go test program for `package`; `part` selects the part to run.
     GoLibrary {
@@ -122,8 +128,7 @@ impl Origin {
                 install_maven(&folder, project, |_| client.install())
             }
             Self::Java { project, source } => install_maven(&folder, project, |pom| {
-                let version = pom.split("<version>").nth(2).and_then(|rest| rest.split_once('<'));
-                let version = version.context("the project has no dependency")?.0.to_owned();
+                let version = first_version(pom)?;
                 let (jars, source) = (
                     folder.join(format!("maven-{project}/*")),
                     sources().join("java").join(source),
@@ -131,6 +136,7 @@ impl Origin {
                 let arguments = vec!["-cp".into(), jars.into(), source.into()];
                 Ok(Installed::Ready(Program { path: "java".into(), arguments, version }))
             }),
+            Self::Trino { client } => install_trino(&folder, client),
             Self::Go(go) => go.install(&folder),
             Self::GoLibrary { package, part } => install_go_library(&folder, package, part),
             Self::Node { package, script } => install_node(&folder, package, script),
@@ -281,6 +287,26 @@ fn install_maven(
         command::output(&mut copy, LIMIT).map(|_| ())
     })?;
     client(&text)
+}
+
+/// The version of a POM's first dependency.
+fn first_version(pom: &str) -> Result<String> {
+    let version = pom.split("<version>").nth(2).and_then(|rest| rest.split_once('<'));
+    Ok(version.context("the project has no dependency")?.0.to_owned())
+}
+
+fn install_trino(folder: &Path, client: &Origin) -> Result<Installed> {
+    if !command::target().join(TRINO_JAVA).is_file() {
+        let reason = "it needs Java 25: run tools/xtask/install.sh --full";
+        return Ok(Installed::Absent(reason.to_owned()));
+    }
+    install_maven(folder, "trino", |pom| {
+        let mut installed = client.install()?;
+        if let Installed::Ready(program) = &mut installed {
+            program.version = first_version(pom)?;
+        }
+        Ok(installed)
+    })
 }
 
 fn install_cargo(folder: &Path, package: &str) -> Result<Installed> {
