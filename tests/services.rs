@@ -68,6 +68,10 @@ pub(crate) fn run_catalog(seed: u64, canary: Option<CatalogCanary>) -> Ran {
     simulate(seed, async move |cluster| iceberg::run(cluster, canary).await)
 }
 
+pub(crate) fn run_table_maintenance(seed: u64) -> Ran {
+    simulate(seed, iceberg::maintenance::run)
+}
+
 pub(crate) fn run_catalog_moves(seed: u64) -> Ran {
     // A node that fails restarts with the new pool. Only a handshake reveals that its peers lack it.
     let with_frames = |setting| Setting { frames: true, ..with_added_set(setting) };

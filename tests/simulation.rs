@@ -561,6 +561,11 @@ fn catalog_commits_are_linearizable() {
 }
 
 #[test]
+fn table_maintenance_deletes_only_garbage() {
+    hold("table_maintenance_deletes_only_garbage", SLOW_SERVICES, services::run_table_maintenance);
+}
+
+#[test]
 fn the_catalog_survives_pool_changes() {
     hold("the_catalog_survives_pool_changes", SLOW_SERVICES, services::run_catalog_moves);
 }

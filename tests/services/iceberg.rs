@@ -3,6 +3,7 @@
 
 mod faults;
 mod ledger;
+pub(super) mod maintenance;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -23,7 +23,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::connectivity::Connectivity;
 pub use context::{Context, Ownership, Reporter, Role};
 pub use pacing::{Budget, Next, Schedule, Setting, SettingWatch};
-pub use status::{Progress, Scope, WorkerState, WorkerStatus};
+pub use status::{BucketGauge, Progress, Scope, WorkerState, WorkerStatus};
 
 /// After an error, the runner records it and waits for [`Schedule::retry`].
 pub type StepResult = Result<Next, Box<dyn Error>>;

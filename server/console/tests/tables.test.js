@@ -73,6 +73,19 @@ test("a bucket shows its namespaces, tables and views, and how to connect", asyn
   await person.follow("e+u");
   await person.follow("all");
   await person.sees("SELECT * FROM orders");
+
+  // Its manifest lists do not exist.
+  const orders = "/sales%1Fe%2Bu/tables/orders";
+  await post(orders, {
+    updates: [{ action: "set-properties", updates: { "basalt.maintenance": "on" } }],
+  });
+  await node.s3("POST", `/_iceberg/v1/lake/namespaces${orders}/maintenance`, '{"dry-run":false}');
+  await person.open("buckets", { bucket: "lake", tables: "" });
+  await person.sees("Freed in total");
+  await person.judge("maintenance");
+  await person.follow("sales.e+u.orders");
+  await person.sees("Metadata size");
+  await person.sees("Table maintenance has stopped. Cannot read s3://lake/orders/0.avro");
   await person.open("buckets", { bucket: "lake", tables: "absent" });
   await person.sees("Namespace does not exist: absent");
   person.hasSeenNoFault();

@@ -2,6 +2,7 @@
 //! request gets credentials for its signer. Federated users authenticate through an identity
 //! provider, and browsers are redirected to one.
 
+pub(crate) mod bearer;
 pub(crate) mod browser;
 mod federated;
 pub(crate) mod pages;
@@ -59,6 +60,7 @@ pub struct TokenService {
     pub(crate) auth: Rc<Authorizer>,
     pub(crate) endpoint: Rc<Endpoint>,
     pub(crate) verifier: openid::Verifier,
+    pub(crate) bearers: bearer::BearerSessions,
     pub(crate) directories: Rc<ldap::Client>,
 }
 

@@ -41,7 +41,7 @@ use crate::providers::ldap;
 use cache::IamCache;
 use sessions::IssuedSessions;
 
-pub use delegation::{Delegator, TableGrant, VendedAccess};
+pub use delegation::{Delegator, TableGrant, VendedAccess, is_own_access_token};
 pub use keyring::Keys;
 pub use locked_secrets::{LockedSecret, LockedSecrets};
 pub use minio_sessions::MinioSession;

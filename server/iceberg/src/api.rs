@@ -2,6 +2,8 @@
 //!
 //! Permissions are checked before anything is read, so a refusal does not reveal what exists.
 
+mod load;
+mod maintenance;
 mod oauth;
 pub(crate) mod route;
 mod tables;
@@ -9,9 +11,8 @@ mod tables;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
-use basalt_s3::auth::{Arrival, AuthHead, Authorizer, CatalogCaller};
+use basalt_s3::auth::{Arrival, AuthHead, Authorizer, CatalogCaller, ProviderSignIn};
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::limits::throttle::RequestLimit;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
@@ -26,15 +27,17 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, Method, StatusCode, Uri};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::access::{self, require};
 use crate::error::{Error, ErrorKind, Result, invalid};
 use crate::metadata::parse;
 use crate::names::{Namespace, TableName};
 use crate::namespaces::Page;
 use crate::records::{Kind, PAGE_RECORDS, Properties, Read};
-use crate::warehouse::{Catalog, Warehouse, require};
+use crate::warehouse::{Catalog, Warehouse};
 use route::{Operation, Route};
 
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -42,6 +45,7 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 pub struct IcebergApi {
     pub catalog: Rc<Catalog>,
     pub auth: Rc<Authorizer>,
+    pub providers: Rc<dyn ProviderSignIn>,
     pub limit: Rc<RequestLimit>,
     pub endpoint: Rc<Endpoint>,
 }
@@ -136,9 +140,10 @@ impl IcebergApi {
             body_sha256: None,
             claimant: None,
         };
+        let sign_in = (arrival, &*self.providers);
         let (caller, text) = self
             .auth
-            .catalog_caller((head, &route.warehouse), arrival, (body, REQUEST_BYTES_MAX), watch)
+            .catalog_caller((head, &route.warehouse), sign_in, (body, REQUEST_BYTES_MAX), watch)
             .await?;
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(Some(caller.signer()));
@@ -160,31 +165,35 @@ impl Call<'_> {
                 let parent = Namespace::parse(self.query.get("parent").unwrap_or_default())?;
                 let (page, prefix) = (self.page()?, parent.namespaces_prefix());
                 let warehouse = self.open_namespace(Action::ListNamespaces, &parent).await?;
-                let found = warehouse
-                    .list_in((&parent, prefix), page, |read| Namespace::from_key(&read.key))
-                    .await?;
+                let select = |read: &Read| {
+                    Namespace::from_key(&read.key)
+                        .filter(|it| access::shows_namespace(&self.caller, it))
+                };
+                let found = warehouse.list_in((&parent, prefix), page, select).await?;
                 Ok(listing("namespaces", found))
             }
             Operation::CreateNamespace => {
-                let NamespaceDocument { namespace, properties } = self.request()?;
+                let NamespaceDocument { namespace, properties } = self.request().await?;
                 let (warehouse, properties) = (
                     self.open_namespace(Action::CreateNamespace, &namespace).await?,
                     properties.unwrap_or_default(),
                 );
                 self.trace(&namespace.path());
                 warehouse.create_namespace(&self.caller, &namespace, &properties).await?;
-                Ok(document(&NamespaceDocument { namespace, properties: Some(properties) }))
+                let properties = Some(warehouse.with_location(&namespace, properties));
+                Ok(document(&NamespaceDocument { namespace, properties }))
             }
             Operation::LoadNamespace | Operation::NamespaceExists => {
                 let warehouse = self.open_namespace(Action::GetNamespace, namespace).await?;
-                let properties = Some(warehouse.namespace_properties(namespace).await?);
+                let properties = warehouse.namespace_properties(namespace).await?;
+                let properties = Some(warehouse.with_location(namespace, properties));
                 Ok(match self.route.operation {
                     Operation::NamespaceExists => no_content(),
                     _ => document(&NamespaceDocument { namespace: namespace.clone(), properties }),
                 })
             }
             Operation::UpdateNamespace => {
-                let PropertiesRequest { updates, removals } = self.request()?;
+                let PropertiesRequest { updates, removals } = self.request().await?;
                 let (updates, removals) =
                     (updates.unwrap_or_default(), removals.unwrap_or_default());
                 let warehouse =
@@ -203,7 +212,8 @@ impl Call<'_> {
             Operation::Register(kind) => self.register(kind).await,
             Operation::Load(kind) => self.load(kind).await,
             Operation::Exists(kind) => {
-                self.open_to_read().await?.entry(kind, self.table()).await.map(|_| no_content())
+                let warehouse = self.open_to_read().await?;
+                warehouse.entry_for(&self.caller, (kind, self.table())).await.map(|_| no_content())
             }
             Operation::Commit(kind) => self.commit(kind).await,
             Operation::Drop(kind) => self.drop_entry(kind).await,
@@ -212,6 +222,10 @@ impl Call<'_> {
             Operation::Credentials => self.credentials().await,
             // Clients send these unasked. The catalog has no use for them.
             Operation::Metrics => Ok(no_content()),
+            Operation::GetMaintenance => self.maintenance().await,
+            Operation::SetMaintenance => self.set_maintenance().await,
+            Operation::GetTableMaintenance => self.table_maintenance().await,
+            Operation::MaintainTable => self.maintain_table().await,
             Operation::Export => self.export().await,
             Operation::Import => {
                 let warehouse = self.open_for_export().await?;
@@ -235,7 +249,8 @@ impl Call<'_> {
     async fn list(&self, kind: Kind) -> Result<S3Response> {
         let (namespace, page) = (&self.route.namespace, self.page()?);
         let select = |read: &Read| {
-            read.entry().filter(|it| it.kind == kind).and_then(|_| TableName::from_key(&read.key))
+            let entry = read.entry().filter(|it| it.kind == kind)?;
+            TableName::from_key(&read.key).filter(|it| access::shows_entry(&self.caller, it, entry))
         };
         let warehouse = self.open_namespace(Action::ListTables, namespace).await?;
         Ok(listing(
@@ -246,13 +261,16 @@ impl Call<'_> {
 
     async fn export(&self) -> Result<S3Response> {
         let warehouse = self.open_for_export().await?;
-        let pass = warehouse.maintain(warehouse.runtime().now()).await?;
+        if let Ok(purges) = warehouse.unfinished_purges().await {
+            warehouse.purge_briefly(&purges).await;
+        }
+        let pass = warehouse.maintain().await?;
         pass.error.map_or_else(|| Ok(document(&json!({"source": warehouse.export_id()}))), Err)
     }
 
     async fn open_for_export(&self) -> Result<Warehouse<'_>> {
         let warehouse = self.open_namespace(Action::ListTables, &Namespace::default()).await?;
-        warehouse.require_objects(&self.caller, EXPORT_FOLDER).map(|()| warehouse)
+        access::require_objects(&self.caller, EXPORT_FOLDER).map(|()| warehouse)
     }
 
     async fn open(&self, key: &str) -> Result<Warehouse<'_>> {
@@ -264,8 +282,9 @@ impl Call<'_> {
         self.open(&namespace.key()).await
     }
 
-    fn request<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
-        parse(&self.body, "The request")
+    async fn request<T: DeserializeOwned + Send + 'static>(&self) -> Result<T> {
+        let body = self.body.clone();
+        self.api.catalog.compute(body.len(), move || parse(&body, "The request")).await
     }
 
     /// Adds a namespace or table that the body names to the trace and the audit entry.

@@ -80,6 +80,13 @@ pub(crate) fn raced(transaction: Option<&str>) -> Error {
     ErrorKind::Raced(transaction.map(str::to_owned)).with(text)
 }
 
+impl Error {
+    /// Whether a file or record is damaged, so that another attempt would fail too.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self.kind, ErrorKind::BadRequest | ErrorKind::Forbidden | ErrorKind::Internal)
+    }
+}
+
 impl std::fmt::Display for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.message)

@@ -1,65 +1,78 @@
-//! Copies a catalog into objects of its bucket, and creates a catalog from such a copy.
+//! Copies a catalog into objects of its bucket.
 //!
 //! Replication and backups carry objects, but not catalog records. Each namespace, table and view
-//! therefore has a small object in the export folder. Only an explicit import reads these.
+//! therefore has a small object in the export folder. Only an explicit import changes a catalog by them.
 //!
 //! Each catalog has its own subfolder, so it never changes a copy that came from another deployment.
 //! A change gets a new key, because backup tools miss an overwrite that keeps the size and the second.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use basalt_engine::seam::Clock;
-use basalt_iam::policy::Action;
-use basalt_s3::auth::CatalogCaller;
 use basalt_store::catalog::EXPORT_FOLDER;
-use basalt_store::{BodyDigests, Condition, Deletion};
-use basalt_wire::date;
+use basalt_store::{BodyDigests, Condition, Deletion, List, Listed};
 use basalt_wire::hex::hex_into;
 use futures_util::future::LocalBoxFuture;
-use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::error::{ErrorKind, Result, invalid};
-use crate::location::folder_of;
+use crate::files::{COPIES_TO_PARSE, Quota};
 use crate::metadata::parse;
 use crate::names::{Namespace, TableName};
-use crate::records::{Entry, Kind, Properties, Read, Value};
-use crate::tables::Registration;
-use crate::warehouse::{Warehouse, require};
+use crate::prefixes::Prefixes;
+use crate::records::{Entry, Kind, Properties, Read, Value, digest};
+use crate::warehouse::Warehouse;
 
-const IMPORTS_IN_FLIGHT: usize = 16;
+const EXPORT_BYTES_MAX: usize = 64 << 10;
 /// A busy table changes during every write. The next pass exports it again.
 const WRITES_MAX: usize = 3;
-const NAMESPACE_FILES: &str = "namespaces/";
-const TABLE_FILES: &str = "tables/";
+pub(crate) const NAMESPACE_FILES: &str = "namespaces/";
+pub(crate) const TABLE_FILES: &str = "tables/";
 
 #[derive(Serialize, Deserialize)]
-struct ExportedNamespace {
-    namespace: Namespace,
-    properties: Properties,
+pub(crate) struct ExportedNamespace {
+    pub(crate) namespace: Namespace,
+    pub(crate) properties: Properties,
 }
 
+/// The fields are those of an [`Entry`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct ExportedTable {
-    identifier: TableName,
-    kind: Kind,
-    metadata_location: String,
-    folders: Vec<String>,
+pub(crate) struct ExportedTable {
+    pub(crate) identifier: TableName,
+    pub(crate) kind: Kind,
+    pub(crate) metadata_location: String,
+    pub(crate) folders: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) exclusive: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<u64>,
+    /// `None` if they are not known completely.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) adopted: Option<Prefixes>,
+}
+
+impl ExportedTable {
+    /// Whether its catalog has imported it, and has had no commit since.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.imported == Some(digest(&self.metadata_location))
+    }
 }
 
 /// The MD5 of each exported object, by its key.
-pub(crate) struct Exported(BTreeMap<String, [u8; 16]>);
+pub(crate) struct Exported(pub(crate) BTreeMap<String, [u8; 16]>);
 
 impl Exported {
-    fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a [u8; 16])> {
+    pub(crate) fn under<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a String, &'a [u8; 16])> {
         self.0.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     /// The key of the newest copy of each record, newest first.
-    fn newest<'a>(&'a self, prefix: &'a str) -> Vec<&'a String> {
+    pub(crate) fn newest<'a>(&'a self, prefix: &'a str) -> Vec<&'a String> {
         let record = |key: &'a String| key.rsplit_once('-').map_or(&key[..], |(record, _)| record);
         let newest = BTreeMap::from_iter(self.under(prefix).map(|(key, _)| (record(key), key)));
         let mut keys = Vec::from_iter(newest.into_values());
@@ -68,17 +81,9 @@ impl Exported {
     }
 }
 
-fn written_ms(key: &str) -> u64 {
+pub(crate) fn written_ms(key: &str) -> u64 {
     let number = key.strip_suffix(".json").and_then(|key| key.rsplit('-').next());
     number.and_then(|number| number.parse().ok()).unwrap_or_default()
-}
-
-#[derive(Default, Serialize)]
-pub(crate) struct ImportReport {
-    imported: u64,
-    existing: u64,
-    /// Why an object could not be imported, by its key.
-    failed: BTreeMap<String, String>,
 }
 
 impl Warehouse<'_> {
@@ -100,7 +105,7 @@ impl Warehouse<'_> {
         self.files_in(&format!("{EXPORT_FOLDER}{}/", self.export_id())).await
     }
 
-    async fn files_in(&self, folder: &str) -> Result<Exported> {
+    pub(crate) async fn files_in(&self, folder: &str) -> Result<Exported> {
         let (mut files, mut after) = (BTreeMap::new(), None);
         loop {
             let (objects, next) = self.list_files(folder, after).await?;
@@ -146,9 +151,10 @@ impl Warehouse<'_> {
                         (Some(text), newest) => {
                             let least =
                                 newest.map_or(0, |it| written_ms(it.key()).saturating_add(1));
-                            let number = self.runtime().wall().0.max(least);
-                            self.write_file(&format!("{prefix}{number:020}.json"), text.into())
-                                .await?;
+                            let number = self.now_ms().max(least);
+                            // It replaces another, and old metadata is deleted only after it.
+                            let key = format!("{prefix}{number:020}.json");
+                            self.write_file(&key, text.into(), Quota::Waived).await?;
                             true
                         }
                     };
@@ -166,105 +172,35 @@ impl Warehouse<'_> {
         })
     }
 
-    /// Creates what the copy `source` has and this catalog lacks. It can be repeated.
-    pub(crate) async fn import(
-        &self,
-        caller: &CatalogCaller,
-        source: Option<&str>,
-    ) -> Result<ImportReport> {
-        let files = self.files_in(EXPORT_FOLDER).await?;
-        let folder = self.folder_to_import(&files, source)?;
-        let prefixes = [NAMESPACE_FILES, TABLE_FILES].map(|kind| format!("{folder}{kind}"));
-        let (mut report, mut namespaces) = (ImportReport::default(), Vec::new());
-        for key in files.newest(&prefixes[0]) {
-            match self.read_export::<ExportedNamespace>(key).await {
-                Ok(exported) => namespaces.push((key, exported)),
-                Err(error) => report.count(key, Err(error)),
-            }
-        }
-        // Otherwise a child would create its parent without the properties.
-        namespaces.sort_by_key(|(_, exported)| exported.namespace.levels().len());
-        for (key, ExportedNamespace { namespace, properties }) in namespaces {
-            report.count(key, self.create_namespace(caller, &namespace, &properties).await);
-        }
-        let reads = files.newest(&prefixes[1]).into_iter();
-        let reads = reads.map(async |key| (key, self.read_export::<ExportedTable>(key).await));
-        let mut reads = stream::iter(reads).buffered(IMPORTS_IN_FLIGHT);
-        let (mut tables, mut folders) = (Vec::new(), BTreeSet::new());
-        while let Some((key, read)) = reads.next().await {
-            match read {
-                // A later copy has its folder, so the table was renamed or replaced.
-                Ok(table) if table.folders.iter().any(|folder| folders.contains(folder)) => {}
-                Ok(table) => {
-                    folders.extend(table.folders.iter().cloned());
-                    tables.push((key, table));
+    /// The newest copy of each table in the exports of other catalogs.
+    pub(crate) async fn foreign_table_keys(&self) -> Result<Vec<String>> {
+        let (mut keys, mut after) = (Vec::new(), None);
+        loop {
+            let (bucket, prefix) = (self.name().to_owned(), EXPORT_FOLDER.into());
+            let list = List { bucket, prefix, delimiter: Some("/".into()), after, limit: 100 };
+            let listing = self.store().lister().list(list).await?;
+            for entry in listing.entries {
+                let Listed::CommonPrefix(folder) = entry else { continue };
+                let folder = String::from_utf8_lossy(&folder);
+                if folder != format!("{EXPORT_FOLDER}{}/", self.export_id()) {
+                    let prefix = format!("{folder}{TABLE_FILES}");
+                    keys.extend(self.files_in(&prefix).await?.newest(&prefix).into_iter().cloned());
                 }
-                Err(error) => report.count(key, Err(error)),
             }
+            if listing.next.is_none() {
+                return Ok(keys);
+            }
+            after = listing.next;
         }
-        let imports = tables
-            .into_iter()
-            .map(async |(key, table)| (key, self.import_table(caller, table).await));
-        let mut imports = stream::iter(imports).buffer_unordered(IMPORTS_IN_FLIGHT);
-        while let Some((key, outcome)) = imports.next().await {
-            report.count(key, outcome);
+    }
+
+    pub(crate) async fn read_export<T: for<'a> Deserialize<'a>>(&self, key: &str) -> Result<T> {
+        let replaced = || ErrorKind::Unavailable.with("The object was deleted meanwhile.");
+        let text = self.read_file(key, COPIES_TO_PARSE).await?.ok_or_else(replaced)?.text;
+        if text.len() > EXPORT_BYTES_MAX {
+            return Err(invalid("The object is too large for an export."));
         }
-        Ok(report)
-    }
-
-    fn folder_to_import(&self, files: &Exported, source: Option<&str>) -> Result<String> {
-        let ids =
-            files.0.keys().filter_map(|key| Some(key[EXPORT_FOLDER.len()..].split_once('/')?.0));
-        let (ids, own) = (BTreeSet::from_iter(ids), self.export_id());
-        let foreign = Vec::from_iter(ids.iter().copied().filter(|id| *id != own));
-        let id = match (source, &foreign[..]) {
-            (Some(id), _) if ids.contains(id) => id,
-            (None, [id]) => id,
-            (None, []) if ids.contains(&own[..]) => &own,
-            _ if ids.is_empty() => {
-                let text = format!(
-                    "The bucket has no objects in {EXPORT_FOLDER}; restore or replicate that folder too."
-                );
-                return Err(invalid(text));
-            }
-            _ => {
-                let describe = |id| {
-                    let folder = format!("{EXPORT_FOLDER}{id}/");
-                    let last_ms = files.under(&folder).map(|(key, _)| written_ms(key)).max();
-                    format!("{id} (last change {})", date::iso(last_ms.unwrap_or_default()))
-                };
-                let ids = Vec::from_iter(ids.into_iter().map(describe)).join(", ");
-                return Err(invalid(format!(
-                    "Choose one of the exports in {EXPORT_FOLDER} with the parameter `source`: {ids}."
-                )));
-            }
-        };
-        Ok(format!("{EXPORT_FOLDER}{id}/"))
-    }
-
-    async fn read_export<T: for<'a> Deserialize<'a>>(&self, key: &str) -> Result<T> {
-        let file = self
-            .read_file(key)
-            .await?
-            .ok_or_else(|| invalid("The object was deleted meanwhile."))?;
-        parse(&file.text, "The object")
-    }
-
-    async fn import_table(&self, caller: &CatalogCaller, table: ExportedTable) -> Result<()> {
-        let ExportedTable { identifier, kind, metadata_location, folders } = table;
-        require(caller, Action::CreateTable, &identifier.path())?;
-        let check =
-            |folder: &String| folder_of(self.name(), &format!("s3://{}/{folder}", self.name()));
-        let former_folders = &folders.iter().map(check).collect::<Result<Vec<_>>>()?;
-        let registration = Registration {
-            metadata_location: &metadata_location,
-            overwrites: false,
-            former_folders,
-        };
-        let registered = self.register(caller, (kind, &identifier), registration).await;
-        registered
-            .map(drop)
-            .map_err(|error| error.kind.with(format!("{identifier}: {}", error.message)))
+        parse(&text, "The object")
     }
 }
 
@@ -275,21 +211,19 @@ fn export_of(read: &Read) -> Option<Vec<u8>> {
             namespace: Namespace::from_key(&read.key)?,
             properties,
         }),
-        Value::Entry(Entry { kind, metadata_location, folders, .. }) => {
-            let identifier = TableName::from_key(&read.key)?;
-            serde_json::to_vec(&ExportedTable { identifier, kind, metadata_location, folders })
+        Value::Entry(entry) => {
+            let Entry { kind, metadata_location, folders, exclusive, imported, .. } = entry;
+            serde_json::to_vec(&ExportedTable {
+                identifier: TableName::from_key(&read.key)?,
+                adopted: entry.summary.map(|_| entry.adopted),
+                kind,
+                metadata_location,
+                folders,
+                exclusive,
+                imported,
+            })
         }
         _ => return None,
     };
     Some(text.expect("texts"))
-}
-
-impl ImportReport {
-    fn count(&mut self, key: &str, outcome: Result<()>) {
-        match outcome {
-            Ok(()) => self.imported += 1,
-            Err(error) if error.kind == ErrorKind::AlreadyExists => self.existing += 1,
-            Err(error) => drop(self.failed.insert(key.to_owned(), error.message)),
-        }
-    }
 }

@@ -2,106 +2,155 @@
 //!
 //! They are ordinary objects, with the bucket's versioning, encryption, quota, replication and events.
 
-use std::io::Read;
+use std::io::{Read, Write};
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_notify::events::{Kind as EventKind, Version};
 use basalt_store::{
-    Body, BytesSource, Condition, Deletion, Error as StoreError, List, ListFrom, Listed,
-    ListedObject, ObjectInfo, Put, Span, StorageClass, VersionName,
+    Body, BytesSource, Condition, Deleted, Deletion, Error as StoreError, List, ListFrom, Listed,
+    ListedObject, ObjectBody, ObjectInfo, Put, Span, StorageClass, VersionName,
 };
 use bytes::Bytes;
+use flate2::Compression;
 use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
 use futures_util::future::{LocalBoxFuture, join_all};
 
-use crate::error::{ErrorKind, Result, invalid};
-use crate::file_cache::Encryption;
+use crate::error::{Error, ErrorKind, Result, invalid};
+use crate::file_cache::{Document, Encryption, Form};
 use crate::location::key_of;
-use crate::metadata::METADATA_BYTES_MAX;
+use crate::metadata::{Contents, READABLE_BYTES_MAX};
 use crate::records::Entry;
 use crate::warehouse::Warehouse;
 
-/// A commit holds the old file, its parsed form, the new file and the response.
-const COPIES_IN_MEMORY: u64 = 4;
+/// Parsing holds the old file, its parsed form, the new file and perhaps that compressed.
+pub(crate) const COPIES_TO_PARSE: u64 = 4;
 const PAGE_OBJECTS: u32 = 1000;
+/// Writers put a table's UUID this close to the start of its metadata.
+const HEAD_BYTES: u64 = 4096;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 pub(crate) struct File {
     pub(crate) text: Bytes,
+    checksum: u64,
     encryption: Encryption,
 }
 
+/// Whether the bucket's quota may refuse a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Quota {
+    Applies,
+    Waived,
+}
+
 impl Warehouse<'_> {
-    /// The metadata that an entry points to.
-    pub(crate) async fn metadata_of(&self, entry: &Entry) -> Result<Bytes> {
-        if let Some(text) = self.catalog.files.get(entry, self.runtime().now()) {
-            self.reserve(text.len() as u64).await?;
-            return Ok(text);
+    /// The metadata that an entry points to. The request reserves memory for `copies` of it, of which
+    /// the cache may supply one.
+    pub(crate) async fn metadata_of(&self, entry: &Entry, copies: u64) -> Result<Document> {
+        let (files, now) = (&self.catalog.files, self.runtime().now());
+        if let Some(document) = files.get(entry, Form::Whole, now) {
+            self.reserve(document.text.len() as u64 * (copies - 1)).await?;
+            return Ok(document);
         }
         let location = &entry.metadata_location;
-        let file = self.read_file(key_of(self.name(), location)?).await?;
-        let Some(file) = file.filter(|file| crc64(&file.text) == entry.checksum) else {
+        let file = self.read_file(key_of(self.name(), location)?, copies).await?;
+        let Some(file) = file.filter(|file| file.checksum == entry.checksum) else {
             // Not 404: a client would conclude that the table is gone, and might create it again.
             return Err(ErrorKind::Internal.with(format!(
                 "The metadata file {location} was deleted or overwritten. Restore it, or register an earlier one with `overwrite`."
             )));
         };
-        self.catalog.files.insert(entry, &file.text, file.encryption, self.runtime().now());
-        Ok(file.text)
+        let document = Document::new(file.text, file.encryption, self.runtime().now());
+        files.insert(entry, &document);
+        Ok(document)
+    }
+
+    pub(crate) async fn contents_of(&self, text: Bytes) -> Result<Contents> {
+        self.catalog.compute(text.len(), move || Contents::parse(&text)).await
     }
 
     /// The content of a JSON file, which may be compressed with gzip; `None` if it does not exist.
     pub(crate) fn read_file<'a>(
         &'a self,
         key: &'a str,
+        copies: u64,
     ) -> LocalBoxFuture<'a, Result<Option<File>>> {
         Box::pin(async move {
-            let too_large = || {
-                invalid(format!(
-                    "The file {key} has more than {METADATA_BYTES_MAX} bytes; expire some snapshots."
-                ))
+            let Some((info, body)) = self.open_file(key, READABLE_BYTES_MAX as u64).await? else {
+                return Ok(None);
             };
-            let whole = |info: &ObjectInfo| {
-                (info.size <= METADATA_BYTES_MAX as u64)
-                    .then_some(Span { start: 0, end: info.size })
-            };
-            let (objects, name) = (self.store().objects(), Bytes::from(key.to_owned()));
-            let (info, body) = match objects.get(self.name(), &name, None, whole).await {
-                Err(StoreError::NoSuchKey | StoreError::Deleted { .. }) => return Ok(None),
-                found => found?,
-            };
-            let mut body = body.ok_or_else(too_large)?;
-            self.reserve(info.size).await?;
-            let mut text = Vec::with_capacity(info.size as usize);
-            while let Some(bytes) = body.next().await? {
-                text.extend_from_slice(&bytes);
+            if info.size > READABLE_BYTES_MAX as u64 {
+                return Err(too_large(key));
             }
-            if text.starts_with(GZIP_MAGIC) {
-                self.reserve(METADATA_BYTES_MAX as u64 / COPIES_IN_MEMORY).await?;
-                let compressed = std::mem::take(&mut text);
-                let read = GzDecoder::new(&compressed[..])
-                    .take(METADATA_BYTES_MAX as u64 + 1)
-                    .read_to_end(&mut text);
-                read.map_err(|error| {
-                    invalid(format!("The file {key} is not valid gzip: {error}."))
-                })?;
-                if text.len() > METADATA_BYTES_MAX {
-                    return Err(too_large());
-                }
+            self.reserve(info.size * copies).await?;
+            let stored = read_body(body, info.size).await?;
+            let mut work = stored.len();
+            if let Some(length) = stored.last_chunk().filter(|_| stored.starts_with(GZIP_MAGIC)) {
+                let length = u64::from(u32::from_le_bytes(*length)).min(READABLE_BYTES_MAX as u64);
+                self.reserve(info.size + length * copies).await?;
+                work = usize::MAX;
             }
-            let start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
             let encryption = info.envelope.map_or(Encryption::None, |_| Encryption::Possible);
-            Ok(Some(File { text: Bytes::from(text).slice(start..), encryption }))
+            let key = key.to_owned();
+            let decode = move || {
+                let text = decoded(stored, &key)?;
+                Ok(Some(File { checksum: crc64(&text), text, encryption }))
+            };
+            self.catalog.compute(work, decode).await
         })
     }
 
-    async fn reserve(&self, file_bytes: u64) -> Result<()> {
+    /// The UUID of the table or view that a metadata file describes; `None` if the file does not exist.
+    pub(crate) async fn uuid_in(&self, key: &str) -> Result<Option<String>> {
+        let Some((info, body)) = self.open_file(key, HEAD_BYTES).await? else { return Ok(None) };
+        let mut head = read_body(body, info.size.min(HEAD_BYTES)).await?;
+        if head.starts_with(GZIP_MAGIC) {
+            let compressed = std::mem::take(&mut head);
+            // The stream is cut off, but what came before that is valid.
+            drop(GzDecoder::new(&compressed[..]).take(HEAD_BYTES).read_to_end(&mut head));
+        }
+        if let Some(uuid) = leading_uuid(&String::from_utf8_lossy(&head)) {
+            return Ok(Some(uuid.to_owned()));
+        }
+        let Some(file) = self.read_file(key, COPIES_TO_PARSE).await? else { return Ok(None) };
+        Ok(Some(self.contents_of(file.text).await?.uuid))
+    }
+
+    /// An object and its first bytes; `None` if it does not exist.
+    pub(crate) fn open_file<'a>(
+        &'a self,
+        key: &'a str,
+        bytes_max: u64,
+    ) -> LocalBoxFuture<'a, Result<Option<(ObjectInfo, Option<ObjectBody>)>>> {
+        Box::pin(async move {
+            let span = |info: &ObjectInfo| Some(Span { start: 0, end: info.size.min(bytes_max) });
+            let (objects, name) = (self.store().objects(), Bytes::from(key.to_owned()));
+            match objects.get(self.name(), &name, None, span).await {
+                Err(StoreError::NoSuchKey | StoreError::Deleted { .. }) => Ok(None),
+                found => Ok(Some(found?)),
+            }
+        })
+    }
+
+    /// Waits until the request may hold `bytes` in total.
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<()> {
         match self.watch {
-            Some(watch) => Ok(watch.reserve(file_bytes * COPIES_IN_MEMORY).await?),
+            Some(watch) => Ok(watch.reserve(bytes).await?),
             None => Ok(()),
         }
+    }
+
+    pub(crate) async fn compress(&self, text: Bytes) -> Result<Bytes> {
+        // Compressing takes several times as long as parsing.
+        let work = text.len() * 4;
+        let compress = move || {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::new(3));
+            encoder.write_all(&text).expect("in memory");
+            Ok(encoder.finish().expect("in memory").into())
+        };
+        self.catalog.compute(work, compress).await
     }
 
     /// Writes a JSON file, and returns its version.
@@ -109,6 +158,7 @@ impl Warehouse<'_> {
         &'a self,
         key: &'a str,
         text: Bytes,
+        quota: Quota,
     ) -> LocalBoxFuture<'a, Result<Option<VersionName>>> {
         Box::pin(async move {
             let metadata = vec![("content-type".to_owned(), "application/json".to_owned())];
@@ -121,7 +171,11 @@ impl Warehouse<'_> {
                 tags: Vec::new(),
                 condition: Condition::None,
             };
-            let written = self.store().objects().put(put, &mut BytesSource::new(text)).await?;
+            let (objects, mut body) = (self.store().objects(), BytesSource::new(text));
+            let written = match quota {
+                Quota::Applies => objects.put(put, &mut body).await?,
+                Quota::Waived => objects.put_to_free_space(put, &mut body).await?,
+            };
             let subject = (EventKind::Put, self.name(), key.as_bytes());
             self.catalog
                 .events
@@ -135,21 +189,24 @@ impl Warehouse<'_> {
     }
 
     /// Deletes objects as a DeleteObjects request would. It tries all, and returns the first failure.
-    pub(crate) fn delete_files<'a>(
+    pub(crate) async fn delete_files(&self, deletions: &[Deletion]) -> Result<()> {
+        self.delete_each(deletions).await?.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    /// Returns for each object whether it still existed.
+    pub(crate) fn delete_each<'a>(
         &'a self,
         deletions: &'a [Deletion],
-    ) -> LocalBoxFuture<'a, Result<()>> {
+    ) -> LocalBoxFuture<'a, Result<Vec<Result<bool>>>> {
         Box::pin(async move {
             if deletions.is_empty() {
-                return Ok(());
+                return Ok(Vec::new());
             }
             let results =
                 self.store().objects().delete_many(self.name(), deletions, &|_, _| ()).await?;
-            let announce = async |(deletion, result): (
-                &Deletion,
-                basalt_store::Result<basalt_store::Deleted>,
-            )| {
-                match result {
+            let announce =
+                async |(deletion, result): (&Deletion, basalt_store::Result<Deleted>)| match result
+                {
                     Ok(deleted) if !deleted.was_absent => {
                         let subject = (
                             EventKind::of_deletion(deletion, deleted),
@@ -160,13 +217,12 @@ impl Warehouse<'_> {
                             .events
                             .announce_catalog_file(subject, Version::named(deleted.version))
                             .await;
-                        Ok(())
+                        Ok(true)
                     }
-                    Ok(_) | Err(StoreError::NoSuchKey) => Ok(()),
+                    Ok(_) | Err(StoreError::NoSuchKey) => Ok(false),
                     Err(error) => Err(error.into()),
-                }
-            };
-            join_all(deletions.iter().zip(results).map(announce)).await.into_iter().collect()
+                };
+            Ok(join_all(deletions.iter().zip(results).map(announce)).await)
         })
     }
 
@@ -176,8 +232,17 @@ impl Warehouse<'_> {
         folder: &str,
         after: Option<ListFrom>,
     ) -> Result<(Vec<ListedObject>, Option<ListFrom>)> {
+        self.list_some_files(folder, after, PAGE_OBJECTS).await
+    }
+
+    pub(crate) async fn list_some_files(
+        &self,
+        folder: &str,
+        after: Option<ListFrom>,
+        limit: u32,
+    ) -> Result<(Vec<ListedObject>, Option<ListFrom>)> {
         let (bucket, prefix) = (self.name().to_owned(), folder.to_owned().into());
-        let list = List { bucket, prefix, delimiter: None, after, limit: PAGE_OBJECTS };
+        let list = List { bucket, prefix, delimiter: None, after, limit };
         let listing = self.store().lister().list(list).await?;
         let objects = listing.entries.into_iter().filter_map(|entry| match entry {
             Listed::Object(object) => Some(object),
@@ -185,4 +250,45 @@ impl Warehouse<'_> {
         });
         Ok((objects.collect(), listing.next))
     }
+}
+
+pub(crate) async fn read_body(body: Option<ObjectBody>, length: u64) -> Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(length as usize);
+    if let Some(mut body) = body {
+        while let Some(piece) = body.next().await? {
+            bytes.extend_from_slice(&piece);
+        }
+    }
+    Ok(bytes)
+}
+
+/// The JSON text of a file.
+fn decoded(mut text: Vec<u8>, key: &str) -> Result<Bytes> {
+    if text.starts_with(GZIP_MAGIC) {
+        let compressed = std::mem::take(&mut text);
+        let mut decoder = GzDecoder::new(&compressed[..]).take(READABLE_BYTES_MAX as u64 + 1);
+        let read = decoder.read_to_end(&mut text);
+        read.map_err(|error| invalid(format!("The file {key} is not valid gzip: {error}.")))?;
+        if text.len() > READABLE_BYTES_MAX {
+            return Err(too_large(key));
+        }
+        text.shrink_to_fit();
+    }
+    let start = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
+    Ok(Bytes::from(text).slice(start..))
+}
+
+/// The UUID in the start of a metadata file, if it comes before any nested object.
+fn leading_uuid(head: &str) -> Option<&str> {
+    let fields = head.split('{').nth(1)?;
+    let (_, rest) =
+        fields.split_once("\"table-uuid\"").or_else(|| fields.split_once("\"view-uuid\""))?;
+    let value = rest.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
+    Some(value.split_once('"')?.0)
+}
+
+fn too_large(key: &str) -> Error {
+    invalid(format!(
+        "The file {key} has more than {READABLE_BYTES_MAX} bytes; expire some snapshots."
+    ))
 }

@@ -9,18 +9,28 @@ use basalt_wire::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 use crate::error::{Result, invalid};
-use crate::names::TableName;
+use crate::names::{Namespace, TableName};
 
 const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
 /// The most bytes that a default location takes from a namespace's levels, and from a table's name.
 const READABLE_BYTES: (usize, usize) = (28, 64);
+const SUFFIX_BYTES: usize = 10;
+
+/// `BUCKET/KEY`; `None` if `uri` is not in an object store.
+pub(crate) fn bucket_and_key(uri: &str) -> Option<&str> {
+    SCHEMES.iter().find_map(|scheme| uri.strip_prefix(scheme))
+}
+
+/// The key of a file that an engine has named, which may contain any character.
+pub(crate) fn literal_key<'a>(bucket: &str, uri: &'a str) -> Option<&'a str> {
+    bucket_and_key(uri)?.strip_prefix(bucket)?.strip_prefix('/')
+}
 
 /// The object key that `uri` names in the warehouse.
 pub(crate) fn key_of<'a>(bucket: &str, uri: &'a str) -> Result<&'a str> {
     let shown = String::from_iter(uri.chars().take(OBJECT_KEY_BYTES_MAX));
     let refuse = |why: &str| invalid(format!("The location {shown:?} is not valid: {why}."));
-    let path = SCHEMES.iter().find_map(|scheme| uri.strip_prefix(scheme));
-    let key = path.and_then(|path| path.strip_prefix(bucket)?.strip_prefix('/'));
+    let key = literal_key(bucket, uri);
     let key = key.ok_or_else(|| refuse(&format!("it must be below s3://{bucket}/")))?;
     let key = key.trim_end_matches('/');
     if key.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
@@ -58,16 +68,47 @@ pub(crate) fn is_inside(folders: &[String], key: &str) -> bool {
 /// The location of a table that names none. It ends in a hash of the name and the UUID, so a client
 /// that chooses a UUID cannot make it equal to any folder but that of a former table with this name.
 pub(crate) fn default_location(bucket: &str, table: &TableName, uuid: &str) -> String {
-    let readable = |name: &str, bytes| {
-        let plain = |one: char| if one.is_ascii_alphanumeric() || one == '-' { one } else { '_' };
-        String::from_iter(name.chars().map(plain).take(bytes))
-    };
-    let levels = table.namespace.levels().iter();
-    let folders = String::from_iter(levels.map(|level| readable(level, READABLE_BYTES.0) + "/"));
     let name = readable(table.name.as_str(), READABLE_BYTES.1);
-    let mut location = format!("s3://{bucket}/{folders}{name}-");
-    hex_into(&Sha256::digest(format!("{}\0{uuid}", table.key()))[..10], &mut location);
+    let mut location = format!("s3://{bucket}/{}{name}-", namespace_folder(&table.namespace));
+    hex_into(&Sha256::digest(format!("{}\0{uuid}", table.key()))[..SUFFIX_BYTES], &mut location);
     location
+}
+
+/// Whether a folder is a [`default_location`]. Nobody else had a reason to write there.
+pub(crate) fn is_generated(folder: &str) -> bool {
+    let suffix = folder.trim_end_matches('/').rsplit_once('-').map_or("", |(_, suffix)| suffix);
+    suffix.len() == 2 * SUFFIX_BYTES && suffix.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// The folder that holds the default locations of a namespace's tables.
+pub(crate) fn namespace_folder(namespace: &Namespace) -> String {
+    namespace.levels().iter().map(|level| readable(level, READABLE_BYTES.0) + "/").collect()
+}
+
+/// Whether `folder` is directly below that of a namespace.
+pub(crate) fn is_in_namespace(namespace: &Namespace, folder: &str) -> bool {
+    let name = folder.strip_prefix(&namespace_folder(namespace));
+    name.is_some_and(|name| name.matches('/').count() == 1)
+}
+
+fn readable(name: &str, bytes: usize) -> String {
+    let plain = |one: char| if one.is_ascii_alphanumeric() || one == '-' { one } else { '_' };
+    name.chars().map(plain).take(bytes).collect()
+}
+
+/// The number that begins the name of a metadata file.
+pub(crate) fn file_number(file: &str) -> Option<u64> {
+    let (number, _) = file.rsplit('/').next()?.split_once('-')?;
+    number.parse::<u32>().ok().map(u64::from)
+}
+
+pub(crate) fn is_metadata_file(key: &[u8]) -> bool {
+    key.ends_with(b".metadata.json") || key.ends_with(b".metadata.json.gz")
+}
+
+/// Whether a key ends as the name of a data file, delete file, manifest or statistics file does.
+pub(crate) fn has_table_extension(key: &[u8]) -> bool {
+    [".parquet", ".orc", ".avro", ".puffin", ".stats"].iter().any(|it| key.ends_with(it.as_bytes()))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! The worker that visits each warehouse: it resolves what interrupted transactions have left,
-//! finishes purges, and keeps the export current.
+//! and keeps the export current. Work that reads or deletes a table's files has its own worker.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,20 +7,19 @@ use std::time::Duration;
 use basalt_cluster::runner::{
     Context, Next, Ownership, Runner, Schedule, Scope, StepResult, Worker,
 };
-use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::Incarnation;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::records::{PAGE_RECORDS, Read, TRANSACTIONS, Value};
+use crate::records::{PAGE_RECORDS, REMOVALS, Read, TRANSACTIONS, Value};
+use crate::table_maintenance::TableWorker;
 use crate::warehouse::{Catalog, Warehouse};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A transaction that is undecided after this time has lost its coordinator.
 const ABANDONED_AFTER_MS: u64 = 60_000;
-/// The time for purges in one pass, so that a long one does not delay the exports.
-const PURGE_PERIOD: Duration = Duration::from_secs(30);
 const RECORDS_IN_FLIGHT: usize = 16;
 
 /// The result of one pass over a warehouse.
@@ -37,17 +36,15 @@ struct Maintenance(Rc<Catalog>);
 impl Catalog {
     pub fn start_maintenance(self: &Rc<Self>, runner: &Runner, ownership: Ownership) {
         let worker = Maintenance(Rc::clone(self));
+        self.store.runtime().spawn(runner.task(Scope::Deployment, ownership.clone(), |_| worker));
+        let worker = TableWorker::new(Rc::clone(self));
         self.store.runtime().spawn(runner.task(Scope::Deployment, ownership, |_| worker));
     }
 
-    async fn maintain(
-        &self,
-        (incarnation, name): (Incarnation, &str),
-        deadline: Moment,
-    ) -> Result<Pass> {
+    async fn maintain(&self, (incarnation, name): (Incarnation, &str)) -> Result<Pass> {
         match self.open(name, "", None).await {
             Ok(warehouse) if warehouse.bucket.incarnation == incarnation => {
-                warehouse.maintain(deadline).await
+                warehouse.maintain().await
             }
             Err(error) if error.kind != ErrorKind::NoSuchWarehouse => Err(error),
             // The clean-up after a deleted bucket removes its records.
@@ -72,10 +69,10 @@ impl Worker for Maintenance {
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, reporter) = (&self.0.store, context.reporter());
         let warehouses = store.catalog_records().warehouses().await?;
-        let (deadline, mut purges) = (store.runtime().now().plus(PURGE_PERIOD), 0);
+        let mut purges = 0;
         for (done, (incarnation, name)) in warehouses.iter().enumerate() {
             reporter.set_pass_position(done as u64, warehouses.len() as u64);
-            let pass = self.0.maintain((*incarnation, name), deadline).await;
+            let pass = self.0.maintain((*incarnation, name)).await;
             let pass = pass.unwrap_or_else(|error| Pass { error: Some(error), ..Pass::default() });
             reporter.add_processed(pass.records);
             purges += pass.unfinished_purges;
@@ -85,13 +82,13 @@ impl Worker for Maintenance {
         }
         reporter.set_backlog(purges);
         reporter.finish_pass();
-        Ok(if purges > 0 && store.runtime().now() >= deadline { Next::Now } else { Next::Interval })
+        Ok(Next::Interval)
     }
 }
 
 impl Warehouse<'_> {
-    /// Runs one pass. Purges stop at the `deadline`, after at least one page each.
-    pub(crate) fn maintain(&self, deadline: Moment) -> LocalBoxFuture<'_, Result<Pass>> {
+    /// Runs one pass.
+    pub(crate) fn maintain(&self) -> LocalBoxFuture<'_, Result<Pass>> {
         Box::pin(async move {
             let mut pass = Pass::default();
             let committed = self
@@ -112,7 +109,7 @@ impl Warehouse<'_> {
                 self.overwrite(&read.key, read.etag.expect("it was listed"), None).await?;
             }
             for key in removals {
-                let finished = self.finish_removal(&key, deadline).await;
+                let finished = self.finish_removal(&key).await;
                 pass.unfinished_purges += u64::from(!matches!(finished, Ok(true)));
                 pass.error = pass.error.or(finished.err());
             }
@@ -158,10 +155,19 @@ impl Warehouse<'_> {
         Ok(is_committed.then(|| read.clone()))
     }
 
-    async fn finish_removal(&self, key: &str, deadline: Moment) -> Result<bool> {
+    /// The keys of the removals whose purge is unfinished.
+    pub(crate) async fn unfinished_purges(&self) -> Result<Vec<String>> {
+        let select = async |read: Read| {
+            Ok(matches!(&read.value, Some(Value::Removal(it)) if !it.folders.is_empty())
+                .then_some(read.key))
+        };
+        self.visit(REMOVALS, &mut Pass::default(), select).await
+    }
+
+    async fn finish_removal(&self, key: &str) -> Result<bool> {
         let Some(Value::Removal(removal)) = self.read(key).await?.value else { return Ok(true) };
         self.refresh_export(&removal.key).await?;
-        if !self.purge(key, deadline).await? {
+        if !removal.folders.is_empty() {
             return Ok(false);
         }
         match self.read(key).await? {

@@ -1,10 +1,13 @@
 //! Iceberg's table and view metadata: creates it, checks requirements and applies updates.
 //! This code does no I/O and reads no clock. Fields that it does not know are preserved.
 
+mod contents;
 mod json;
 mod layout;
 mod requirement;
+mod retention;
 mod schema;
+pub(crate) mod settings;
 mod snapshots;
 mod table;
 #[cfg(test)]
@@ -12,6 +15,9 @@ mod tests;
 mod update;
 mod view;
 
+use std::collections::BTreeMap;
+
+use basalt_engine::checksum::crc64;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,9 +31,14 @@ use requirement::Requirement;
 use table::Table;
 use view::View;
 
+pub(crate) use contents::{Contents, Snapshot};
 pub(crate) use json::parse;
+pub(crate) use retention::Expiry;
+pub(crate) use settings::Mode;
 
 pub(crate) const METADATA_BYTES_MAX: usize = 32 << 20;
+/// A commit that frees space may exceed that limit by its entry in the log, or a property.
+pub(crate) const READABLE_BYTES_MAX: usize = METADATA_BYTES_MAX + (1 << 20);
 /// The properties that redirect a table's files. The first is for its metadata.
 const PATH_PROPERTIES: [&str; 4] = [
     "write.metadata.path",
@@ -41,7 +52,7 @@ const PATH_PROPERTIES: [&str; 4] = [
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct CreateRequest {
     pub(crate) name: Name,
-    location: Option<String>,
+    pub(crate) location: Option<String>,
     schema: Value,
     partition_spec: Option<Value>,
     write_order: Option<Value>,
@@ -75,8 +86,12 @@ pub(crate) struct Base<'a> {
 }
 
 /// The content of a metadata file, and the locations in it that the catalog must check.
+#[derive(Default)]
 pub(crate) struct Metadata {
     pub(crate) text: Bytes,
+    pub(crate) checksum: u64,
+    /// Whether its file is to be compressed with gzip.
+    pub(crate) is_compressed: bool,
     pub(crate) uuid: String,
     pub(crate) location: String,
     /// Where its metadata files go, without a final slash.
@@ -85,8 +100,17 @@ pub(crate) struct Metadata {
     pub(crate) former_locations: Vec<String>,
     /// The paths that must be inside the table. Those of directories end in a slash.
     pub(crate) paths: Vec<String>,
-    /// Earlier metadata files that the table wants deleted.
+    /// Earlier metadata files that the table wants deleted, and the locations that it has had.
     pub(crate) obsolete_files: Vec<String>,
+    pub(crate) own_locations: Vec<String>,
+    /// The manifest lists of the snapshots that the commit adds.
+    pub(crate) new_lists: BTreeMap<i64, String>,
+    pub(crate) has_removed_snapshots: bool,
+    pub(crate) mode: Option<Mode>,
+    /// Whether it changes the properties of table maintenance.
+    pub(crate) changes_settings: bool,
+    /// Whether it makes the metadata smaller, or lets files be deleted.
+    pub(crate) frees_space: bool,
 }
 
 impl CreateRequest {
@@ -104,6 +128,10 @@ impl CommitRequest {
         self.updates.is_empty()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.updates.iter().map(|update| update.get().len()).sum()
+    }
+
     /// Calls `apply` with the action and the fields of each update.
     fn for_each_update(&self, mut apply: impl FnMut(&str, Fields<'_>) -> Result<()>) -> Result<()> {
         self.updates.iter().try_for_each(|update| {
@@ -114,13 +142,7 @@ impl CommitRequest {
 }
 
 impl Metadata {
-    fn new(text: Bytes, (uuid, location): (&str, &str), properties: &Properties) -> Result<Self> {
-        if text.len() > METADATA_BYTES_MAX {
-            let text = format!(
-                "The metadata would have more than {METADATA_BYTES_MAX} bytes; expire some snapshots."
-            );
-            return Err(invalid(text));
-        }
+    fn new(text: Bytes, (uuid, location): (&str, &str), properties: &Properties) -> Self {
         let directory = match properties.get(PATH_PROPERTIES[0]) {
             Some(path) => path.trim_end_matches('/').to_owned(),
             None => format!("{}/metadata", location.trim_end_matches('/')),
@@ -129,15 +151,29 @@ impl Metadata {
             .iter()
             .filter_map(|name| Some(format!("{}/", properties.get(*name)?)))
             .collect();
-        Ok(Self {
-            text,
+        let codec = properties.get("write.metadata.compression-codec");
+        Self {
+            checksum: crc64(&text),
+            is_compressed: codec.is_some_and(|codec| codec.eq_ignore_ascii_case("gzip")),
             uuid: uuid.into(),
             location: location.into(),
+            mode: settings::mode(properties),
+            text,
             directory,
             paths,
-            former_locations: Vec::new(),
-            obsolete_files: Vec::new(),
-        })
+            ..Self::default()
+        }
+    }
+
+    fn within_limit(self) -> Result<Self> {
+        let limit = if self.frees_space { READABLE_BYTES_MAX } else { METADATA_BYTES_MAX };
+        if self.text.len() > limit {
+            return Err(invalid(format!(
+                "The metadata would have more than {METADATA_BYTES_MAX} bytes. Expire some snapshots, or set the table property {} to on.",
+                settings::MODE
+            )));
+        }
+        Ok(self)
     }
 }
 
@@ -149,7 +185,8 @@ pub(crate) fn create(
     match kind {
         Kind::Table => update::create(request, context),
         Kind::View => view::create(request, context),
-    }
+    }?
+    .within_limit()
 }
 
 /// Without a `base`, the commit creates a table.
@@ -163,17 +200,19 @@ pub(crate) fn commit(
         (Kind::Table, base) => update::commit(base, request, context),
         (Kind::View, Some(base)) => view::commit(base, request, context),
         (Kind::View, None) => Err(invalid("A commit cannot create a view.")),
-    }
+    }?
+    .within_limit()
 }
 
 /// Checks a metadata file that was written elsewhere.
 pub(crate) fn inspect(kind: Kind, text: Bytes) -> Result<Metadata> {
     if kind == Kind::View {
         let view = View::parse(&text)?;
-        return Metadata::new(text, (&view.uuid, &view.location), &view.properties);
+        return Ok(Metadata::new(text, (&view.uuid, &view.location), &view.properties));
     }
     let table = Table::parse(&text)?;
-    let mut metadata = Metadata::new(text, (&table.uuid, &table.location), &table.properties)?;
+    let mut metadata = Metadata::new(text, (&table.uuid, &table.location), &table.properties);
+    metadata.changes_settings = !settings::of(&table.properties).is_empty();
     metadata.former_locations = table.former_locations;
     // Another catalog may have moved the table, which then shows only in its snapshots.
     for file in table.history.manifest_lists()? {
@@ -188,10 +227,11 @@ pub(crate) fn inspect(kind: Kind, text: Bytes) -> Result<Metadata> {
     Ok(metadata)
 }
 
-/// A table that shares its data files with another has `gc.enabled` set to `false`.
-pub(crate) fn allows_purge(text: &[u8]) -> Result<bool> {
-    let properties: Properties = Fields::parse(text, "The metadata")?.or_default("properties")?;
-    Ok(flag(&properties, "gc.enabled").unwrap_or(true))
+/// A table's metadata with only the snapshots that a branch or tag names.
+pub(crate) fn with_referenced_snapshots(text: &[u8]) -> Result<Bytes> {
+    let mut table = Table::parse(text)?;
+    table.history.keep_referenced();
+    table.to_json()
 }
 
 fn flag(properties: &Properties, name: &str) -> Option<bool> {

@@ -11,7 +11,7 @@ const LEVEL_SEPARATOR: &str = "\x1f";
 /// Separates a name from its namespace in a record key, so that a prefix selects direct children.
 const NAME_SEPARATOR: char = '\x1e';
 const NAMESPACE_KEYS: &str = "namespace/";
-const TABLE_KEYS: &str = "table/";
+pub(crate) const TABLE_KEYS: &str = "table/";
 const NAME_BYTES_MAX: usize = 255;
 /// With a table's name, a namespace must fit into a record key.
 const NAMESPACE_BYTES_MAX: usize = 700;

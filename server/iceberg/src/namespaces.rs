@@ -6,11 +6,13 @@ use basalt_iam::policy::Action;
 use basalt_s3::auth::CatalogCaller;
 use serde::Serialize;
 
+use crate::access::require;
 use crate::error::{ErrorKind, Result, invalid, raced};
+use crate::location::namespace_folder;
 use crate::names::Namespace;
-use crate::records::{PAGE_RECORDS, Properties, Read, Value, check_size};
+use crate::records::{PAGE_RECORDS, Properties, Read, Removal, Value, check_size};
 use crate::transaction::{Guard, Transaction, no_such_namespace};
-use crate::warehouse::{Warehouse, require};
+use crate::warehouse::Warehouse;
 
 /// The part of a listing that a request asks for.
 pub(crate) struct Page {
@@ -78,6 +80,18 @@ impl Warehouse<'_> {
         properties_of(&self.read(&namespace.key()).await?, namespace)
     }
 
+    /// Trino and ClickHouse cannot create a table in a namespace without a location.
+    pub(crate) fn with_location(
+        &self,
+        namespace: &Namespace,
+        mut properties: Properties,
+    ) -> Properties {
+        properties.entry("location".into()).or_insert_with(|| {
+            format!("s3://{}/{}", self.name(), namespace_folder(namespace).trim_end_matches('/'))
+        });
+        properties
+    }
+
     pub(crate) async fn update_namespace(
         &self,
         namespace: &Namespace,
@@ -111,7 +125,7 @@ impl Warehouse<'_> {
             properties_of(&read, namespace)?;
             transaction.guards.push(Guard::NamespaceIsEmpty(namespace.clone()));
             self.check_guards(&transaction.guards, None).await?;
-            self.remove_name(&mut transaction, read, Vec::new());
+            self.remove_name(&mut transaction, read, Removal::default());
             self.commit(&transaction).await
         })
         .await

@@ -6,17 +6,22 @@
 
 use std::collections::BTreeMap;
 
+use basalt_engine::checksum::crc64;
 use basalt_engine::record::Etag;
 use basalt_store::catalog::{CatalogRecord, LOCATIONS, VALUE_BYTES_MAX};
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
-use crate::names::TableName;
+use crate::metadata::Mode;
+use crate::names::{TABLE_KEYS, TableName};
+use crate::prefixes::Prefixes;
 use crate::warehouse::Warehouse;
 
 pub(crate) const TRANSACTIONS: &str = "transaction/";
 pub(crate) const REMOVALS: &str = "removal/";
+/// The record with the properties of the warehouse itself.
+pub(crate) const SETTINGS: &str = "settings";
 pub(crate) const PAGE_RECORDS: u32 = 1000;
 /// A record with an intent holds two values.
 const ONE_VALUE_BYTES_MAX: usize = (VALUE_BYTES_MAX - 200) / 2;
@@ -39,8 +44,9 @@ pub(crate) enum Value {
     },
 }
 
-/// A table or view.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A table or view. A node of 0.3.0 drops the fields after `folders` when it commits, so their
+/// defaults must be safe.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) kind: Kind,
     /// The catalog chooses it, unlike the UUID in the metadata. It survives a rename.
@@ -50,22 +56,99 @@ pub(crate) struct Entry {
     pub(crate) checksum: u64,
     /// All folders that it has had, since old snapshots keep their files. The current one is last.
     pub(crate) folders: Vec<String>,
+    /// The [`digest`] of each folder that was empty when the table took it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) exclusive: Vec<u64>,
+    /// The [`digest`] of the metadata location that the last import has set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<u64>,
+    /// Covers, as `BUCKET/KEY`, the files that its snapshots have outside its folders.
+    #[serde(default, skip_serializing_if = "Prefixes::is_empty")]
+    pub(crate) adopted: Prefixes,
+    /// `None` until its manifests have been read. Until then, `adopted` may be incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<Summary>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) report: Option<Report>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// What table maintenance must know of a table without reading its metadata.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) metadata_bytes: u64,
+    /// `None` if the warehouse's mode applies.
+    pub(crate) mode: Option<Mode>,
+}
+
+/// What table maintenance has done.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// When it last looked for work.
+    pub(crate) checked_ms: u64,
+    pub(crate) is_dry_run: bool,
+    /// Why it stopped then.
+    pub(crate) problem: Option<String>,
+    pub(crate) last: Option<Run>,
+    pub(crate) total: Freed,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Run {
+    pub(crate) timestamp_ms: u64,
+    pub(crate) dry_run: bool,
+    /// The table's location has held objects of others.
+    pub(crate) keeps_orphans: bool,
+    pub(crate) freed: Freed,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Freed {
+    pub(crate) snapshots: u64,
+    pub(crate) files: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Entry {
+    /// Whether it was imported, and has had no commit since.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.imported == Some(digest(&self.metadata_location))
+    }
+}
+
+impl std::ops::AddAssign for Freed {
+    fn add_assign(&mut self, other: Self) {
+        self.snapshots += other.snapshots;
+        self.files += other.files;
+        self.bytes += other.bytes;
+    }
+}
+
+/// Stands for a path in a record that has no room for it.
+pub(crate) fn digest(path: &str) -> u64 {
+    crc64(path.as_bytes())
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
+    #[default]
     Table,
     View,
 }
 
 /// The work that remains after a name was dropped or renamed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Removal {
     /// The record whose exported copy is to be deleted.
     pub(crate) key: String,
-    /// The folders to purge. They stay reserved until they are empty.
+    /// The folders to purge. They stay reserved until that is done.
     pub(crate) folders: Vec<String>,
+    /// As in [`Entry`]. A removal of 0.3.0 has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) metadata_location: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) exclusive: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -179,6 +262,30 @@ impl Warehouse<'_> {
             }
             Ok((reads, next))
         })
+    }
+
+    /// Calls `visit` with each table of the warehouse. A damaged record does not stop that, and the
+    /// first such error is returned at the end.
+    pub(crate) async fn for_each_table(
+        &self,
+        mut visit: impl FnMut(TableName, &Entry),
+    ) -> Result<()> {
+        let (mut outcome, mut after) = (Ok(()), None);
+        loop {
+            let (reads, next) = self.list((TABLE_KEYS, after.as_deref()), PAGE_RECORDS).await?;
+            for read in reads {
+                outcome = outcome.and(read.map(|read| {
+                    let entry = read.entry().filter(|entry| entry.kind == Kind::Table);
+                    if let Some((name, entry)) = TableName::from_key(&read.key).zip(entry) {
+                        visit(name, entry);
+                    }
+                }));
+            }
+            if next.is_none() {
+                return outcome;
+            }
+            after = next;
+        }
     }
 
     async fn resolve(&self, key: &str, mut record: Option<CatalogRecord>) -> Result<Read> {

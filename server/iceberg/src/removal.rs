@@ -1,25 +1,65 @@
 //! Drops tables and views, and purges a table's files.
 //!
 //! The transaction that removes a name also stores a [`Removal`], so the remaining work survives a
-//! crash. A purge deletes as an S3 client would. In a versioned bucket it only adds delete markers,
-//! and so it never removes a version under object lock.
+//! crash. A purge deletes a file before the one that names it, so it can begin again at any point.
+//! It deletes as an S3 client would. In a versioned bucket it only adds delete markers, and so it
+//! never removes a version under object lock.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Moment};
-use basalt_iam::policy::Action;
+use basalt_engine::seam::Clock;
 use basalt_s3::auth::CatalogCaller;
-use basalt_store::{Condition, Deletion, ListedObject};
+use basalt_store::ListedObject;
+use futures_util::future::LocalBoxFuture;
 
-use crate::error::{ErrorKind, Result};
-use crate::metadata::allows_purge;
+use crate::access::{self, Use};
+use crate::error::Result;
+use crate::files::COPIES_TO_PARSE;
+use crate::location::{is_metadata_file, key_of};
+use crate::metadata::Contents;
 use crate::names::TableName;
-use crate::records::{Kind, REMOVALS, Read, Removal, Value, location_key};
+use crate::records::{Entry, Kind, REMOVALS, Read, Removal, Value, location_key};
+use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
 use crate::transaction::Transaction;
+use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
 
-/// How long a request purges before it leaves the rest to the maintenance.
+/// How long a request purges before it leaves the rest to the worker.
 const PURGE_IN_REQUEST: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Files,
+    Manifests,
+    /// The current metadata file.
+    Last,
+}
+
+struct Purge<'a> {
+    warehouse: &'a Warehouse<'a>,
+    removal: &'a str,
+    current: &'a str,
+    stage: Stage,
+}
+
+impl Selection for Purge<'_> {
+    fn selects_metadata(&self, key: &str) -> bool {
+        key != self.current || self.stage == Stage::Last
+    }
+
+    fn selects(&self, _: &ListedObject, ownership: Ownership) -> bool {
+        ownership != Ownership::Manifest || self.stage != Stage::Files
+    }
+
+    /// Once another node has finished the purge, the listed files may be those of a new table. So may
+    /// those of a bucket that was created again.
+    async fn confirm(&mut self) -> Result<bool> {
+        let bucket = self.warehouse.store().buckets().get(self.warehouse.name()).await?;
+        Ok(bucket.incarnation == self.warehouse.bucket.incarnation
+            && self.warehouse.unfinished(self.removal).await?.is_some())
+    }
+}
 
 impl Warehouse<'_> {
     pub(crate) async fn drop_entry(
@@ -32,29 +72,23 @@ impl Warehouse<'_> {
             let read = self.read_to_change(&name.key()).await?;
             let (mut transaction, entry) =
                 (Transaction::default(), read.entry_of(kind, name)?.clone());
-            let is_denied = |folder: &&String| {
-                purges && caller.is_denied_in_folder(Action::DeleteObject, folder)
-            };
-            if let Some(folder) = entry.folders.iter().find(is_denied) {
-                let text = format!(
-                    "Access denied: a policy denies s3:DeleteObject in {folder}; drop the table without purging."
-                );
-                return Err(ErrorKind::Forbidden.with(text));
+            access::check(caller, if purges { Use::DeleteFiles } else { Use::Drop }, name, &entry)?;
+            let mut removal = Removal::default();
+            if purges && self.current_contents(name, &entry).await?.allows_deletes() {
+                let Entry { folders, metadata_location, exclusive, .. } = entry;
+                let metadata_location = Some(metadata_location);
+                removal = Removal { folders, metadata_location, exclusive, ..removal };
+            } else {
+                self.release(&mut transaction, &entry.folders).await?;
             }
-            let folders = match purges && allows_purge(&self.current_metadata(name, &entry).await?)?
-            {
-                true => entry.folders,
-                false => {
-                    self.release(&mut transaction, &entry.folders).await.map(|()| Vec::new())?
-                }
-            };
-            let removal = self.remove_name(&mut transaction, read, folders);
+            let removal = self.remove_name(&mut transaction, read, removal);
             self.commit(&transaction).await.map(|()| removal)
         };
         let removal = self.retry(attempt).await?;
-        let deadline = self.runtime().now().plus(PURGE_IN_REQUEST);
-        if purges && let Err(error) = self.purge(&removal, deadline).await {
-            tracing::debug!(warehouse = self.name(), %name, %error, "the maintenance will finish a purge");
+        if purges {
+            // The table's own adopted files must no longer count as another table's.
+            self.catalog.in_use.forget_adoptions();
+            self.purge_briefly(&[removal]).await;
         }
         Ok(())
     }
@@ -64,74 +98,129 @@ impl Warehouse<'_> {
         &self,
         transaction: &mut Transaction,
         read: Read,
-        folders: Vec<String>,
+        removal: Removal,
     ) -> String {
         let key = format!("{REMOVALS}{}", self.new_uuid());
-        let removal = Removal { key: read.key.clone(), folders };
+        let removal = Removal { key: read.key.clone(), ..removal };
         transaction.set(Read::absent(key.clone()), Some(Value::Removal(removal)));
         transaction.set(read, None);
         key
     }
 
-    async fn release(&self, transaction: &mut Transaction, folders: &[String]) -> Result<()> {
+    pub(crate) async fn release(
+        &self,
+        transaction: &mut Transaction,
+        folders: &[String],
+    ) -> Result<()> {
         for folder in folders {
             transaction.set(self.read_to_change(&location_key(folder)).await?, None);
         }
         Ok(())
     }
 
-    /// Empties and releases the folders of the removal at `key`. Returns whether that is complete.
-    pub(crate) async fn purge(&self, key: &str, deadline: Moment) -> Result<bool> {
-        let unfinished = async || {
-            let read = self.read(key).await?;
-            Result::Ok(match read.value.clone() {
-                Some(Value::Removal(removal)) if !removal.folders.is_empty() => {
-                    Some((read, removal))
-                }
-                _ => None,
-            })
-        };
-        let Some((_, removal)) = unfinished().await? else { return Ok(true) };
-        let mut outcome = Ok(());
-        for folder in &removal.folders {
-            let mut after = None;
-            loop {
-                let (objects, next) = self.list_files(folder, after).await?;
-                // Once another node has finished the purge, the listed files may be those of a new table.
-                // So may those of a bucket that was created again.
-                let bucket = self.store().buckets().get(self.name()).await?;
-                if bucket.incarnation != self.bucket.incarnation || unfinished().await?.is_none() {
-                    return Ok(true);
-                }
-                let deletions =
-                    Vec::from_iter(objects.into_iter().map(|it| self.unless_replaced(it)));
-                outcome = outcome.and(self.delete_files(&deletions).await);
-                after = next;
-                if after.is_none() {
-                    break;
-                }
-                if self.runtime().now() >= deadline {
-                    return outcome.map(|()| false);
-                }
-            }
-        }
-        outcome?;
-        self.retry(async || {
-            let Some((read, removal)) = unfinished().await? else { return Ok(true) };
-            let mut transaction = Transaction::default();
-            self.release(&mut transaction, &removal.folders).await?;
-            transaction.set(read, Some(Value::Removal(Removal { folders: Vec::new(), ..removal })));
-            self.commit(&transaction).await.map(|()| true)
+    async fn unfinished(&self, key: &str) -> Result<Option<(Read, Removal)>> {
+        let read = self.read(key).await?;
+        Ok(match read.value.clone() {
+            Some(Value::Removal(removal)) if !removal.folders.is_empty() => Some((read, removal)),
+            _ => None,
         })
-        .await
     }
 
-    /// An object in MinIO's files has no record yet, so only its ETag can be compared.
-    fn unless_replaced(&self, object: ListedObject) -> Deletion {
-        let condition = match self.store().minio().backs(self.name(), self.bucket.incarnation) {
-            true => Condition::Matches(object.etag.to_string()),
-            false => Condition::Record(object.operation),
+    /// As [`Self::purge`], for as long as a client can wait.
+    pub(crate) async fn purge_briefly(&self, keys: &[String]) {
+        let purge_all = async {
+            for key in keys {
+                if let Err(error) = self.purge(key).await {
+                    tracing::debug!(warehouse = self.name(), key, %error, "the worker will finish a purge");
+                }
+            }
         };
-        Deletion { condition, ..Deletion::of(object.key) }
+        self.runtime().timeout(PURGE_IN_REQUEST, purge_all).await;
+    }
+
+    /// Deletes the files of the removal at `key`, and releases its folders.
+    pub(crate) fn purge<'a>(&'a self, key: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let Some((_, removal)) = self.unfinished(key).await? else { return Ok(()) };
+            if let Some((current, contents)) = self.last_metadata(&removal).await? {
+                let Removal { folders, exclusive, .. } = removal;
+                let purge =
+                    Purge { warehouse: self, removal: key, current: &current, stage: Stage::Files };
+                purge.run(&Entry { folders, exclusive, ..Entry::default() }, &contents).await?;
+            }
+            self.retry(async || {
+                let Some((read, removal)) = self.unfinished(key).await? else { return Ok(()) };
+                let mut transaction = Transaction::default();
+                self.release(&mut transaction, &removal.folders).await?;
+                let finished = Removal { key: removal.key, ..Removal::default() };
+                transaction.set(read, Some(Value::Removal(finished)));
+                self.commit(&transaction).await
+            })
+            .await
+        })
+    }
+
+    /// The key and contents of the dropped table's metadata; `None` if it no longer tells its files.
+    async fn last_metadata(&self, removal: &Removal) -> Result<Option<(String, Contents)>> {
+        let read = async {
+            let key = match &removal.metadata_location {
+                Some(location) => Some(key_of(self.name(), location)?.to_owned()),
+                None => {
+                    self.only_table_in(removal.folders.last().expect("it is unfinished")).await?
+                }
+            };
+            let Some(key) = key else { return Ok(None) };
+            let Some(file) = self.read_file(&key, COPIES_TO_PARSE).await? else { return Ok(None) };
+            Result::Ok(Some((key, self.contents_of(file.text).await?)))
+        };
+        match read.await {
+            Err(error) if error.is_permanent() => {
+                tracing::warn!(
+                    warehouse = self.name(),
+                    folders = removal.folders.join(" "),
+                    %error,
+                    "a purge cannot read the table's metadata, so its files remain; delete them by hand"
+                );
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
+    /// The last metadata file in a folder, if all there belong to one table.
+    async fn only_table_in(&self, folder: &str) -> Result<Option<String>> {
+        let (mut uuids, mut last, mut after) = (BTreeSet::new(), None, None);
+        loop {
+            let (objects, next) = self.list_files(&format!("{folder}metadata/"), after).await?;
+            for object in objects.iter().filter(|object| is_metadata_file(&object.key)) {
+                let key = last.insert(String::from_utf8_lossy(&object.key).into_owned());
+                uuids.extend(self.uuid_in(key).await?);
+            }
+            if next.is_none() {
+                return Ok(last.filter(|_| uuids.len() == 1));
+            }
+            after = next;
+        }
+    }
+}
+
+impl Purge<'_> {
+    async fn run(mut self, entry: &Entry, contents: &Contents) -> Result<()> {
+        let (warehouse, current) = (self.warehouse, self.current);
+        let mut walk = Walk::new(warehouse, &entry.folders, NamedFiles::default(), OnDamage::Skip);
+        walk.add_snapshots(&contents.snapshots).await?;
+        contents
+            .statistics
+            .iter()
+            .for_each(|it| walk.collector.add_file(&it.statistics_path, true));
+        let mut sweep = Sweep::new(warehouse, entry, contents).await;
+        sweep.add_metadata_file(current);
+        sweep.delete_metadata(&mut self, |key| key == current).await?;
+        for stage in [Stage::Files, Stage::Manifests] {
+            self.stage = stage;
+            sweep.delete_files(&mut self, &walk.collector).await?;
+        }
+        self.stage = Stage::Last;
+        sweep.delete_metadata(&mut self, |key| key == current).await
     }
 }

@@ -1,61 +1,37 @@
 //! Creates, registers, loads, changes and renames tables and views.
-//!
-//! A change writes a new metadata file under a unique name, and then commits the entry that points
-//! to it. The file is deleted again only if the commit has certainly failed.
 
-use basalt_engine::checksum::crc64;
+use std::sync::Arc;
+
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_s3::auth::CatalogCaller;
-use basalt_store::Deletion;
-use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, OptionFuture, join_all};
+use futures_util::future::{LocalBoxFuture, OptionFuture};
 
+use crate::access::{self, Use};
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
-use crate::file_cache::Encryption;
-use crate::location::{default_location, folder_of, is_inside, key_of};
-use crate::metadata::{self, Base, CommitRequest, Context, CreateRequest, Metadata};
+use crate::file_cache::{Document, Form};
+use crate::files::COPIES_TO_PARSE;
+use crate::location::{default_location, is_inside, key_of};
+use crate::metadata::{self, Base, CommitRequest, Contents, Context, CreateRequest, Metadata};
 use crate::names::TableName;
-use crate::records::{Entry, Kind, Read, Value, location_key};
+use crate::plan::{Loaded, Origin, Plan, Subject};
+use crate::records::{Entry, Kind, Read, Removal, Value};
 use crate::transaction::{Guard, Transaction};
 use crate::warehouse::Warehouse;
-
-/// The folders of an entry must fit into its record.
-const FOLDERS_MAX: usize = 8;
-
-/// An entry with its metadata.
-pub(crate) struct Loaded {
-    pub(crate) entry: Entry,
-    pub(crate) text: Bytes,
-}
-
-/// A transaction in preparation, with the files that belong to it.
-#[derive(Default)]
-struct Plan {
-    transaction: Transaction,
-    /// The key and content of each new metadata file.
-    files: Vec<(String, Bytes)>,
-    /// The key of an existing metadata file, which a purge may delete until its folder is reserved.
-    registered: Option<String>,
-    /// The metadata files that are to be deleted after the commit, with the key of their entry.
-    obsolete: Vec<(String, Vec<String>)>,
-    results: Vec<Loaded>,
-}
-
-/// The entry that an operation changes or creates.
-struct Subject<'a> {
-    caller: &'a CatalogCaller,
-    kind: Kind,
-    name: &'a TableName,
-    before: Read,
-}
 
 /// An existing metadata file that is to become an entry.
 pub(crate) struct Registration<'a> {
     pub(crate) metadata_location: &'a str,
-    pub(crate) overwrites: bool,
-    /// The folders that the table had before its current one.
-    pub(crate) former_folders: &'a [String],
+    pub(crate) overwrites: Overwrite<'a>,
+    pub(crate) origin: Origin<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overwrite<'a> {
+    Never,
+    Always,
+    /// Only an entry that still has this metadata location.
+    Unchanged(&'a str),
 }
 
 impl Warehouse<'_> {
@@ -63,36 +39,83 @@ impl Warehouse<'_> {
         self.read(&name.key()).await?.entry_of(kind, name).cloned()
     }
 
-    pub(crate) async fn load(&self, kind: Kind, name: &TableName) -> Result<Loaded> {
-        self.retry(async || {
-            let entry = self.entry(kind, name).await?;
-            Ok(Loaded { text: self.current_metadata(name, &entry).await?, entry })
-        })
-        .await
+    /// The entry, if no policy denies the caller its metadata.
+    pub(crate) async fn entry_for(
+        &self,
+        caller: &CatalogCaller,
+        (kind, name): (Kind, &TableName),
+    ) -> Result<Entry> {
+        let entry = self.entry(kind, name).await?;
+        access::check(caller, Use::Read, name, &entry).map(|()| entry)
+    }
+
+    /// The metadata for a load. Loads that miss the cache take turns, and so share one read.
+    pub(crate) async fn load(&self, name: &TableName, entry: Entry, form: Form) -> Result<Loaded> {
+        let files = &self.catalog.files;
+        if let Some(document) = files.get(&entry, form, self.runtime().now()) {
+            return Ok(Loaded { entry, document });
+        }
+        let turn = self.turn_of(&entry.metadata_location);
+        let _turn = turn.lock().await;
+        let document = match files.get(&entry, form, self.runtime().now()) {
+            Some(document) => document,
+            None if form == Form::Whole => self.current_metadata(name, &entry, 1).await?,
+            None => {
+                let whole = self.current_metadata(name, &entry, COPIES_TO_PARSE).await?;
+                let text = whole.text.clone();
+                let reduce = move || metadata::with_referenced_snapshots(&text);
+                let document =
+                    whole.derived(form, self.catalog.compute(whole.text.len(), reduce).await?);
+                files.insert(&entry, &document);
+                document
+            }
+        };
+        // Those that wait find it there, even if it is too large to be cached.
+        let text = files.share(&entry, &document).unwrap_or_else(|| document.text.clone());
+        Ok(Loaded { entry, document: document.derived(form, text) })
     }
 
     /// A purge or a later commit may delete the file between the two reads.
-    pub(crate) async fn current_metadata(&self, name: &TableName, entry: &Entry) -> Result<Bytes> {
-        match self.metadata_of(entry).await {
+    pub(crate) async fn current_metadata(
+        &self,
+        name: &TableName,
+        entry: &Entry,
+        copies: u64,
+    ) -> Result<Document> {
+        match self.metadata_of(entry, copies).await {
             Err(_) if self.read(&name.key()).await?.entry() != Some(entry) => Err(raced(None)),
-            text => text,
+            document => document,
         }
     }
 
-    /// A staged creation makes all checks and stores nothing.
+    pub(crate) async fn current_contents(
+        &self,
+        name: &TableName,
+        entry: &Entry,
+    ) -> Result<Contents> {
+        self.contents_of(self.current_metadata(name, entry, COPIES_TO_PARSE).await?.text).await
+    }
+
+    /// A staged creation makes all checks and stores nothing. The request has `bytes`.
     pub(crate) fn create<'a>(
         &'a self,
         caller: &'a CatalogCaller,
         (kind, name): (Kind, &'a TableName),
-        request: &'a CreateRequest,
+        (request, bytes): (&'a Arc<CreateRequest>, usize),
     ) -> LocalBoxFuture<'a, Result<Loaded>> {
         Box::pin(self.retry(async move || {
             let before = self.read_to_change(&name.key()).await?;
             refuse_existing(&before, kind, name)?;
-            let metadata =
-                self.in_context(name, |context| metadata::create(kind, request, context))?;
-            let mut plan = Plan::default();
-            self.plan_file(&mut plan, Subject { caller, kind, name, before }, metadata).await?;
+            let uuid = match request.location.as_deref().filter(|it| !it.is_empty()) {
+                Some(location) if request.is_staged() => self.staged_uuid(name, location).await?,
+                _ => self.new_uuid(),
+            };
+            let shared = Arc::clone(request);
+            let build = move |context: &Context<'_>| metadata::create(kind, &shared, context);
+            let metadata = self.build(name, uuid, bytes, build).await?;
+            let (mut plan, subject) =
+                (Plan::default(), Subject { caller: Some(caller), kind, name, before });
+            self.plan_file(&mut plan, subject, metadata, Origin::Request).await?;
             if request.is_staged() {
                 self.check_guards(&plan.transaction.guards, None).await?;
                 return Ok(plan.results.remove(0));
@@ -107,24 +130,35 @@ impl Warehouse<'_> {
         (kind, name): (Kind, &'a TableName),
         registration: Registration<'a>,
     ) -> LocalBoxFuture<'a, Result<Loaded>> {
-        let Registration { metadata_location, overwrites, former_folders } = registration;
+        let Registration { metadata_location, overwrites, origin } = registration;
         Box::pin(self.retry(async move || {
             let before = self.read_to_change(&name.key()).await?;
-            if !overwrites || before.entry().is_some_and(|entry| entry.kind != kind) {
-                refuse_existing(&before, kind, name)?;
+            let current = before.entry().filter(|entry| entry.kind == kind);
+            if let Overwrite::Unchanged(expected) = overwrites
+                && current.is_none_or(|entry| entry.metadata_location != expected)
+            {
+                return Err(ErrorKind::CommitFailed.with("It has changed meanwhile; try again."));
+            }
+            match current.filter(|_| overwrites != Overwrite::Never) {
+                Some(entry) => access::check(caller, Use::Commit, name, entry)?,
+                None => refuse_existing(&before, kind, name)?,
             }
             let key = key_of(self.name(), metadata_location)?;
-            if !before.entry().is_some_and(|entry| is_inside(&entry.folders, key)) {
-                self.require_objects(caller, &key[..key.rfind('/').map_or(0, |slash| slash + 1)])?;
+            access::check_file(caller, Action::GetObject, metadata_location)?;
+            if !current.is_some_and(|entry| is_inside(&entry.folders, key)) {
+                let folder = &key[..key.rfind('/').map_or(0, |slash| slash + 1)];
+                access::require_objects(caller, folder)?;
             }
             let missing =
                 || invalid(format!("The metadata file {metadata_location} does not exist."));
+            let text = self.read_file(key, COPIES_TO_PARSE).await?.ok_or_else(missing)?.text;
             let metadata =
-                metadata::inspect(kind, self.read_file(key).await?.ok_or_else(missing)?.text)?;
-            let (mut plan, subject) = (Plan::default(), Subject { caller, kind, name, before });
-            let file = metadata_location.to_owned();
+                self.catalog.compute(text.len(), move || metadata::inspect(kind, text)).await?;
+            let (mut plan, subject) =
+                (Plan::default(), Subject { caller: Some(caller), kind, name, before });
             plan.registered = Some(key.to_owned());
-            self.plan_entry(&mut plan, subject, (metadata, file), former_folders).await?;
+            self.plan_entry(&mut plan, subject, (metadata, metadata_location.to_owned()), origin)
+                .await?;
             Ok(self.execute(plan).await?.remove(0))
         }))
     }
@@ -134,7 +168,7 @@ impl Warehouse<'_> {
         &'a self,
         caller: &'a CatalogCaller,
         kind: Kind,
-        changes: &'a [(TableName, CommitRequest)],
+        changes: &'a [(TableName, Arc<CommitRequest>)],
     ) -> LocalBoxFuture<'a, Result<Vec<Loaded>>> {
         Box::pin(async move {
             let turn = match changes {
@@ -146,8 +180,8 @@ impl Warehouse<'_> {
                 let mut plan = Plan::default();
                 for (name, request) in changes {
                     let before = self.read_to_change(&name.key()).await?;
-                    self.plan_update(&mut plan, Subject { caller, kind, name, before }, request)
-                        .await?;
+                    let subject = Subject { caller: Some(caller), kind, name, before };
+                    self.plan_update(&mut plan, subject, request).await?;
                 }
                 self.execute(plan).await
             };
@@ -158,15 +192,32 @@ impl Warehouse<'_> {
         })
     }
 
+    /// Changes what a table's entry knows, but not its metadata. Returns whether `change` did.
+    pub(crate) async fn amend(
+        &self,
+        name: &TableName,
+        change: impl Fn(&Entry) -> Option<Entry>,
+    ) -> Result<bool> {
+        self.retry(async || {
+            let (mut transaction, read) =
+                (Transaction::default(), self.read_to_change(&name.key()).await?);
+            let Some(entry) = read.entry().and_then(&change) else { return Ok(false) };
+            transaction.set(read, Some(Value::Entry(entry)));
+            self.commit(&transaction).await.map(|()| true)
+        })
+        .await
+    }
+
     pub(crate) async fn rename(
         &self,
+        caller: &CatalogCaller,
         kind: Kind,
-        source: &TableName,
-        target: &TableName,
+        (source, target): (&TableName, &TableName),
     ) -> Result<()> {
         self.retry(async || {
             let from = self.read_to_change(&source.key()).await?;
             let entry = from.entry_of(kind, source)?.clone();
+            access::check(caller, Use::Rename(target), source, &entry)?;
             let to = self.read_to_change(&target.key()).await?;
             if let Some(Entry { kind, .. }) = to.entry() {
                 let text = format!("Cannot rename {source} to {target}. {kind:?} already exists");
@@ -175,19 +226,19 @@ impl Warehouse<'_> {
             let mut transaction = Transaction::default();
             transaction.guards.push(Guard::NamespaceExists(target.namespace.clone()));
             transaction.set(to, Some(Value::Entry(entry)));
-            self.remove_name(&mut transaction, from, Vec::new());
+            self.remove_name(&mut transaction, from, Removal::default());
             self.commit(&transaction).await
         })
         .await
     }
 
-    async fn plan_update(
+    pub(crate) async fn plan_update(
         &self,
         plan: &mut Plan,
         subject: Subject<'_>,
-        request: &CommitRequest,
+        request: &Arc<CommitRequest>,
     ) -> Result<()> {
-        let Subject { kind, name, ref before, .. } = subject;
+        let Subject { caller, kind, name, ref before } = subject;
         let current = match (request.creates(), before.entry()) {
             (true, Some(entry)) if entry.kind == kind => {
                 let text = format!("Requirement failed: table already exists: {name}");
@@ -196,200 +247,47 @@ impl Warehouse<'_> {
             (true, _) => refuse_existing(before, kind, name).map(|()| None)?,
             (false, _) => {
                 let entry = before.entry_of(kind, name)?.clone();
-                self.refuse_denied(subject.caller, Action::GetObject, &entry.metadata_location)?;
-                Some(Loaded { text: self.current_metadata(name, &entry).await?, entry })
+                caller
+                    .map(|caller| access::check(caller, Use::Commit, name, &entry))
+                    .transpose()?;
+                let document = self.current_metadata(name, &entry, COPIES_TO_PARSE).await?;
+                Some(Loaded { entry, document })
             }
         };
-        let base =
-            current.as_ref().map(|it| Base { text: &it.text, file: &it.entry.metadata_location });
-        let metadata =
-            self.in_context(name, |context| metadata::commit(kind, base, request, context))?;
+        let base = current
+            .as_ref()
+            .map(|it| (it.document.text.clone(), it.entry.metadata_location.clone()));
+        let bytes = request.bytes() + base.as_ref().map_or(0, |(text, _)| text.len());
+        let shared = Arc::clone(request);
+        let build = move |context: &Context<'_>| {
+            let base = base.as_ref().map(|(text, file)| Base { text, file });
+            metadata::commit(kind, base, &shared, context)
+        };
+        let metadata = self.build(name, self.new_uuid(), bytes, build).await?;
+        let origin = if request.creates() { Origin::Staged } else { Origin::Request };
         match current.filter(|_| request.is_empty()) {
             Some(unchanged) => {
                 plan.transaction.set(subject.before.clone(), subject.before.value);
                 plan.results.push(unchanged);
                 Ok(())
             }
-            None => self.plan_file(plan, subject, metadata).await,
+            None => self.plan_file(plan, subject, metadata, origin).await,
         }
     }
 
-    fn in_context<T>(&self, name: &TableName, build: impl FnOnce(&Context<'_>) -> T) -> T {
-        let default_location = &|uuid: &str| default_location(self.name(), name, uuid);
-        build(&Context {
-            now_ms: self.runtime().wall().0 as i64,
-            uuid: self.new_uuid(),
-            default_location,
-        })
-    }
-
-    /// Plans a new metadata file, and the entry that points to it.
-    async fn plan_file(
+    async fn build(
         &self,
-        plan: &mut Plan,
-        subject: Subject<'_>,
-        metadata: Metadata,
-    ) -> Result<()> {
-        let number =
-            subject.before.entry().map_or(0, |entry| next_number(&entry.metadata_location));
-        let file = format!("{}/{number:05}-{}.metadata.json", metadata.directory, self.new_uuid());
-        let (text, caller) = (metadata.text.clone(), subject.caller);
-        self.plan_entry(plan, subject, (metadata, file.clone()), &[]).await?;
-        self.refuse_denied(caller, Action::PutObject, &file)?;
-        plan.files.push((key_of(self.name(), &file)?.to_owned(), text));
-        Ok(())
-    }
-
-    /// Plans the entry that points to `file`, and reserves its new folders.
-    async fn plan_entry(
-        &self,
-        plan: &mut Plan,
-        Subject { caller, kind, name, before }: Subject<'_>,
-        (metadata, file): (Metadata, String),
-        former_folders: &[String],
-    ) -> Result<()> {
-        let (id, mut folders) = match before.entry() {
-            Some(entry) => (entry.id.clone(), entry.folders.clone()),
-            None => {
-                plan.transaction.guards.push(Guard::NamespaceExists(name.namespace.clone()));
-                (self.new_uuid(), Vec::new())
-            }
+        name: &TableName,
+        uuid: String,
+        bytes: usize,
+        build: impl FnOnce(&Context<'_>) -> Result<Metadata> + Send + 'static,
+    ) -> Result<Metadata> {
+        let (bucket, name, now_ms) = (self.name().to_owned(), name.clone(), self.now_ms() as i64);
+        let work = move || {
+            let default_location = &|uuid: &str| default_location(&bucket, &name, uuid);
+            build(&Context { now_ms, uuid, default_location })
         };
-        let default = folder_of(self.name(), &default_location(self.name(), name, &metadata.uuid))?;
-        let locations = metadata.former_locations.iter().chain([&metadata.location]);
-        let named = locations
-            .map(|location| folder_of(self.name(), location))
-            .collect::<Result<Vec<_>>>()?;
-        for folder in former_folders.iter().cloned().chain(named) {
-            if !folders.contains(&folder) {
-                if !is_inside(&folders, &folder)
-                    && let Err(denial) = self.require_objects(caller, &folder)
-                    && (folder != default || self.holds_metadata(&folder).await?)
-                {
-                    return Err(denial);
-                }
-                let reservation = self.read_to_change(&location_key(&folder)).await?;
-                if reservation.value.is_some() {
-                    return Err(self.overlap(&folder));
-                }
-                plan.transaction.set(reservation, Some(Value::Location(id.clone())));
-                plan.transaction
-                    .guards
-                    .push(Guard::FolderIsFree { folder: folder.clone(), entry: id.clone() });
-            }
-            folders.retain(|other| *other != folder);
-            folders.push(folder);
-        }
-        if folders.len() > FOLDERS_MAX {
-            return Err(invalid(format!(
-                "{kind:?} {name} cannot have more than {FOLDERS_MAX} locations in its life; copy its rows into a new table."
-            )));
-        }
-        for path in metadata.paths.iter().chain([&file]) {
-            let slash = if path.ends_with('/') { "/" } else { "" };
-            if !is_inside(&folders, &[key_of(self.name(), path)?, slash].concat()) {
-                return Err(invalid(format!(
-                    "The path {path} must be inside the location {}.",
-                    metadata.location
-                )));
-            }
-        }
-        let obsolete =
-            metadata.obsolete_files.iter().filter_map(|file| key_of(self.name(), file).ok());
-        let may_delete = |key: &&str| {
-            is_inside(&folders, key) && !caller.is_denied_in_folder(Action::DeleteObject, key)
-        };
-        let obsolete = Vec::from_iter(obsolete.filter(may_delete).map(str::to_owned));
-        plan.obsolete.extend((!obsolete.is_empty()).then(|| (name.key(), obsolete)));
-        let entry =
-            Entry { kind, id, metadata_location: file, checksum: crc64(&metadata.text), folders };
-        plan.transaction.set(before, Some(Value::Entry(entry.clone())));
-        plan.results.push(Loaded { entry, text: metadata.text });
-        Ok(())
-    }
-
-    /// A table's credentials and its purge reach every object in its folders. A caller who chooses a
-    /// folder must thus have these rights already.
-    pub(crate) fn require_objects(&self, caller: &CatalogCaller, folder: &str) -> Result<()> {
-        let actions = [Action::GetObject, Action::PutObject, Action::DeleteObject];
-        match actions.into_iter().find(|action| !caller.may_in_folder(*action, folder)) {
-            None => Ok(()),
-            Some(action) => Err(ErrorKind::Forbidden.with(format!(
-                "Access denied: using the location s3://{}/{folder} requires {action} on all objects in it. A default location does not.",
-                self.name()
-            ))),
-        }
-    }
-
-    /// The catalog reads and writes a metadata file for its caller, and so respects a denial of that.
-    pub(crate) fn refuse_denied(
-        &self,
-        caller: &CatalogCaller,
-        action: Action,
-        file: &str,
-    ) -> Result<()> {
-        match caller.is_denied_for_all(action, key_of(self.name(), file)?) {
-            true => Err(ErrorKind::Forbidden
-                .with(format!("Access denied: a policy denies {action} on the table's files."))),
-            false => Ok(()),
-        }
-    }
-
-    /// Whether a folder is that of a dropped table. That of a staged one has no metadata file yet.
-    async fn holds_metadata(&self, folder: &str) -> Result<bool> {
-        let mut after = None;
-        loop {
-            let (objects, next) = self.list_files(folder, after).await?;
-            let has_one = objects.iter().any(|object| object.key.ends_with(b".metadata.json"));
-            if has_one || next.is_none() {
-                return Ok(has_one);
-            }
-            after = next;
-        }
-    }
-
-    async fn execute(&self, plan: Plan) -> Result<Vec<Loaded>> {
-        self.check_guards(&plan.transaction.guards, None).await?;
-        let mut written = Vec::new();
-        let write_files = async {
-            let writes = plan.files.iter().map(|(key, text)| self.write_file(key, text.clone()));
-            written = join_all(writes).await;
-            written.iter().try_for_each(|written| written.clone().map(drop))?;
-            match &plan.registered {
-                Some(key) => self.read_file(key).await?.map(drop).ok_or_else(|| raced(None)),
-                None => Ok(()),
-            }
-        };
-        let outcome = self.commit_with_files(&plan.transaction, Box::pin(write_files)).await;
-        let deletion = |key: &String| Deletion::of(key.clone().into());
-        let unneeded = match &outcome {
-            Ok(()) => {
-                let mut unneeded = Vec::new();
-                for (entry, files) in &plan.obsolete {
-                    // The export may name one of these files.
-                    if self.refresh_export(entry).await.is_ok() {
-                        unneeded.extend(files.iter().map(deletion));
-                    }
-                }
-                unneeded
-            }
-            Err(error) if error.kind == ErrorKind::CommitStateUnknown => Vec::new(),
-            Err(_) => {
-                Vec::from_iter(plan.files.iter().zip(written).filter_map(|((key, _), version)| {
-                    Some(Deletion { version: version.ok()?, ..deletion(key) })
-                }))
-            }
-        };
-        if let Err(error) = self.delete_files(&unneeded).await {
-            tracing::debug!(warehouse = self.name(), %error, "an unused metadata file remains");
-        }
-        outcome?;
-        // An empty commit may have read from the cache, and must not extend the file's time there.
-        let is_new = |it: &&Loaded| plan.files.iter().any(|(_, text)| *text == it.text);
-        for Loaded { entry, text } in plan.results.iter().filter(is_new) {
-            self.catalog.files.insert(entry, text, Encryption::Possible, self.runtime().now());
-        }
-        Ok(plan.results)
+        self.catalog.compute(bytes, work).await
     }
 }
 
@@ -400,11 +298,4 @@ fn refuse_existing(read: &Read, wanted: Kind, name: &TableName) -> Result<()> {
         Some(kind) => format!("{kind:?} with same name already exists: {name}"),
     };
     Err(ErrorKind::AlreadyExists.with(text))
-}
-
-/// The number in the name of the metadata file that follows `file`.
-fn next_number(file: &str) -> u64 {
-    let name = file.rsplit('/').next().unwrap_or_default();
-    let number = name.split_once('-').and_then(|(number, _)| number.parse::<u32>().ok());
-    number.map_or(0, |number| u64::from(number) + 1)
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Random;
-use basalt_iam::policy::Action;
-use basalt_s3::auth::CatalogCaller;
+use basalt_engine::seam::{Clock, Random, SpawnBlocking};
+use basalt_iam::identity::Identities;
+use basalt_jobs::Jobs;
 use basalt_s3::events::Notifier;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_store::rules::replication::uuid;
@@ -16,15 +16,21 @@ use futures_util::lock::Mutex;
 
 use crate::error::{ErrorKind, Result};
 use crate::file_cache::FileCache;
+use crate::in_use::InUseCache;
 use crate::record_store::RecordStore;
+
+/// Parsing and writing this much JSON takes about a millisecond.
+const INLINE_BYTES_MAX: usize = 128 << 10;
 
 pub struct Catalog {
     pub(crate) store: Store,
     pub(crate) events: Rc<Notifier>,
+    pub(crate) identities: Identities,
     pub(crate) files: FileCache,
+    pub(crate) in_use: InUseCache,
     records: RefCell<Rc<dyn RecordStore>>,
-    /// This core's commits to a table take turns, since all but one would lose their race. Safety
-    /// does not depend on it.
+    /// This core's commits to a table take turns, since all but one would lose their race. So do
+    /// its reads of a metadata file, which one can do for all. Safety does not depend on it.
     turns: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
 }
 
@@ -37,14 +43,33 @@ pub(crate) struct Warehouse<'a> {
 }
 
 impl Catalog {
-    pub fn new(store: &Store, events: Rc<Notifier>) -> Rc<Self> {
-        Rc::new(Self {
+    pub fn new(store: &Store, events: Rc<Notifier>, identities: Identities) -> Rc<Self> {
+        let catalog = Rc::new(Self {
             store: store.clone(),
             events,
+            identities,
+            in_use: InUseCache::default(),
             files: FileCache::new(&store.shared_memory()),
             records: RefCell::new(Rc::new(store.catalog_records())),
             turns: RefCell::default(),
-        })
+        });
+        store.lifecycle().set_table_files(Rc::<Self>::downgrade(&catalog));
+        catalog
+    }
+
+    /// Runs `work`, whose time grows with `bytes`. Long work runs on another thread, so that the core
+    /// keeps serving.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        if bytes <= INLINE_BYTES_MAX {
+            return work();
+        }
+        self.store.runtime().spawn_compute(work).await.map_err(|error| {
+            ErrorKind::Unavailable.with(format!("A thread of the catalog failed: {error}."))
+        })?
     }
 
     pub fn set_record_store(&self, records: Rc<dyn RecordStore>) {
@@ -63,17 +88,6 @@ impl Catalog {
     }
 }
 
-/// Fails unless the caller may do a table action on a path.
-pub(crate) fn require(caller: &CatalogCaller, action: Action, path: &str) -> Result<()> {
-    match caller.may(action, path) {
-        true => Ok(()),
-        false => Err(ErrorKind::Forbidden.with(format!(
-            "Access denied: {action} is not allowed on arn:aws:s3tables:::bucket/{}/{path}.",
-            caller.warehouse()
-        ))),
-    }
-}
-
 impl Warehouse<'_> {
     pub(crate) fn store(&self) -> &Store {
         &self.catalog.store
@@ -85,6 +99,10 @@ impl Warehouse<'_> {
 
     pub(crate) fn name(&self) -> &str {
         &self.bucket.name
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.runtime().wall().0
     }
 
     pub(crate) fn new_uuid(&self) -> String {

@@ -15,6 +15,7 @@ mod replication;
 mod tiering;
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Weak;
 
 use basalt_store::Store;
 use basalt_store::payload::admission::Admission;
@@ -26,6 +27,7 @@ pub use conversion::kept::KeptKey;
 pub use conversion::passes::{ConversionStep, SetConversion};
 pub use conversion::status::{ConversionStatus, Unconverted};
 pub use inspect::{Inspector, examine, redundancy};
+pub use lifecycle::tables::{TableFiles, TableUse, TableUses};
 pub use lifecycle::{ExpiryCounts, Lifecycle, LifecyclePass, LifecycleStep};
 pub use purge::{Purge, Purged, Purger};
 pub use rebalance::Rebalancer;
@@ -94,6 +96,7 @@ impl Jobs for Store {
 struct CoreState {
     expiry: RefCell<ExpiryCounts>,
     has_s3_lifecycle: Cell<bool>,
+    table_files: RefCell<Option<Weak<dyn TableFiles>>>,
     /// Counts the objects that this core is moving for others.
     moves: OnceCell<Admission>,
     status_writes: replication::backlog::StatusWrites,

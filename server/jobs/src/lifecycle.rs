@@ -7,7 +7,7 @@
 //! versions. A pass can therefore stop at any point, and several can run concurrently.
 
 mod bookmark;
-mod tables;
+pub(crate) mod tables;
 mod transitions;
 
 use std::cell::{Cell, RefCell};

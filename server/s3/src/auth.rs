@@ -58,7 +58,7 @@ pub(crate) use signature_fields::remove_unsigned_without_effect;
 
 pub use administrator::Administrator;
 pub use authorizer::Authorizer;
-pub use catalog::CatalogCaller;
+pub use catalog::{CatalogCaller, ProviderSignIn};
 pub use conditions::Arrival;
 pub use decision::{Authorized, PendingAuthorization, Requester, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use basalt_fixture::admin::{self, ROOT, Signer, put_sealed};
-use basalt_fixture::iceberg::{CATALOG, identifier, new_table};
+use basalt_fixture::iceberg::engine::Change;
+use basalt_fixture::iceberg::{CATALOG, identifier, new_table, table_path};
+use basalt_fixture::openid::{CLIENT, CONFIG_URL, ENDS, Provider};
 use basalt_fixture::world::{World, plain};
 use basalt_s3::testing::{SECRET, TestRequest};
 use basalt_wire::percent::encoded;
 use serde_json::{Value, json};
 
+use crate::writer::{Writer, let_pass, put_all};
 use crate::{Client, assert_fails, lake, path_of, root};
 
 const ANN: Signer = ("ann", "secret-of-ann");
@@ -279,24 +282,27 @@ fn vended_credentials_follow_the_rights_of_every_kind_of_caller() {
     assert_eq!(reached(), [[400; 3]; 3]);
 }
 
+/// Sends the commit that creates a staged table in `sales`, and returns the status.
+fn commit_staged(ann: Client<'_>, name: &str, table: &Value) -> u16 {
+    let updates = json!([
+        {"action": "assign-uuid", "uuid": table["metadata"]["table-uuid"]},
+        {"action": "add-schema", "schema": table["metadata"]["schemas"][0]},
+        {"action": "set-current-schema", "schema-id": -1},
+        {"action": "add-spec", "spec": {"fields": []}},
+        {"action": "set-default-spec", "spec-id": -1},
+        {"action": "add-sort-order", "sort-order": {"fields": []}},
+        {"action": "set-default-sort-order", "sort-order-id": -1},
+        {"action": "set-location", "location": table["metadata"]["location"]},
+    ]);
+    let request = json!({"requirements": [{"type": "assert-create"}], "updates": updates});
+    ann.call("POST", &format!("namespaces/sales/tables/{name}"), &request).0
+}
+
 #[test]
 fn a_chosen_uuid_does_not_open_the_folder_of_a_dropped_table() {
     let world = lake();
     let ann = ann(&world, &[allow(&json!("s3tables:*"), "sales/*")]);
-    let commit = |name: &str, table: &Value| {
-        let updates = json!([
-            {"action": "assign-uuid", "uuid": table["metadata"]["table-uuid"]},
-            {"action": "add-schema", "schema": table["metadata"]["schemas"][0]},
-            {"action": "set-current-schema", "schema-id": -1},
-            {"action": "add-spec", "spec": {"fields": []}},
-            {"action": "set-default-spec", "spec-id": -1},
-            {"action": "add-sort-order", "sort-order": {"fields": []}},
-            {"action": "set-default-sort-order", "sort-order-id": -1},
-            {"action": "set-location", "location": table["metadata"]["location"]},
-        ]);
-        let request = json!({"requirements": [{"type": "assert-create"}], "updates": updates});
-        ann.call("POST", &format!("namespaces/sales/tables/{name}"), &request).0
-    };
+    let commit = |name: &str, table: &Value| commit_staged(ann, name, table);
     let mut request = new_table("sales.staged", None);
     request["stage-create"] = true.into();
     let staged = ann.expect("POST", "namespaces/sales/tables", &request);
@@ -309,4 +315,198 @@ fn a_chosen_uuid_does_not_open_the_folder_of_a_dropped_table() {
     let dropped = root(&world).create("sales.dropped", None);
     root(&world).expect("DELETE", "namespaces/sales/tables/dropped", &Value::Null);
     assert_eq!(commit("dropped", &dropped), 403);
+}
+
+fn deny(actions: &Value, resource: &str) -> Value {
+    json!({"Effect": "Deny", "Action": actions, "Resource": resource})
+}
+
+fn rename(client: Client<'_>, source: &str, destination: &str) -> u16 {
+    let request = json!({"source": identifier(source), "destination": identifier(destination)});
+    client.call("POST", "tables/rename", &request).0
+}
+
+fn listed(client: Client<'_>, namespace: &str) -> Value {
+    let listing = client.expect("GET", &format!("namespaces/{namespace}/tables"), &Value::Null);
+    listing["identifiers"].as_array().expect("a list").iter().map(|it| it["name"].clone()).collect()
+}
+
+#[test]
+fn no_operation_gets_round_a_denial_of_the_tables_folder() {
+    let world = lake();
+    let first = root(&world).create("hr.pay", None);
+    let update = json!({"action": "set-properties", "updates": {"a": "1"}});
+    let latest = root(&world).update("hr.pay", &update).1;
+    let (path, everything) = (table_path("hr.pay"), allow(&json!("s3tables:*"), "*"));
+    let ann = ann(&world, std::slice::from_ref(&everything));
+    let reads = || {
+        let paths = [&path, &format!("{path}/credentials"), &format!("{path}/maintenance")];
+        (paths.map(|path| ann.call("GET", path, &Value::Null).0), listed(ann, "hr"))
+    };
+    let changes = || {
+        let older = json!({"name": "pay", "metadata-location": first["metadata-location"], "overwrite": true});
+        let elsewhere = json!({"action": "set-location", "location": "s3://bucket/sales/pay"});
+        [
+            ann.call("POST", "namespaces/hr/register", &older).0,
+            ann.update("hr.pay", &elsewhere).0,
+            ann.call("POST", &format!("{path}/maintenance"), &json!({"dry-run": false})).0,
+            rename(ann, "hr.pay", "hr.other"),
+            ann.call("DELETE", &path, &Value::Null).0,
+            ann.purge("hr.pay").0,
+        ]
+    };
+    for (action, objects, may_read) in [
+        ("s3:*", "hr/*", false),
+        ("s3:GetObject", "hr/*.json", false),
+        ("s3:PutObject", "hr/*", true),
+    ] {
+        let denial = deny(&json!(action), &format!("arn:aws:s3:::bucket/{objects}"));
+        set_policy(&world, &[everything.clone(), denial]);
+        let expected = if may_read { ([200; 3], json!(["pay"])) } else { ([403; 3], json!([])) };
+        assert_eq!((reads(), changes()), (expected, [403; 6]), "{action} on {objects}");
+    }
+    set_policy(&world, &[everything, deny(&json!("s3:DeleteObject"), "arn:aws:s3:::bucket/hr/*")]);
+    let turn_on = json!({"action": "set-properties", "updates": {"basalt.maintenance": "on"}});
+    assert_fails(ann.update("hr.pay", &turn_on), 403, "denies s3:DeleteObject");
+    assert_eq!(ann.call("POST", "maintenance", &json!({"mode": "on"})).0, 403);
+    assert_eq!(root(&world).load("hr.pay").1["metadata"], latest["metadata"]);
+}
+
+#[test]
+fn neither_a_rename_nor_a_commit_escapes_a_denied_table_action() {
+    let world = lake();
+    root(&world).create("hr.pay", None);
+    let everything = allow(&json!("s3tables:*"), "*");
+    let denial = |action| deny(&json!(action), "arn:aws:s3tables:::bucket/bucket/hr/*");
+    let ann = ann(&world, &[everything.clone(), denial("s3tables:GetTableData")]);
+    assert_eq!([rename(ann, "hr.pay", "sales.pay"), rename(ann, "hr.pay", "hr.wages")], [403, 204]);
+    set_policy(&world, &[everything, denial("s3tables:GetTable")]);
+    assert_eq!(ann.call("POST", &table_path("hr.wages"), &json!({"updates": []})).0, 403);
+}
+
+#[test]
+fn listings_show_only_what_the_caller_may_use() {
+    let world = lake();
+    for name in ["hr.pay", "hr.rooms"] {
+        root(&world).create(name, None);
+    }
+    let ann = ann(
+        &world,
+        &[
+            allow(&json!("s3tables:ListNamespaces"), ""),
+            allow(&json!("s3tables:ListTables"), "hr/"),
+            allow(&json!("s3tables:GetTable"), "hr/rooms"),
+        ],
+    );
+    assert_eq!(ann.expect("GET", "namespaces", &Value::Null)["namespaces"], json!([["hr"]]));
+    assert_eq!(listed(ann, "hr"), json!(["rooms"]));
+}
+
+#[test]
+fn a_team_gets_only_empty_folders_in_its_namespace() {
+    let world = lake();
+    put_all(&world, &["sales/exports/2025.csv"]);
+    let ann = ann(&world, &[allow(&json!("s3tables:*"), "sales/*")]);
+    let namespace = ann.expect("GET", "namespaces/sales", &Value::Null);
+    assert_eq!(namespace["properties"]["location"], "s3://bucket/sales");
+    let stage = |folder: &str| {
+        let mut request = new_table("sales.t", Some(&format!("s3://bucket/{folder}")));
+        request["stage-create"] = true.into();
+        ann.call("POST", "namespaces/sales/tables", &request)
+    };
+    ann.expect(
+        "POST",
+        "namespaces/sales/properties",
+        &json!({"updates": {"location": "s3://bucket/hr"}}),
+    );
+    for folder in ["sales/exports", "sales/exports/2026", "sales", "hr/t"] {
+        assert_fails(stage(folder), 403, "nor an empty folder in s3://bucket/sales/");
+    }
+
+    let staged = stage("sales/t-1").1;
+    let mut redirected = staged.clone();
+    redirected["metadata"]["location"] = "s3://bucket/sales/exports".into();
+    assert_eq!(commit_staged(ann, "t", &redirected), 403);
+    assert_eq!(vended(&world, &staged).send("PUT", "/bucket/sales/t-1/data/a.orc", b"").0, 200);
+    assert_eq!(commit_staged(ann, "t", &staged), 200);
+    assert_eq!(ann.purge("sales.t").0, 204);
+    assert_eq!(crate::keys(&world), ["sales/exports/2025.csv"]);
+}
+
+#[test]
+fn a_view_can_move_with_every_replacement() {
+    let world = lake();
+    let ann = ann(&world, &[allow(&json!("s3tables:*"), "sales/*")]);
+    let mut view = new_table("sales.v", Some("s3://bucket/sales/v-0"));
+    view["view-version"] =
+        json!({"timestamp-ms": 1, "summary": {}, "default-namespace": [], "representations": []});
+    ann.expect("POST", "namespaces/sales/views", &view);
+    for number in 1..20 {
+        let update =
+            json!({"action": "set-location", "location": format!("s3://bucket/sales/v-{number}")});
+        ann.expect("POST", "namespaces/sales/views/v", &json!({"updates": [update]}));
+    }
+    assert_eq!(crate::writer::files(&world).len(), 1);
+    root(&world).create("sales.t", Some("s3://bucket/sales/v-18"));
+    assert_fails(
+        root(&world).try_create("sales.u", Some("s3://bucket/sales/v-19")),
+        400,
+        "overlaps",
+    );
+}
+
+#[test]
+fn vended_credentials_read_adopted_files_only_with_the_callers_own_right() {
+    let world = lake();
+    put_all(&world, &["raw/a.parquet", "raw/b.parquet"]);
+    root(&world).create("sales.a", None);
+    Writer::new(&world).commit("sales.a", Change::Adopt("s3://bucket/raw/a.parquet"));
+    let team = allow(&json!("s3tables:*"), "sales/*");
+    let ann = ann(&world, std::slice::from_ref(&team));
+    let reach = |caller: Client<'_>| {
+        let files = vended(&world, &caller.load("sales.a").1);
+        [("GET", "a"), ("GET", "b"), ("PUT", "a"), ("DELETE", "a")]
+            .map(|(method, name)| files.send(method, &format!("/bucket/raw/{name}.parquet"), b"").0)
+    };
+    assert_eq!([reach(root(&world)), reach(ann)], [[200, 403, 403, 403], [403; 4]]);
+    let grant =
+        json!({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/raw/*"});
+    set_policy(&world, &[team, grant]);
+    assert_eq!(reach(ann), [200, 403, 403, 403]);
+}
+
+#[test]
+fn the_token_of_a_configured_openid_provider_is_a_bearer_token() {
+    let world = lake();
+    let provider = Provider::new(&world);
+    root(&world).create("sales.a", None);
+    set_policy(&world, &[allow(&json!("s3tables:*"), "sales/*")]);
+    let get = |token: &str, path: &str| {
+        let headers = [
+            ("authorization", &format!("Bearer {token}")[..]),
+            ("x-iceberg-access-delegation", "vended-credentials"),
+        ];
+        let response = world.ask_unsigned("GET", &format!("{CATALOG}/{path}"), &headers, b"");
+        (response.status, serde_json::from_slice::<Value>(&response.body).expect("JSON"))
+    };
+    let (token, path) = (provider.token(&json!({"policy": "tables"})), table_path("sales.a"));
+    assert_fails(get(&token, &path), 401, "no OpenID provider is configured");
+    let settings = format!("config_url={CONFIG_URL} client_id={CLIENT}");
+    admin::put_text(&world, ("PUT", "idp-config/openid/dex"), &settings).is_done();
+
+    let table = get(&token, &path).1;
+    assert_eq!(reach(vended(&world, &table), &table), [200; 3]);
+    assert_eq!(get(&token, "namespaces/hr").0, 403);
+    for (claims, status) in [
+        (json!({"policy": "tables", "aud": "another"}), 401),
+        (json!({"policy": "tables", "iss": "https://other.test"}), 401),
+        (json!({"policy": "absent"}), 403),
+    ] {
+        assert_eq!(get(&provider.token(&claims), &path).0, status, "{claims}");
+    }
+    assert_eq!(get(&token[..token.len() - 4], &path).0, 401);
+    let short = provider.token(&json!({"policy": "tables", "exp": ENDS - 23 * 3600}));
+    assert_eq!(get(&short, &path).0, 200);
+    let_pass(&world, 2 * 3600 * 1000);
+    assert_eq!([get(&short, &path).0, get(&token, &path).0], [401, 200]);
 }

@@ -250,14 +250,14 @@ fn a_copy_of_the_bucket_brings_up_the_same_tables() {
     transfer(&late);
     assert_eq!(
         root(&copy).expect("POST", "import", &Value::Null),
-        json!({"imported": 1, "existing": 4, "failed": {}})
+        json!({"imported": 1, "existing": 4, "advanced": [], "diverged": [], "failed": {}})
     );
 
     assert_eq!(root(&copy).load("hr.eu.t").1["metadata"], client.load("hr.eu.t").1["metadata"]);
     assert_eq!(["sales.moved", "sales.dropped"].map(|name| root(&copy).load(name).0), [404, 404]);
     assert_eq!(
         root(&copy).expect("GET", "namespaces/hr", &Value::Null)["properties"],
-        json!({"owner": "ann"})
+        json!({"owner": "ann", "location": "s3://bucket/hr"})
     );
     assert_fails(
         root(&copy).try_create("sales.new", moved["metadata"]["location"].as_str()),

@@ -5,11 +5,18 @@
 mod access;
 mod api;
 mod bucket;
+mod histories;
 mod image;
+mod maintenance;
+mod ownership;
+mod standby;
+mod writer;
 
+use basalt_engine::seam::Clock;
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::iceberg::{CATALOG, namespace_path, new_table, table_path};
-use basalt_fixture::world::{World, plain, world};
+use basalt_fixture::world::{Response, World, plain, world};
+use basalt_wire::date;
 use serde_json::{Value, json};
 
 /// The status and the document of a response.
@@ -39,11 +46,24 @@ fn root(world: &World) -> Client<'_> {
 impl Client<'_> {
     /// A request to any API of the server.
     fn send(&self, method: &'static str, target: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        let mut headers = vec![("x-iceberg-access-delegation", "vended-credentials")];
-        headers.extend(self.token.map(|token| ("x-amz-security-token", token)));
-        let response =
-            self.world.send(&plain(method, target, &headers, body).by(self.signer).sign(), body);
+        let headers = [("x-iceberg-access-delegation", "vended-credentials")];
+        let response = self.ask(method, target, &headers, body);
         (response.status, response.body)
+    }
+
+    /// It is signed for the server's time, which a test may have moved.
+    fn ask(
+        &self,
+        method: &'static str,
+        target: &str,
+        headers: &[(&'static str, &str)],
+        body: &[u8],
+    ) -> Response {
+        let (mut headers, now) = (headers.to_vec(), date::compact(self.world.runtime.wall().0));
+        headers.extend(self.token.map(|token| ("x-amz-security-token", token)));
+        let mut head = plain(method, target, &headers, body).with("x-amz-date", &now);
+        head.scope.timestamp = now;
+        self.world.send(&head.by(self.signer).sign(), body)
     }
 
     fn call(&self, method: &'static str, path: &str, body: &Value) -> Reply {
@@ -93,5 +113,7 @@ fn path_of(location: &Value) -> String {
 }
 
 fn keys(world: &World) -> Vec<String> {
-    world.ask("GET", "/bucket", &[], b"").elements("Key").into_iter().map(str::to_owned).collect()
+    let listing = root(world).ask("GET", "/bucket", &[], b"");
+    assert_eq!(listing.element("IsTruncated"), "false");
+    listing.elements("Key").into_iter().map(str::to_owned).collect()
 }

@@ -1,4 +1,5 @@
-//! The `basalt_worker_*` metrics. A worker has no sample for a value that it does not measure.
+//! The `basalt_worker_*` metrics, and the workers' own gauges. A worker has no sample for a value
+//! that it does not measure.
 
 use std::fmt::Display;
 
@@ -44,6 +45,20 @@ pub(super) fn write_metrics(
             if let Some(value) = read(worker) {
                 sample(name, &labels(inventory, worker), value, text);
             }
+        }
+    }
+    write_gauges(inventory.endpoint(inventory.this), workers, text);
+}
+
+/// A worker on standby has only what it measured while it was the owner.
+fn write_gauges(server: &str, workers: &[WorkerStatus], text: &mut Text) {
+    let owners = workers.iter().filter(|worker| worker.state != WorkerState::Standby);
+    let mut gauges = Vec::from_iter(owners.flat_map(|worker| &worker.gauges));
+    gauges.sort_by_key(|gauge| gauge.name);
+    for family in gauges.chunk_by(|one, next| one.name == next.name) {
+        text.family(family[0].name, family[0].help, "gauge");
+        for gauge in family {
+            text.sample(gauge.name, &[("server", &server), ("bucket", &gauge.bucket)], gauge.value);
         }
     }
 }

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
 use super::pacing::{Budget, Schedule, SettingWatch};
-use super::status::{Progress, Scope, WorkerState, WorkerStatus};
+use super::status::{BucketGauge, Progress, Scope, WorkerState, WorkerStatus};
 
 /// Which node does a worker's work.
 #[derive(Clone)]
@@ -150,6 +150,7 @@ impl Reporter {
             schedule: Schedule::default(),
             budget: Budget::default(),
             progress: Progress::default(),
+            gauges: Vec::new(),
             steps: 0,
             errors: 0,
             last_error: None,
@@ -163,6 +164,10 @@ impl Reporter {
 
     pub fn set_backlog(&self, count: u64) {
         self.status.borrow_mut().progress.backlog = Some(count);
+    }
+
+    pub fn set_gauges(&self, gauges: Vec<BucketGauge>) {
+        self.status.borrow_mut().gauges = gauges;
     }
 
     /// Deducts a finished item between two counts. Only a count may report an empty backlog,

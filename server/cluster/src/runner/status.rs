@@ -69,6 +69,15 @@ pub struct Progress {
     pub last_pass: Option<WallMs>,
 }
 
+/// A metric that a worker has measured for one bucket.
+#[derive(Clone, Debug)]
+pub struct BucketGauge {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub bucket: String,
+    pub value: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct WorkerStatus {
     pub name: &'static str,
@@ -82,6 +91,7 @@ pub struct WorkerStatus {
     pub schedule: Schedule,
     pub budget: Budget,
     pub progress: Progress,
+    pub gauges: Vec<BucketGauge>,
     /// Finished steps, including failed ones.
     pub steps: u64,
     /// Failed steps, and failed items of other steps.

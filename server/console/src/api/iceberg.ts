@@ -57,6 +57,33 @@ export interface Metadata {
   }[];
 }
 
+export interface Freed {
+  snapshots: number;
+  files: number;
+  bytes: number;
+}
+
+export type Mode = "on" | "off" | "dry-run";
+
+export interface Maintenance {
+  mode: Mode;
+  total: Freed;
+  warnings: { identifier: { namespace: string[]; name: string }; warning: string }[];
+}
+
+export interface TableMaintenance {
+  mode: Mode;
+  total: Freed;
+  "metadata-bytes": number | null;
+  "last-run": {
+    "timestamp-ms": number;
+    "dry-run": boolean;
+    "keeps-orphans": boolean;
+    freed: Freed;
+  } | null;
+  warning: string | null;
+}
+
 /** The levels of a namespace are joined by this, as in the catalog's URLs. */
 export const SEPARATOR = "\x1f";
 
@@ -81,6 +108,11 @@ export async function names(bucket: string, namespace: string, kind: Kind): Prom
 
 export const load = (bucket: string, namespace: string, kind: Kind, name: string) =>
   get<{ metadata: Metadata }>(bucket, ["namespaces", namespace, `${kind}s`, name]);
+
+export const maintenance = (bucket: string) => get<Maintenance>(bucket, ["maintenance"]);
+
+export const tableMaintenance = (bucket: string, namespace: string, name: string) =>
+  get<TableMaintenance>(bucket, ["namespaces", namespace, "tables", name, "maintenance"]);
 
 export const currentVersion = (view: Metadata) =>
   view.versions?.find((version) => version["version-id"] === view["current-version-id"]);

@@ -8,6 +8,7 @@ import { Empty, Page } from "../ui/parts";
 import { List } from "../ui/table";
 import { Connect } from "./connect";
 import { Details } from "./details";
+import { BucketMaintenance } from "./maintenance";
 
 type Place = { bucket: string; namespace: string };
 
@@ -41,6 +42,7 @@ export function Tables({ bucket }: { bucket: string }) {
         ) : (
           <Contents key={namespace} bucket={bucket} namespace={namespace} />
         )}
+        {!namespace && <BucketMaintenance bucket={bucket} />}
         <Connect bucket={bucket} />
       </div>
     </Page>

@@ -5,6 +5,7 @@ import { bytes, exactMoment, number } from "../format";
 import { useLoad } from "../state";
 import { Badge, Card, Code, Facts, Loaded } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
+import { TableMaintenance } from "./maintenance";
 
 const SNAPSHOTS_SHOWN = 100;
 
@@ -36,6 +37,7 @@ export function Details(props: {
                 ({ dialect, sql }) => sql && <Code label={`Query for ${dialect}`}>{sql}</Code>,
               )}
           </Card>
+          {kind === "table" && <TableMaintenance {...{ bucket, namespace, name }} />}
           <Card title="Schema">
             <Table
               label="Columns"

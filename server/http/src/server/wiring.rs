@@ -46,6 +46,7 @@ use futures_util::future::LocalBoxFuture;
 use super::{Inner, Server, freeze};
 use crate::console_endpoint::ConsoleEndpoint;
 use crate::sts::TokenService;
+use crate::sts::bearer::BearerSessions;
 
 /// Operator settings for the S3 endpoint.
 #[derive(Clone, Debug)]
@@ -131,12 +132,14 @@ impl Server {
             auth: Rc::clone(&auth),
             endpoint: Rc::clone(&endpoint),
             verifier: openid::Verifier::new(runtime.clone(), providers),
+            bearers: BearerSessions::new(&shared),
             directories: Rc::clone(&administration.directories),
         });
         let NodeServices { health, metrics, admin, part, .. } = node;
         let inner = Inner {
             iceberg: IcebergApi {
-                catalog: Catalog::new(&store, Rc::clone(&api.events)),
+                catalog: Catalog::new(&store, Rc::clone(&api.events), identities.clone()),
+                providers: Rc::<TokenService>::clone(&tokens),
                 auth: Rc::clone(&auth),
                 limit: Rc::clone(&api.limit),
                 endpoint: Rc::clone(&endpoint),

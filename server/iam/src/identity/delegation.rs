@@ -39,6 +39,9 @@ pub struct TableGrant {
     pub path: String,
     /// The key prefixes of its files. They are compared as text, never as patterns.
     pub folders: Vec<String>,
+    /// Prefixes, as `BUCKET/KEY`, of the files that it has adopted where they were.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adopted: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -58,6 +61,11 @@ struct Claims {
     /// Only in vended credentials: their own access key, and their table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     vended: Option<(String, TableGrant)>,
+}
+
+/// Whether an OAuth2 access token claims to come from this server, and not from an identity provider.
+pub fn is_own_access_token(token: &str) -> bool {
+    token.split_once('.').is_some_and(|(kind, _)| [BEARER, VENDED].contains(&kind))
 }
 
 pub(super) fn is_vended(token: &str) -> bool {
@@ -109,6 +117,15 @@ impl Identities {
                 expires_ms: claims.expires_ms,
                 has_groups_in_token: false,
             }))
+        })
+    }
+
+    /// A signature by which the catalog recognises a table that it has staged.
+    pub fn sign_staged_table<'a>(&'a self, text: &'a str) -> LocalBoxFuture<'a, Result<Vec<u8>>> {
+        Box::pin(async move {
+            self.revalidate_cache().await?;
+            let keys = self.keys().await?;
+            Ok(keys.sign(keys.newest(), &format!("staged {text}")).expect("the newest is there"))
         })
     }
 

@@ -70,8 +70,22 @@ impl FolderRequest<'_> {
         self.statements(policies, Effect::Deny).any(|it| self.may_cover_some(it))
     }
 
-    pub fn is_denied_for_all(&self, policies: &[&Policy]) -> bool {
+    fn is_denied_for_all(&self, policies: &[&Policy]) -> bool {
         self.statements(policies, Effect::Deny).any(|it| self.covers_all(it))
+    }
+
+    /// Whether a statement denies it for the object whose key is `folder`.
+    pub fn is_denied_for_object(&self, policies: &[&Policy]) -> bool {
+        let path = [self.bucket, "/", self.folder].concat();
+        self.statements(policies, Effect::Deny).any(|statement| {
+            let is_named = statement.resources.iter().any(|it| it.matches(&path, self.facts));
+            is_named != statement.not_resources && self.always_applies(statement)
+        })
+    }
+
+    fn always_applies(&self, statement: &Statement) -> bool {
+        let mut conditions = statement.conditions.iter();
+        conditions.all(|it| !it.uses(Key::depends_on_request) && it.holds(self.facts))
     }
 
     fn statements<'a>(
@@ -85,9 +99,7 @@ impl FolderRequest<'_> {
 
     fn covers_all(&self, statement: &Statement) -> bool {
         let (all, some) = self.resources_match(statement);
-        let mut conditions = statement.conditions.iter();
-        (if statement.not_resources { !some } else { all })
-            && conditions.all(|it| !it.uses(Key::depends_on_request) && it.holds(self.facts))
+        (if statement.not_resources { !some } else { all }) && self.always_applies(statement)
     }
 
     fn may_cover_some(&self, statement: &Statement) -> bool {

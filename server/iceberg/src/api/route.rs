@@ -35,11 +35,15 @@ pub(crate) enum Operation {
     Metrics,
     Export,
     Import,
+    GetMaintenance,
+    SetMaintenance,
+    GetTableMaintenance,
+    MaintainTable,
 }
 
 /// The method and path as the specification writes them, the operation, and its name in traces and metrics.
 #[rustfmt::skip]
-const ENDPOINTS: [(&str, &str, Operation, &str); 29] = [
+const ENDPOINTS: [(&str, &str, Operation, &str); 33] = [
     ("GET", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Load(Table), "LoadTable"),
     ("POST", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Commit(Table), "UpdateTable"),
     ("HEAD", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Exists(Table), "TableExists"),
@@ -69,6 +73,10 @@ const ENDPOINTS: [(&str, &str, Operation, &str); 29] = [
     ("POST", "/v1/oauth/tokens", Operation::Token, "GetCatalogToken"),
     ("POST", "/v1/{prefix}/export", Operation::Export, "ExportCatalog"),
     ("POST", "/v1/{prefix}/import", Operation::Import, "ImportCatalog"),
+    ("GET", "/v1/{prefix}/maintenance", Operation::GetMaintenance, "GetMaintenance"),
+    ("POST", "/v1/{prefix}/maintenance", Operation::SetMaintenance, "SetMaintenance"),
+    ("GET", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance", Operation::GetTableMaintenance, "GetTableMaintenance"),
+    ("POST", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance", Operation::MaintainTable, "MaintainTable"),
 ];
 
 pub(crate) struct Route {
@@ -107,7 +115,8 @@ pub(super) fn advertised() -> Vec<String> {
     use Operation::{Config, Export, Import, Metrics, Token};
     let listed = ENDPOINTS
         .iter()
-        .filter(|(_, _, it, _)| !matches!(it, Config | Export | Import | Metrics | Token));
+        .filter(|(_, _, it, _)| !matches!(it, Config | Export | Import | Metrics | Token))
+        .filter(|(_, path, ..)| !path.ends_with("/maintenance"));
     listed.map(|(method, path, ..)| format!("{method} {path}")).collect()
 }
 

@@ -1,20 +1,22 @@
-//! The requests for tables and views, and the credentials that come with a table.
+//! The requests that create, change, rename and drop tables and views.
+
+use std::sync::Arc;
 
 use basalt_iam::policy::Action;
-use basalt_s3::protocol::response::{self, S3Response};
+use basalt_s3::protocol::response::S3Response;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::route::credentials_path;
-use super::{Call, document, no_content};
+use super::{Call, no_content};
+use crate::access::require;
 use crate::error::{ErrorKind, Result, invalid};
 use crate::metadata::{CommitRequest, CreateRequest};
 use crate::names::{Name, TableName};
-use crate::records::{Entry, Kind};
-use crate::tables::{Loaded, Registration};
-use crate::warehouse::{Warehouse, require};
+use crate::plan::Origin;
+use crate::records::Kind;
+use crate::tables::{Overwrite, Registration};
+use crate::warehouse::Warehouse;
 
-const DELEGATION: &str = "x-iceberg-access-delegation";
 const TABLES_PER_TRANSACTION_MAX: usize = 100;
 
 #[derive(Deserialize)]
@@ -42,7 +44,11 @@ impl Call<'_> {
         self.route.table.as_ref().expect("the endpoint names a table")
     }
 
-    async fn open_table(&self, action: Action, table: &TableName) -> Result<Warehouse<'_>> {
+    pub(super) async fn open_table(
+        &self,
+        action: Action,
+        table: &TableName,
+    ) -> Result<Warehouse<'_>> {
         if self.route.table.is_none() {
             self.trace(&table.path());
         }
@@ -65,42 +71,35 @@ impl Call<'_> {
         })
     }
 
-    pub(super) async fn load(&self, kind: Kind) -> Result<S3Response> {
-        let warehouse = self.open_to_read().await?;
-        let loaded = warehouse.load(kind, self.table()).await?;
-        warehouse.refuse_denied(
-            &self.caller,
-            Action::GetObject,
-            &loaded.entry.metadata_location,
-        )?;
-        self.respond(self.table(), &loaded, false).await
-    }
-
     pub(super) async fn create(&self, kind: Kind) -> Result<S3Response> {
-        let request: CreateRequest = self.request()?;
+        let request: Arc<CreateRequest> = Arc::new(self.request().await?);
         let table =
             TableName { namespace: self.route.namespace.clone(), name: request.name.clone() };
         let warehouse = self.open_table(Action::CreateTable, &table).await?;
-        let created = warehouse.create(&self.caller, (kind, &table), &request).await?;
+        let created =
+            warehouse.create(&self.caller, (kind, &table), (&request, self.body.len())).await?;
         self.respond(&table, &created, request.is_staged()).await
     }
 
     pub(super) async fn register(&self, kind: Kind) -> Result<S3Response> {
-        let RegisterRequest { name, metadata_location, overwrite } = self.request()?;
+        let RegisterRequest { name, metadata_location, overwrite } = self.request().await?;
         let (table, overwrites) =
             (TableName { namespace: self.route.namespace.clone(), name }, overwrite == Some(true));
         if overwrites {
             require(&self.caller, Action::UpdateTable, &table.path())?;
         }
-        let registration =
-            Registration { metadata_location: &metadata_location, overwrites, former_folders: &[] };
+        let registration = Registration {
+            metadata_location: &metadata_location,
+            overwrites: if overwrites { Overwrite::Always } else { Overwrite::Never },
+            origin: Origin::Registered,
+        };
         let warehouse = self.open_table(Action::CreateTable, &table).await?;
         let registered = warehouse.register(&self.caller, (kind, &table), registration).await?;
         self.respond(&table, &registered, false).await
     }
 
     pub(super) async fn commit(&self, kind: Kind) -> Result<S3Response> {
-        let request: CommitRequest = self.request()?;
+        let request: CommitRequest = self.request().await?;
         if let Some(other) = request.identifier.as_ref().filter(|named| *named != self.table()) {
             return Err(invalid(format!(
                 "The path names {}, but the request names {other}.",
@@ -108,16 +107,13 @@ impl Call<'_> {
             )));
         }
         let warehouse = self.open_table(action_of(&request), self.table()).await?;
-        let changes = [(self.table().clone(), request)];
-        Ok(with_metadata(
-            &warehouse.update(&self.caller, kind, &changes).await?[0],
-            false,
-            json!({}),
-        ))
+        let changes = [(self.table().clone(), Arc::new(request))];
+        let committed = &warehouse.update(&self.caller, kind, &changes).await?[0];
+        Ok(self.with_metadata(committed, false, json!({})))
     }
 
     pub(super) async fn transaction(&self) -> Result<S3Response> {
-        let TransactionRequest { table_changes } = self.request()?;
+        let TransactionRequest { table_changes } = self.request().await?;
         if table_changes.len() > TABLES_PER_TRANSACTION_MAX {
             return Err(invalid(format!(
                 "A transaction may change {TABLES_PER_TRANSACTION_MAX} tables."
@@ -131,7 +127,7 @@ impl Call<'_> {
                 .ok_or_else(|| invalid("Each change of a transaction needs an identifier."))?;
             self.trace(&table.path());
             require(&self.caller, action_of(&request), &table.path())?;
-            changes.push((table, request));
+            changes.push((table, Arc::new(request)));
         }
         if let Some((first, _)) = changes.first() {
             self.open(&first.key()).await?.update(&self.caller, Kind::Table, &changes).await?;
@@ -157,103 +153,14 @@ impl Call<'_> {
     }
 
     pub(super) async fn rename(&self, kind: Kind) -> Result<S3Response> {
-        let RenameRequest { source, destination } = self.request()?;
+        let RenameRequest { source, destination } = self.request().await?;
         let warehouse = self.open_table(Action::RenameTable, &source).await?;
         self.trace(&destination.path());
         require(&self.caller, Action::CreateTable, &destination.path())?;
-        warehouse.rename(kind, &source, &destination).await.map(|()| no_content())
-    }
-
-    /// Java accepts only one credential here. It is valid in all folders of the table.
-    pub(super) async fn credentials(&self) -> Result<S3Response> {
-        let entry = self
-            .open_table(Action::GetTableData, self.table())
-            .await?
-            .entry(Kind::Table, self.table())
-            .await?;
-        let config = self.vend(self.table(), &entry).await?;
-        let config = config
-            .ok_or_else(|| ErrorKind::NotAuthorized.with("The caller's credentials have ended."))?;
-        let current = entry.folders.last().into_iter();
-        Ok(document(&json!({"storage-credentials": self.storage_credentials(current, &config)})))
-    }
-
-    async fn respond(
-        &self,
-        table: &TableName,
-        loaded: &Loaded,
-        is_staged: bool,
-    ) -> Result<S3Response> {
-        let mut delegations =
-            self.headers.get_all(DELEGATION).iter().filter_map(|value| value.to_str().ok());
-        let is_wanted =
-            delegations.any(|value| value.replace('_', "-").contains("vended-credentials"));
-        let vended = match is_wanted && loaded.entry.kind == Kind::Table {
-            true if is_staged || self.route.table.is_some() => {
-                self.vend(table, &loaded.entry).await?
-            }
-            // The table was just created, so the request must not fail any more.
-            true => self.vend(table, &loaded.entry).await.unwrap_or_default(),
-            false => None,
-        };
-        let Some(mut config) = vended else {
-            return Ok(with_metadata(loaded, is_staged, json!({"config": {}})));
-        };
-        if !is_staged {
-            config["client.refresh-credentials-endpoint"] =
-                credentials_path(&self.route.warehouse, table).into();
-        }
-        let credentials = self.storage_credentials(loaded.entry.folders.iter(), &config);
-        Ok(with_metadata(
-            loaded,
-            is_staged,
-            json!({"config": config, "storage-credentials": credentials}),
-        ))
-    }
-
-    fn storage_credentials<'a>(
-        &self,
-        folders: impl Iterator<Item = &'a String>,
-        config: &Value,
-    ) -> Value {
-        let prefix = |folder: &str| {
-            format!("s3://{}/{}", self.route.warehouse, folder.trim_end_matches('/'))
-        };
-        folders.map(|folder| json!({"prefix": prefix(folder), "config": config})).collect()
-    }
-
-    /// All that a client needs to reach the table's files; `None` if the caller may not.
-    async fn vend(&self, table: &TableName, entry: &Entry) -> Result<Option<Value>> {
-        let (auth, endpoint) = (&self.api.auth, &self.api.endpoint);
-        let Some(vended) = auth.vend(&self.caller, table.path(), entry.folders.clone()).await?
-        else {
-            return Ok(None);
-        };
-        let region = auth.region();
-        let region = region.as_deref().unwrap_or("us-east-1");
-        Ok(Some(json!({
-            "s3.access-key-id": vended.access_key,
-            "s3.secret-access-key": vended.secret.reveal(),
-            "s3.session-token": vended.token,
-            "s3.session-token-expires-at-ms": vended.expires_ms.to_string(),
-            // The client has just reached this address, which may not hold for the public URL.
-            "s3.endpoint": endpoint.origin_asked(self.headers),
-            "s3.path-style-access": "true",
-            "s3.region": region,
-            "client.region": region,
-        })))
+        warehouse.rename(&self.caller, kind, (&source, &destination)).await.map(|()| no_content())
     }
 }
 
 fn action_of(request: &CommitRequest) -> Action {
     if request.creates() { Action::CreateTable } else { Action::UpdateTable }
-}
-
-/// The response with these fields, and the metadata file as it is stored.
-fn with_metadata(loaded: &Loaded, is_staged: bool, mut fields: Value) -> S3Response {
-    fields["metadata-location"] =
-        (!is_staged).then_some(&loaded.entry.metadata_location[..]).into();
-    let fields = fields.to_string();
-    let open = fields.strip_suffix('}').expect("an object").as_bytes();
-    response::json([open, b",\"metadata\":", &loaded.text, b"}"].concat())
 }

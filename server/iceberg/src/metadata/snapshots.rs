@@ -9,7 +9,7 @@ use super::json::{Fields, Verbatim, Writer};
 use crate::error::{ErrorKind, Result, invalid};
 use crate::records::Properties;
 
-const MAIN: &str = "main";
+pub(super) const MAIN: &str = "main";
 /// Times in the metadata never decrease, so one from a wrong clock would stay for good.
 const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1000;
 
@@ -22,8 +22,17 @@ pub(super) struct History {
     next_row_id: i64,
     statistics: Vec<Verbatim<Statistics>>,
     partition_statistics: Vec<Verbatim<Statistics>>,
+    /// The snapshots that exist.
+    ids: BTreeSet<i64>,
+    /// Java sends one update for each snapshot that expires, so these removals are applied together.
+    removed: BTreeSet<i64>,
+    /// The same for statistics, and for partition statistics.
+    removed_statistics: [BTreeSet<i64>; 2],
+    pub(super) has_removed_snapshots: bool,
     /// The times of the snapshots that this commit has added.
     added: BTreeMap<i64, i64>,
+    /// Their manifest lists.
+    pub(super) new_lists: BTreeMap<i64, String>,
     /// The files that this commit has added.
     pub(super) new_paths: Vec<String>,
 }
@@ -44,20 +53,25 @@ struct NewSnapshot {
     manifest_list: String,
     first_row_id: Option<i64>,
     added_rows: Option<i64>,
-    #[serde(rename = "summary")]
-    _summary: Option<Properties>,
+    summary: Option<Properties>,
     #[serde(rename = "schema-id")]
     _schema_id: Option<i32>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Default, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Reference {
-    snapshot_id: i64,
-    r#type: String,
-    max_ref_age_ms: Option<i64>,
-    max_snapshot_age_ms: Option<i64>,
-    min_snapshots_to_keep: Option<i32>,
+pub(super) struct Reference {
+    pub(super) snapshot_id: i64,
+    pub(super) r#type: String,
+    pub(super) max_ref_age_ms: Option<i64>,
+    pub(super) max_snapshot_age_ms: Option<i64>,
+    pub(super) min_snapshots_to_keep: Option<i32>,
+}
+
+impl Reference {
+    pub(super) fn branch(snapshot_id: i64) -> Self {
+        Self { snapshot_id, r#type: "branch".into(), ..Self::default() }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -107,9 +121,11 @@ impl History {
                 Verbatim::of(&json!({"snapshot-id": id, "type": "branch"}), "A branch")?,
             );
         }
+        let snapshots: Vec<Verbatim<Snapshot>> = fields.or_default("snapshots")?;
         Ok(Self {
             refs,
-            snapshots: fields.or_default("snapshots")?,
+            ids: snapshots.iter().map(|it| it.snapshot_id).collect(),
+            snapshots,
             log: fields.or_default("snapshot-log")?,
             last_sequence_number: fields.or_default("last-sequence-number")?,
             next_row_id: fields.or_default("next-row-id")?,
@@ -141,6 +157,17 @@ impl History {
         lists.filter_map(Result::transpose).collect()
     }
 
+    /// Keeps only the snapshots of branches and tags. Clients that load the others later use this log.
+    pub(super) fn keep_referenced(&mut self) {
+        let referenced = BTreeSet::from_iter(self.refs.values().map(|it| it.snapshot_id));
+        self.snapshots.retain(|it| referenced.contains(&it.snapshot_id));
+    }
+
+    /// The number of snapshots, references and statistics files.
+    pub(super) fn count(&self) -> usize {
+        self.ids.len() + self.refs.len() + self.statistics.len() + self.partition_statistics.len()
+    }
+
     pub(super) fn snapshot_of(&self, reference: &str) -> Option<i64> {
         self.refs.get(reference).map(|it| it.snapshot_id)
     }
@@ -152,6 +179,9 @@ impl History {
         fields: &mut Fields<'_>,
         (format, now_ms): (u8, i64),
     ) -> Result<bool> {
+        if !action.starts_with("remove-") {
+            self.apply_removals();
+        }
         let of_partitions = action.contains("-partition-");
         let statistics =
             if of_partitions { &mut self.partition_statistics } else { &mut self.statistics };
@@ -163,7 +193,7 @@ impl History {
             )?,
             "set-snapshot-ref" => self.set_ref(fields.require("ref-name")?, fields)?,
             "remove-snapshot-ref" => drop(self.refs.remove(&fields.require::<String>("ref-name")?)),
-            "remove-snapshots" => self.remove(&fields.require("snapshot-ids")?),
+            "remove-snapshots" => self.removed.extend(fields.require::<Vec<i64>>("snapshot-ids")?),
             "set-statistics" | "set-partition-statistics" => {
                 let file: Verbatim<Statistics> = fields.require(&action["set-".len()..])?;
                 if !of_partitions {
@@ -174,8 +204,8 @@ impl History {
                 statistics.push(file);
             }
             "remove-statistics" | "remove-partition-statistics" => {
-                let id: i64 = fields.require("snapshot-id")?;
-                statistics.retain(|file| file.snapshot_id != id);
+                let id = fields.require("snapshot-id")?;
+                self.removed_statistics[usize::from(of_partitions)].insert(id);
             }
             _ => return Ok(false),
         }
@@ -183,7 +213,7 @@ impl History {
     }
 
     fn has(&self, id: i64) -> bool {
-        self.snapshots.iter().any(|snapshot| snapshot.snapshot_id == id)
+        self.ids.contains(&id)
     }
 
     /// A stale sequence number or row ID means that another commit came first, perhaps on another
@@ -198,6 +228,7 @@ impl History {
         if self.has(id) || id == -1 {
             return Err(invalid(format!("The snapshot ID {id} already exists or is not valid.")));
         }
+        self.refuse_expired_origin(id, &new)?;
         if new.timestamp_ms > now_ms + AHEAD_MS_MAX {
             return Err(invalid(format!(
                 "Snapshot {id} is dated more than a day ahead; check the client's clock."
@@ -231,9 +262,27 @@ impl History {
             self.next_row_id = range.end;
         }
         self.added.insert(id, new.timestamp_ms);
+        self.new_lists.insert(id, new.manifest_list.clone());
         self.new_paths.push(new.manifest_list);
+        self.ids.insert(id);
         self.snapshots.push(snapshot);
         Ok(())
+    }
+
+    /// A snapshot uses the files of its parent, and a cherry-pick those of its source. If that has
+    /// expired since the client read it, these may be deleted.
+    fn refuse_expired_origin(&self, id: i64, new: &NewSnapshot) -> Result<()> {
+        let source = new.summary.as_ref().and_then(|it| it.get("source-snapshot-id")?.parse().ok());
+        // Some writers give a first snapshot the parent 0 or -1.
+        let origins = [new.parent_snapshot_id, source].into_iter().flatten();
+        match origins.filter(|origin| *origin > 0).find(|origin| !self.has(*origin)) {
+            Some(origin) if self.last_sequence_number > 0 || !self.ids.is_empty() => {
+                Err(ErrorKind::CommitFailed.with(format!(
+                    "Cannot add snapshot {id}: it is based on snapshot {origin}, which has expired"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn set_ref(&mut self, name: String, fields: &mut Fields<'_>) -> Result<()> {
@@ -266,7 +315,16 @@ impl History {
         Ok(())
     }
 
-    fn remove(&mut self, ids: &BTreeSet<i64>) {
+    fn apply_removals(&mut self) {
+        let files = [&mut self.statistics, &mut self.partition_statistics];
+        for (files, ids) in files.into_iter().zip(std::mem::take(&mut self.removed_statistics)) {
+            files.retain(|it| !ids.contains(&it.snapshot_id));
+        }
+        let ids = std::mem::take(&mut self.removed);
+        if ids.is_empty() {
+            return;
+        }
+        ids.iter().for_each(|id| self.has_removed_snapshots |= self.ids.remove(id));
         self.snapshots.retain(|it| !ids.contains(&it.snapshot_id));
         self.refs.retain(|_, it| !ids.contains(&it.snapshot_id));
         self.statistics.retain(|it| !ids.contains(&it.snapshot_id));
@@ -278,6 +336,7 @@ impl History {
 
     /// Logs the snapshot that the commit has made current. Returns the time of the log's last entry.
     pub(super) fn finish(&mut self, now_ms: i64) -> Result<i64> {
+        self.apply_removals();
         let (last_id, last_ms) =
             self.log.last().map(|it| (it.snapshot_id, it.timestamp_ms)).unzip();
         let last_ms = last_ms.unwrap_or(0);

@@ -133,6 +133,11 @@ impl Table {
         ))
     }
 
+    /// The number of things that a commit can remove to make the metadata smaller.
+    pub(super) fn count(&self) -> usize {
+        self.history.count() + self.schemas.len() + self.specs.len() + self.properties.len()
+    }
+
     pub(super) fn to_json(&self) -> Result<Bytes> {
         let mut json = Writer::default();
         json.field("format-version", &self.format);

@@ -9,10 +9,11 @@ use super::requirement::Requirement;
 use super::schema::{self, Columns};
 use super::table::{EarlierFile, EncryptionKey, Table, check_format};
 use super::{
-    Base, CommitRequest, Context, CreateRequest, Metadata, apply_common, flag, history_length,
-    id_or_last_added, layout,
+    Base, CommitRequest, Context, CreateRequest, Metadata, Mode, apply_common, flag,
+    history_length, id_or_last_added, layout, settings,
 };
 use crate::error::{Result, invalid};
+use crate::records::Properties;
 
 const DEFAULT_FORMAT: u8 = 2;
 const EARLIER_FILES: (&str, usize) = ("write.metadata.previous-versions-max", 100);
@@ -25,6 +26,10 @@ struct Builder {
     /// The IDs of the schema, the spec and the sort order that were added last.
     last_added: [Option<i32>; 3],
     has_changed_layout: bool,
+    /// The settings of table maintenance before the commit.
+    settings: Properties,
+    /// The table's [`Table::count`] before the commit, as long as the updates only remove.
+    count: Option<usize>,
 }
 
 pub(super) fn create(request: &CreateRequest, context: &Context<'_>) -> Result<Metadata> {
@@ -68,7 +73,7 @@ pub(super) fn commit(
     if base.is_some() && location != table.location && !table.former_locations.contains(&location) {
         table.former_locations.push(location);
     }
-    builder.finish(base.map(|base| base.file), context)
+    builder.finish(base, context)
 }
 
 /// A new table starts in the format that its commit first names.
@@ -85,11 +90,18 @@ fn first_format(request: &CommitRequest) -> Result<u8> {
 
 impl Builder {
     fn new(table: Table) -> Self {
-        Self { has_changed_layout: table.schemas.is_empty(), table, last_added: [None; 3] }
+        Self {
+            has_changed_layout: table.schemas.is_empty(),
+            settings: settings::of(&table.properties),
+            count: Some(table.count()),
+            last_added: [None; 3],
+            table,
+        }
     }
 
     fn apply(&mut self, action: &str, mut fields: Fields<'_>, now_ms: i64) -> Result<()> {
         let (table, [schema, spec, order]) = (&mut self.table, self.last_added);
+        self.count = self.count.filter(|_| action.starts_with("remove-"));
         self.has_changed_layout |=
             matches!(action, "set-current-schema" | "set-default-spec" | "set-default-sort-order");
         match action {
@@ -198,17 +210,16 @@ impl Builder {
         of_specs.chain(of_orders).try_for_each(|source| source.check(&columns))
     }
 
-    /// `base_file` holds the metadata before this commit.
-    fn finish(mut self, base_file: Option<&str>, context: &Context<'_>) -> Result<Metadata> {
+    fn finish(mut self, base: Option<Base<'_>>, context: &Context<'_>) -> Result<Metadata> {
         self.check_layout()?;
         let table = &mut self.table;
         if table.uuid.is_empty() {
             table.uuid.clone_from(&context.uuid);
         }
-        if table.location.is_empty() && base_file.is_none() {
+        if table.location.is_empty() && base.is_none() {
             table.location = (context.default_location)(&table.uuid);
         }
-        if let Some(file) = base_file {
+        if let Some(Base { file, .. }) = base {
             let earlier =
                 EarlierFile { timestamp_ms: table.last_updated_ms, metadata_file: file.into() };
             table.metadata_log.push(Verbatim::of(&earlier, "A log entry")?);
@@ -222,9 +233,33 @@ impl Builder {
         table.last_updated_ms =
             table.last_updated_ms.max(context.now_ms).max(table.history.finish(context.now_ms)?);
         let mut metadata =
-            Metadata::new(table.to_json()?, (&table.uuid, &table.location), &table.properties)?;
+            Metadata::new(table.to_json()?, (&table.uuid, &table.location), &table.properties);
         metadata.paths.append(&mut table.history.new_paths);
-        Ok(Metadata { obsolete_files, ..metadata })
+        let settings = settings::of(&table.properties);
+        let changes_settings = settings != self.settings;
+        if changes_settings {
+            settings::check(&settings)?;
+        }
+        // The entry in the log can take more bytes than a removal saves.
+        let frees_space = base.is_some_and(|base| {
+            metadata.text.len() < base.text.len()
+                || self.count.is_some_and(|before| table.count() < before)
+                || (changes_settings && metadata.mode == Some(Mode::On))
+        });
+        Ok(Metadata {
+            new_lists: std::mem::take(&mut table.history.new_lists),
+            has_removed_snapshots: table.history.has_removed_snapshots,
+            own_locations: table
+                .former_locations
+                .iter()
+                .chain([&table.location])
+                .cloned()
+                .collect(),
+            obsolete_files,
+            changes_settings,
+            frees_space,
+            ..metadata
+        })
     }
 }
 

@@ -191,7 +191,11 @@ impl View {
         json.field("current-version-id", &self.current_version_id);
         json.field("versions", &self.versions);
         json.field("version-log", &self.log);
-        Metadata::new(json.finish(&self.unknown), (&self.uuid, &self.location), &self.properties)
+        Ok(Metadata::new(
+            json.finish(&self.unknown),
+            (&self.uuid, &self.location),
+            &self.properties,
+        ))
     }
 
     /// Keeps `count` versions: the current one and the newest others.

@@ -35,7 +35,7 @@ impl Authorizer {
             let (header, claims) = signed.split_once('.').ok_or_else(refusal)?;
             let (header, claims) = (json(header)?, json(claims)?);
             let name = claims["sub"].as_str().ok_or_else(refusal)?;
-            let claimant = self.claimant_named(name).await?;
+            let claimant = self.claimant_named(name, None).await?;
             let (identity, secret) = self
                 .authenticator
                 .users

@@ -1,11 +1,12 @@
-//! Authenticates and authorizes callers of the Iceberg catalog, by an OAuth2 access token or a
-//! version 4 signature.
+//! Authenticates and authorizes callers of the Iceberg catalog, by an OAuth2 access token, an
+//! identity provider's token or a version 4 signature.
 //!
 //! Iceberg's clients do not sign as they do for S3. They name one of three services, may encode the
 //! path twice, and may omit `x-amz-content-sha256` or give it in base64. All sign the body's hash.
 
-use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials};
-use basalt_iam::policy::{Action, FolderRequest, Policy, TableRequest};
+use basalt_engine::seam::SpawnBlocking;
+use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials, is_own_access_token};
+use basalt_iam::policy::{Action, FolderRequest, Policy, TableRequest, Verdict};
 use basalt_notify::trace::Signer;
 use basalt_wire::hex::hex_into;
 use bytes::Bytes;
@@ -31,6 +32,21 @@ use crate::protocol::payload::Payload;
 use crate::protocol::signature::sigv4::{self, SignedPartsV4};
 
 const SERVICES: [&str; 3] = ["s3tables", "s3", "execute-api"];
+/// A longer body is hashed on another processor.
+const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
+
+/// Signs in the bearer of an OpenID provider's token.
+pub trait ProviderSignIn {
+    /// Temporary credentials for the token's user.
+    fn sign_in<'a>(
+        &'a self,
+        token: &'a str,
+        arrival: Arrival,
+    ) -> LocalBoxFuture<'a, Result<Delegator, S3Error>>;
+
+    /// The credentials that were issued for this token are no longer valid.
+    fn forget(&self, token: &str);
+}
 
 /// An authenticated caller of the catalog, with the policies that apply in one warehouse.
 pub struct CatalogCaller {
@@ -56,6 +72,13 @@ impl CatalogCaller {
         self.requester.all_allow(&self.warehouse, |policies| request.is_allowed(policies))
     }
 
+    /// Whether a statement denies a table action on a path in the warehouse.
+    pub fn is_denied(&self, action: Action, path: &str) -> bool {
+        let Requester { caller, facts, .. } = &self.requester;
+        let request = TableRequest { caller, facts, action, warehouse: &self.warehouse, path };
+        !self.requester.all_allow(&self.warehouse, |it| request.verdict(it) != Verdict::Denied)
+    }
+
     /// Whether an S3 action is allowed on every object in a folder of the warehouse.
     pub fn may_in_folder(&self, action: Action, folder: &str) -> bool {
         let request = self.folder_request(action, folder);
@@ -68,10 +91,10 @@ impl CatalogCaller {
         !self.requester.all_allow(&self.warehouse, |policies| !request.is_denied(policies))
     }
 
-    /// Whether a statement denies an S3 action on every object whose key begins with `prefix`.
-    pub fn is_denied_for_all(&self, action: Action, prefix: &str) -> bool {
-        let request = self.folder_request(action, prefix);
-        !self.requester.all_allow(&self.warehouse, |policies| !request.is_denied_for_all(policies))
+    /// Whether a statement denies an S3 action on an object of the warehouse.
+    pub fn is_denied_for_object(&self, action: Action, key: &str) -> bool {
+        let request = self.folder_request(action, key);
+        !self.requester.all_allow(&self.warehouse, |it| !request.is_denied_for_object(it))
     }
 
     fn folder_request<'a>(&'a self, action: Action, folder: &'a str) -> FolderRequest<'a> {
@@ -93,7 +116,7 @@ impl Authorizer {
     pub fn catalog_caller<'a>(
         &'a self,
         (head, warehouse): (AuthHead<'a>, &'a str),
-        arrival: Arrival,
+        (arrival, providers): (Arrival, &'a dyn ProviderSignIn),
         body: (&'a mut Incoming<'_>, usize),
         watch: &'a ConnectionWatchdog,
     ) -> LocalBoxFuture<'a, Result<(CatalogCaller, Bytes), S3Error>> {
@@ -107,7 +130,10 @@ impl Authorizer {
                     (delegator, identity, proof, document)
                 }
                 Kind::Unknown(value) if let Some(token) = bearer_token(value) => {
-                    let (delegator, identity) = self.verify_access_token(token).await?;
+                    let (delegator, identity) = match is_own_access_token(token) {
+                        true => self.verify_access_token(token).await?,
+                        false => self.verify_provider_token(token, arrival, providers).await?,
+                    };
                     let document = raw_document(head.headers, body, watch).await?;
                     (delegator, identity, SignatureSource::Nothing, document)
                 }
@@ -163,7 +189,16 @@ impl Authorizer {
         let (document, mut payload) = (read_body().await?, String::new());
         match single_header(head.headers, "x-amz-content-sha256")? {
             Some(sigv4::UNSIGNED_PAYLOAD) => payload.push_str(sigv4::UNSIGNED_PAYLOAD),
-            _ => hex_into(&Sha256::digest(&document), &mut payload),
+            _ if document.len() <= INLINE_HASH_BYTES_MAX => {
+                hex_into(&Sha256::digest(&document), &mut payload);
+            }
+            _ => {
+                let document = document.clone();
+                let hash = self.store.runtime().spawn_compute(move || Sha256::digest(document));
+                let busy = |error| format!("The server could not start a thread: {error}.");
+                let hash = hash.await.map_err(|error| S3Error::new(Code::SlowDown, busy(error)))?;
+                hex_into(&hash, &mut payload);
+            }
         }
         let verify = |raw_path: &str| {
             let (method, query, headers) = (head.method, &head.target.query, head.headers);
@@ -181,9 +216,24 @@ impl Authorizer {
         let text = "The access token is invalid, expired or revoked; request a new one.";
         let access_key = self.identities.verify_bearer_token(token).await?;
         let access_key = access_key.ok_or_else(|| S3Error::new(Code::InvalidToken, text))?;
-        let claimant = self.claimant_named(&access_key).await?;
+        let claimant = self.claimant_named(&access_key, None).await?;
         let (identity, _) = self.authenticator.users.find(&access_key, claimant.as_ref(), false)?;
         Ok((Delegator { access_key, session_token: None }, identity))
+    }
+
+    async fn verify_provider_token(
+        &self,
+        token: &str,
+        arrival: Arrival,
+        providers: &dyn ProviderSignIn,
+    ) -> Result<(Delegator, Identity), S3Error> {
+        let delegator = providers.sign_in(token, arrival).await?;
+        let Delegator { access_key, session_token } = &delegator;
+        let claimant = self.claimant_named(access_key, session_token.as_deref()).await;
+        let identity = claimant.and_then(|claimant| {
+            Ok(self.authenticator.users.find(access_key, claimant.as_ref(), true)?.0)
+        });
+        Ok((delegator, identity.inspect_err(|_| providers.forget(token))?))
     }
 
     /// Exchanges an access key and its secret for an OAuth2 access token. Returns the token, its
@@ -208,12 +258,12 @@ impl Authorizer {
         &self,
         caller: &CatalogCaller,
         path: String,
-        folders: Vec<String>,
+        (folders, adopted): (Vec<String>, Vec<String>),
     ) -> Result<Option<TemporaryCredentials>, S3Error> {
         if !caller.may(Action::GetTableData, &path) && !caller.may(Action::PutTableData, &path) {
             return Ok(None);
         }
-        let grant = TableGrant { warehouse: caller.warehouse.clone(), path, folders };
+        let grant = TableGrant { warehouse: caller.warehouse.clone(), path, folders, adopted };
         Ok(self.identities.vend(&caller.delegator, grant).await?)
     }
 }

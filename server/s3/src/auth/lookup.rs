@@ -45,8 +45,9 @@ impl Authorizer {
     pub(super) async fn claimant_named(
         &self,
         access_key: &str,
+        token: Option<&str>,
     ) -> Result<Option<ClaimedIdentity>, S3Error> {
-        self.look_up(Some(ClaimedKey { access_key, token: None })).await
+        self.look_up(Some(ClaimedKey { access_key, token })).await
     }
 
     /// Returns the secret that verifies signatures for this access key and session token. Vended

@@ -3,6 +3,9 @@
 //! Such a request must stay within the table's folders. The caller who obtained the credentials must
 //! have the table action that corresponds to it, and no statement may deny that caller the request. If the
 //! table action follows only from S3 rights, these must allow the request too.
+//!
+//! A file that the table has adopted can only be read, and only if the caller has that S3 right.
+//! Anyone who commits can name any file, so adoption grants nothing.
 
 use basalt_iam::identity::TableGrant;
 use basalt_iam::policy::{
@@ -22,7 +25,9 @@ impl Requester {
         request: &AccessRequest<'_>,
         whole: Option<Action>,
     ) -> Verdict {
-        let Some(action) = table_action(grant, request, whole) else { return Verdict::Denied };
+        let Some(action) = table_action(grant, request, whole) else {
+            return self.verdict_on_adopted(grant, request, whole);
+        };
         let (warehouse, path) = (&grant.warehouse[..], &grant.path[..]);
         let on_table =
             TableRequest { caller: &self.caller, facts: &self.facts, action, warehouse, path };
@@ -35,6 +40,31 @@ impl Requester {
                 }
         };
         if self.all_allow(warehouse, allows) { Verdict::Allowed } else { Verdict::Denied }
+    }
+
+    fn verdict_on_adopted(
+        &self,
+        grant: &TableGrant,
+        request: &AccessRequest<'_>,
+        whole: Option<Action>,
+    ) -> Verdict {
+        let Resource::Object(bucket, key) = request.resource else { return Verdict::Denied };
+        let object = [bucket, "/", key].concat();
+        let on_table = TableRequest {
+            caller: &self.caller,
+            facts: &self.facts,
+            action: Action::GetTableData,
+            warehouse: &grant.warehouse,
+            path: &grant.path,
+        };
+        let may_read = |policies: &[&Policy]| {
+            decide_part(policies.iter().copied(), request, whole, self.dialect) == Verdict::Allowed
+        };
+        let is_allowed = matches!(request.action, Action::GetObject | Action::GetObjectAttributes)
+            && grant.adopted.iter().any(|prefix| object.starts_with(prefix))
+            && self.all_allow(&grant.warehouse, |policies| on_table.is_allowed(policies))
+            && self.all_allow(bucket, may_read);
+        if is_allowed { Verdict::Allowed } else { Verdict::Denied }
     }
 }
 

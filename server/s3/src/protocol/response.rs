@@ -1,6 +1,7 @@
 //! Builds response headers and bodies. If an object cannot be read to its end, the connection is
 //! aborted, so a truncated body never appears complete.
 
+use std::collections::VecDeque;
 use std::io::{Cursor, Write};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -38,6 +39,8 @@ pub struct S3ResponseBody<S> {
 enum Content<S> {
     /// `None` once it was taken.
     Whole(Option<Bytes>),
+    /// The parts that were not taken yet. None is empty.
+    Parts(VecDeque<Bytes>),
     Streamed {
         stream: ObjectStream<S>,
         remaining: u64,
@@ -144,6 +147,7 @@ impl<S: basalt_store::Body + 'static> http_body::Body for S3ResponseBody<S> {
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(match &self.content {
             Content::Whole(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Content::Parts(parts) => parts.iter().map(|part| part.len() as u64).sum(),
             Content::Streamed { remaining, .. } => *remaining,
             Content::Endless(_) => return SizeHint::new(),
             Content::Ended => 0,
@@ -158,6 +162,13 @@ impl<S: basalt_store::Body + 'static> S3ResponseBody<S> {
     ) -> Poll<Option<Result<Bytes, ResponseBodyError>>> {
         let (stream, remaining) = match &mut self.content {
             Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
+            Content::Parts(parts) => {
+                let part = parts.pop_front();
+                if parts.is_empty() {
+                    self.content = Content::Ended;
+                }
+                return Poll::Ready(part.map(Ok));
+            }
             Content::Ended => return Poll::Ready(None),
             Content::Endless(news) => {
                 let stops = self.watch.as_ref().is_some_and(|watch| watch.is_stopping());
@@ -214,6 +225,17 @@ pub fn json(document: impl Into<Bytes>) -> S3Response {
     answer
 }
 
+/// A document that is sent without joining its parts. `shared_bytes` of them are accounted for
+/// elsewhere, and do not count against the request.
+pub fn json_in_parts(parts: impl IntoIterator<Item = Bytes>, shared_bytes: usize) -> S3Response {
+    let parts = VecDeque::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
+    let mut answer = json(Bytes::new());
+    let body = answer.body_mut();
+    body.document_bytes = parts.iter().map(Bytes::len).sum::<usize>() - shared_bytes;
+    body.content = Content::Parts(parts);
+    answer
+}
+
 pub fn text(text: String) -> S3Response {
     let mut answer = Response::new(S3ResponseBody::document(Bytes::from(text)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
@@ -263,8 +285,6 @@ pub(crate) fn set_checksum_type(answer: &mut S3Response, checksums: &[Checksum])
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
     use basalt_engine::units::SetIndex;
     use http_body::Body;
 

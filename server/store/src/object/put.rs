@@ -36,6 +36,15 @@ use crate::version::{VersionName, VersionSelector};
 /// A larger PUT always asks all drives whether they are online: encoding it again would cost more.
 const SHORT_READ_BYTES_MAX: u64 = 1 << 20;
 
+/// Why an object is written.
+#[derive(Clone, Copy)]
+pub(crate) enum PutPurpose {
+    Ordinary,
+    Replica(ReplicaOrigin),
+    /// The write lets other objects be deleted, so the bucket's quota does not refuse it.
+    FreeingSpace,
+}
+
 /// The state of a PUT that has passed its checks and may read its body.
 struct PreparedPut {
     begun: Moment,
@@ -63,18 +72,22 @@ impl Objects {
         extension: RecordExtension,
         body: &mut impl Source,
     ) -> Result<Written> {
-        self.put_version(put, extension, None, body).await
+        self.put_version(put, extension, PutPurpose::Ordinary, body).await
     }
 
-    /// As [`Self::put_extended`]. With an `original`, it writes a replica.
+    /// As [`Self::put`], but the bucket may exceed its quota.
+    pub async fn put_to_free_space(&self, put: Put, body: &mut impl Source) -> Result<Written> {
+        self.put_version(put, RecordExtension::default(), PutPurpose::FreeingSpace, body).await
+    }
+
     pub(crate) async fn put_version(
         &self,
         put: Put,
         extension: RecordExtension,
-        original: Option<ReplicaOrigin>,
+        purpose: PutPurpose,
         body: &mut impl Source,
     ) -> Result<Written> {
-        let mut prepared = self.prepare_put(&put, extension).await?;
+        let mut prepared = self.prepare_put(&put, extension, purpose).await?;
         let PreparedPut { home, key, before, object_key, .. } = &prepared;
         let (stager, object_key) = (self.stager(), object_key.as_ref());
         let operation = OperationId(self.runtime().random_u128());
@@ -93,6 +106,10 @@ impl Objects {
         if self.preview().is_some_and(Preview::withdraw) {
             prepared.extension.external_id = offered_id;
         }
+        let original = match purpose {
+            PutPurpose::Replica(original) => Some(original),
+            PutPurpose::Ordinary | PutPurpose::FreeingSpace => None,
+        };
         self.commit_put(put, prepared, staged, original).await
     }
 
@@ -102,7 +119,7 @@ impl Objects {
         put: &Put,
         extension: RecordExtension,
     ) -> Result<Option<ExternalVersionId>> {
-        let prepared = self.prepare_put(put, extension).await?;
+        let prepared = self.prepare_put(put, extension, PutPurpose::Ordinary).await?;
         Ok(self.offer_preview(put, &prepared, OperationId(self.runtime().random_u128())))
     }
 
@@ -136,6 +153,7 @@ impl Objects {
         &'a self,
         put: &'a Put,
         extension: RecordExtension,
+        purpose: PutPurpose,
     ) -> LocalBoxFuture<'a, Result<PreparedPut>> {
         Box::pin(async move {
             let metadata = encode_metadata(&put.metadata, &put.tags);
@@ -166,10 +184,11 @@ impl Objects {
             }
             let rules = self.replication_queue().rules_for_key(&bucket, &put.key).await?;
             let replaced = replaced_bytes(versioning, before.live());
-            let quota = self
-                .buckets()
-                .reserve_quota(bucket.quota(), put.size.saturating_sub(replaced))
-                .await?;
+            let added = put.size.saturating_sub(replaced);
+            let quota = match purpose {
+                PutPurpose::FreeingSpace => None,
+                _ => self.buckets().reserve_quota(bucket.quota(), added).await?,
+            };
             Ok(PreparedPut {
                 begun,
                 home,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
+use super::put::PutPurpose;
 use super::routed::WritableKey;
 use crate::api::{Condition, Deleted, Deletion, Put, Source, Written};
 use crate::error::{Error, Result};
@@ -144,8 +145,9 @@ impl Objects {
         original: ReplicaOrigin,
         body: &mut impl Source,
     ) -> Result<Option<Written>> {
-        let write =
-            async |put, extension| self.put_version(put, extension, Some(original), body).await;
+        let write = async |put, extension| {
+            self.put_version(put, extension, PutPurpose::Replica(original), body).await
+        };
         self.put_replica_with(put, extension, original, write).await
     }
 

@@ -17,6 +17,7 @@ use super::assembly::Outcome;
 use super::multipart::PART_NUMBER_MAX;
 use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
 use crate::error::{Result, SourceError};
+use crate::object::put::PutPurpose;
 use crate::preview::Preview;
 use crate::replication_queue::ReplicaOrigin;
 use crate::staging::hashing::BodyHash;
@@ -42,7 +43,7 @@ impl Uploads {
         body: &mut impl Source,
     ) -> Result<Written> {
         match self.fits_one_payload(&put) {
-            true => self.objects().put_version(put, extension, None, body).await,
+            true => self.objects().put_extended(put, extension, body).await,
             false => Box::pin(self.put_large(put, extension, None, body)).await,
         }
     }
@@ -57,7 +58,7 @@ impl Uploads {
     ) -> Result<Option<Written>> {
         let objects = self.objects();
         let write = async |put, extension| match self.fits_one_payload(&put) {
-            true => objects.put_version(put, extension, Some(original), body).await,
+            true => objects.put_version(put, extension, PutPurpose::Replica(original), body).await,
             false => Box::pin(self.put_large(put, extension, Some(original), body)).await,
         };
         objects.put_replica_with(put, extension, original, write).await

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import duckdb
 import pyarrow as pa
+import pyarrow.parquet as pq
 from checks import (
     ACCESS,
     AUTHORITY,
@@ -143,6 +144,19 @@ def racing_appends_are_kept_exactly_if_acknowledged():
     assert acknowledged and ids("sql.raced") == acknowledged
 
 
+def added_files_are_read_and_outlive_a_purge():
+    file = pa.BufferOutputStream()
+    pq.write_table(rows(8, 9), file)
+    s3.put_object(Bucket=BUCKET, Key="raw/a.parquet", Body=file.getvalue().to_pybytes())
+    own_keys = {"s3.endpoint": ENDPOINT, "s3.region": REGION, "s3.access-key-id": ACCESS, "s3.secret-access-key": SECRET,
+                "header.X-Iceberg-Access-Delegation": "none"}
+    adopter = load_catalog(uri=URI, warehouse=BUCKET, credential=f"{ACCESS}:{SECRET}", **own_keys)
+    adopter.create_table("sql.added", SCHEMA).add_files([f"s3://{BUCKET}/raw/a.parquet"])
+    assert ids("sql.added") == column(attach(), "SELECT id FROM lake.sql.added ORDER BY id") == [8, 9]
+    catalog.purge_table("sql.added")
+    assert s3.list_objects_v2(Bucket=BUCKET, Prefix="raw/")["KeyCount"] == 1
+
+
 def a_purge_deletes_all_files():
     prefix = catalog.load_table("sql.raced").location().removeprefix(f"s3://{BUCKET}/")
     assert s3.list_objects_v2(Bucket=BUCKET, Prefix=prefix)["KeyCount"] > 3
@@ -153,4 +167,5 @@ def a_purge_deletes_all_files():
 
 run(the_page_runs_as_written, duckdb_reads_and_changes_a_table_of_pyiceberg,
     pyiceberg_reads_and_changes_a_table_of_duckdb, duckdb_commits_two_tables_at_once_with_a_signature,
-    every_format_is_read_by_both, racing_appends_are_kept_exactly_if_acknowledged, a_purge_deletes_all_files)
+    every_format_is_read_by_both, racing_appends_are_kept_exactly_if_acknowledged,
+    added_files_are_read_and_outlive_a_purge, a_purge_deletes_all_files)

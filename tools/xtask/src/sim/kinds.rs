@@ -63,6 +63,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("events", 1, "events_are_delivered_without_one_node"),
     store("event-tables", 1, "a_table_of_objects_never_regains_a_deleted_row"),
     store("catalog", 3, "catalog_commits_are_linearizable"),
+    store("table-maintenance", 2, "table_maintenance_deletes_only_garbage"),
     store("catalog-moves", 1, "the_catalog_survives_pool_changes"),
     store("tiers", 1, "transitions_and_restores_continue_without_one_node"),
     store("tier-moves", 1, "tier_references_follow_their_versions_between_pools"),

@@ -24,7 +24,7 @@ const PURPOSES: Record<string, string> = {
   conversion: "Converts MinIO's files",
   events: "Delivers queued bucket events",
   healing: "Rebuilds missing and corrupt shards",
-  iceberg: "Finishes table purges and exports catalogs",
+  iceberg: "Finishes transactions and exports catalogs",
   lifecycle: "Expires and transitions objects",
   "orphan-sweep": "Frees the shards of unfinished writes",
   overflow: "Returns data that was written while another pool was full",
@@ -37,6 +37,7 @@ const PURPOSES: Record<string, string> = {
   revocations: "Finishes revocations made during an outage",
   scrub: "Verifies checksums and counts corrupt shards",
   "site-sync": "Exchanges identities and buckets with sites",
+  "table-maintenance": "Expires snapshots and finishes table purges",
   "upload-sweep": "Aborts idle multipart uploads",
 };
 

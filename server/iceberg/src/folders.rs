@@ -1,0 +1,95 @@
+//! Decides whether a table may take a folder, and whether it has that folder to itself.
+//!
+//! A caller without S3 rights gets only an unused folder in the namespace's own. A staged table
+//! fills its folder before it is committed, and staging stores nothing. The catalog therefore signs
+//! the UUID of a table whose folder it has found empty, and the client's commit repeats that UUID.
+
+use basalt_engine::seam::Random;
+use basalt_s3::auth::CatalogCaller;
+use basalt_store::rules::replication::uuid;
+use basalt_wire::hex::hex_into;
+
+use crate::access::require_objects;
+use crate::error::{Error, Result};
+use crate::location::{
+    default_location, folder_of, is_in_namespace, is_metadata_file, namespace_folder,
+};
+use crate::names::TableName;
+use crate::warehouse::Warehouse;
+
+/// The last group of a UUID holds the signature.
+const SIGNATURE_BYTES: usize = 6;
+
+/// A table that takes a new folder.
+pub(crate) struct Claim<'a> {
+    pub(crate) name: &'a TableName,
+    pub(crate) uuid: &'a str,
+    /// Whether this is the commit that follows its staging.
+    pub(crate) was_staged: bool,
+}
+
+impl Warehouse<'_> {
+    /// The UUID of a table that is staged at `location`.
+    pub(crate) async fn staged_uuid(&self, name: &TableName, location: &str) -> Result<String> {
+        let (folder, random) =
+            (folder_of(self.name(), location)?, uuid(self.runtime().random_u128()));
+        match self.is_empty(&folder).await? {
+            true => self.signed_uuid(name, &folder, &random).await,
+            false => Ok(random),
+        }
+    }
+
+    async fn signed_uuid(&self, name: &TableName, folder: &str, uuid: &str) -> Result<String> {
+        let random = uuid.rsplit_once('-').map_or("", |(random, _)| random);
+        let text = format!("{} {random} {}\0{folder}", self.export_id(), name.key());
+        let signature = self.catalog.identities.sign_staged_table(&text).await;
+        let mut signed = format!("{random}-");
+        hex_into(
+            &signature.map_err(basalt_s3::error::S3Error::from)?[..SIGNATURE_BYTES],
+            &mut signed,
+        );
+        Ok(signed)
+    }
+
+    /// Fails unless the caller may give `folder` to the table. Returns whether it holds no objects of others.
+    pub(crate) async fn claim_folder(
+        &self,
+        caller: &CatalogCaller,
+        Claim { name, uuid, was_staged }: &Claim<'_>,
+        folder: &str,
+    ) -> Result<bool> {
+        let is_default =
+            folder == folder_of(self.name(), &default_location(self.name(), name, uuid))?;
+        let is_unused = self.is_empty(folder).await?
+            || ((is_default
+                || (*was_staged && self.signed_uuid(name, folder, uuid).await? == *uuid))
+                && !self.holds_metadata(folder).await?);
+        if !(is_unused && is_in_namespace(&name.namespace, folder)) {
+            require_objects(caller, folder).map_err(|error| {
+                let own = format!("s3://{}/{}", self.name(), namespace_folder(&name.namespace));
+                let message =
+                    format!("{error} A default location does not, nor an empty folder in {own}.");
+                Error { message, ..error }
+            })?;
+        }
+        Ok(is_unused)
+    }
+
+    async fn is_empty(&self, folder: &str) -> Result<bool> {
+        let (objects, next) = self.list_some_files(folder, None, 1).await?;
+        Ok(objects.is_empty() && next.is_none())
+    }
+
+    /// Whether a folder is that of a dropped table. That of a staged one has no metadata file yet.
+    async fn holds_metadata(&self, folder: &str) -> Result<bool> {
+        let mut after = None;
+        loop {
+            let (objects, next) = self.list_files(folder, after).await?;
+            let has_one = objects.iter().any(|object| is_metadata_file(&object.key));
+            if has_one || next.is_none() {
+                return Ok(has_one);
+            }
+            after = next;
+        }
+    }
+}

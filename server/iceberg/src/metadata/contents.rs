@@ -1,0 +1,95 @@
+//! The parts of a metadata file that say which files a table or view has.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::json::Fields;
+use super::settings::{self, Mode};
+use super::snapshots::{MAIN, Reference};
+use super::table::{EarlierFile, check_format};
+use super::{PATH_PROPERTIES, flag};
+use crate::error::Result;
+use crate::records::Properties;
+
+#[derive(Default)]
+pub(crate) struct Contents {
+    pub(crate) uuid: String,
+    /// The locations that the table has had. Others in its snapshots may belong to another table.
+    pub(crate) locations: Vec<String>,
+    pub(crate) snapshots: Vec<Snapshot>,
+    pub(crate) statistics: Vec<Statistics>,
+    /// The earlier metadata files, oldest first.
+    pub(crate) log: Vec<String>,
+    pub(super) properties: Properties,
+    pub(super) refs: BTreeMap<String, Reference>,
+}
+
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Snapshot {
+    pub(crate) snapshot_id: i64,
+    pub(crate) parent_snapshot_id: Option<i64>,
+    pub(crate) timestamp_ms: i64,
+    /// Early snapshots of format 1 have none.
+    pub(crate) manifest_list: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Statistics {
+    pub(crate) snapshot_id: i64,
+    pub(crate) statistics_path: String,
+}
+
+impl Contents {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self> {
+        let mut fields = Fields::parse(text, "The metadata")?;
+        check_format(fields.require("format-version")?)?;
+        let uuid = fields.take("view-uuid")?.map_or_else(|| fields.require("table-uuid"), Ok)?;
+        let mut locations: Vec<String> = fields.or_default("former-locations")?;
+        locations.push(fields.require("location")?);
+        let mut statistics: Vec<Statistics> = fields.or_default("statistics")?;
+        statistics.append(&mut fields.or_default("partition-statistics")?);
+        let mut refs: BTreeMap<String, Reference> = fields.or_default("refs")?;
+        if let Some(id) = fields.take("current-snapshot-id")?.filter(|id| *id != -1) {
+            refs.entry(MAIN.into()).or_insert_with(|| Reference::branch(id));
+        }
+        let log: Vec<EarlierFile> = fields.or_default("metadata-log")?;
+        Ok(Self {
+            snapshots: fields.or_default("snapshots")?,
+            log: log.into_iter().map(|earlier| earlier.metadata_file).collect(),
+            properties: fields.or_default("properties")?,
+            uuid,
+            locations,
+            statistics,
+            refs,
+        })
+    }
+
+    /// A table that shares its data files with another has `gc.enabled` set to `false`.
+    pub(crate) fn allows_deletes(&self) -> bool {
+        flag(&self.properties, "gc.enabled").unwrap_or(true)
+    }
+
+    pub(crate) fn mode(&self) -> Option<Mode> {
+        settings::mode(&self.properties)
+    }
+
+    pub(crate) fn orphan_age_ms(&self) -> Result<u64> {
+        settings::orphan_age_ms(&self.properties)
+    }
+
+    /// Where the metadata files of a table with this location are.
+    pub(crate) fn metadata_directories(&self, location: &str) -> Vec<String> {
+        let configured = self.properties.get(PATH_PROPERTIES[0]).cloned();
+        configured.into_iter().chain([format!("{location}/metadata")]).collect()
+    }
+
+    /// Where engines write the files of a table with this location.
+    pub(crate) fn directories(&self, location: &str) -> Vec<String> {
+        let configured = PATH_PROPERTIES.iter().filter_map(|name| self.properties.get(*name));
+        let usual = ["data", "metadata"].map(|name| format!("{location}/{name}"));
+        configured.cloned().chain(usual).collect()
+    }
+}

@@ -1,0 +1,67 @@
+//! The table properties that control Basalt's table maintenance.
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Result, invalid};
+use crate::records::Properties;
+
+pub(crate) const MODE: &str = "basalt.maintenance";
+const ORPHAN_AGE: &str = "basalt.maintenance.orphan-age-ms";
+const HOUR_MS: u64 = 60 * 60 * 1000;
+/// The default of Iceberg's `remove_orphan_files`.
+const ORPHAN_AGE_MS: u64 = 3 * 24 * HOUR_MS;
+/// The files of a running write are orphans until it commits.
+const ORPHAN_AGE_MS_MIN: u64 = HOUR_MS;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Mode {
+    #[default]
+    Off,
+    DryRun,
+    On,
+}
+
+impl Mode {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::DryRun => "dry-run",
+            Self::On => "on",
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        [Self::Off, Self::DryRun, Self::On].into_iter().find(|mode| mode.name() == text)
+    }
+}
+
+/// `None` if the property is not set. A value from a later release counts as `off`.
+pub(crate) fn mode(properties: &Properties) -> Option<Mode> {
+    properties.get(MODE).map(|text| Mode::parse(text).unwrap_or_default())
+}
+
+pub(super) fn orphan_age_ms(properties: &Properties) -> Result<u64> {
+    let Some(text) = properties.get(ORPHAN_AGE) else { return Ok(ORPHAN_AGE_MS) };
+    text.parse().ok().filter(|ms| *ms >= ORPHAN_AGE_MS_MIN).ok_or_else(|| {
+        invalid(format!(
+            "The property {ORPHAN_AGE} must be at least {ORPHAN_AGE_MS_MIN} (one hour), not {text:?}."
+        ))
+    })
+}
+
+/// The properties that this module owns.
+pub(super) fn of(properties: &Properties) -> Properties {
+    let own = properties.iter().filter(|(name, _)| name.starts_with(MODE));
+    own.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+pub(super) fn check(settings: &Properties) -> Result<()> {
+    settings.iter().try_for_each(|(name, value)| match &name[..] {
+        MODE => Mode::parse(value).map(drop).ok_or_else(|| {
+            invalid(format!("The property {MODE} must be on, off or dry-run, not {value:?}."))
+        }),
+        ORPHAN_AGE => orphan_age_ms(settings).map(drop),
+        _ => Err(invalid(format!("The property {name} is unknown; use {MODE} or {ORPHAN_AGE}."))),
+    })
+}

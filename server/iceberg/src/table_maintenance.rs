@@ -1,0 +1,317 @@
+//! Maintains one table: expires snapshots, and deletes the files that only they used, old metadata
+//! files and orphans.
+//!
+//! Invariant: a file is deleted only if the metadata that was current after the file was listed
+//! does not need it. The commit that expires snapshots thus decides nothing about files, and its
+//! outcome may be unknown. Two nodes may maintain a table at once.
+
+mod status;
+mod worker;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use basalt_engine::checksum::crc64;
+use basalt_store::ListedObject;
+use futures_util::future::LocalBoxFuture;
+
+use crate::error::{ErrorKind, Result, invalid};
+use crate::files::COPIES_TO_PARSE;
+use crate::location::file_number;
+use crate::metadata::{Contents, Expiry};
+use crate::names::TableName;
+use crate::plan::{Plan, Subject};
+use crate::prefixes::overlap;
+use crate::records::{Entry, Kind, Report, Run, digest};
+use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
+use crate::walk::{Collector, OnDamage, Walk};
+use crate::warehouse::Warehouse;
+
+pub(crate) use worker::TableWorker;
+
+/// A problem must fit into the entry's record.
+const PROBLEM_BYTES_MAX: usize = 400;
+/// What a set of name digests takes for each.
+const NAME_BYTES: u64 = 16;
+
+/// How much a run does.
+#[derive(Clone, Copy)]
+pub(crate) struct Request {
+    pub(crate) is_dry_run: bool,
+    /// Whether it looks for old metadata and orphans even if no snapshot has expired.
+    pub(crate) always_sweeps: bool,
+}
+
+/// The files that a table needs, by the last segment of their paths. However an engine spells the
+/// rest of a path, the file is kept. So is another with the same name.
+#[derive(Default)]
+struct LiveNames(BTreeSet<u64>);
+
+impl LiveNames {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.0.contains(&crc64(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()))
+    }
+}
+
+impl Collector for LiveNames {
+    fn add_file(&mut self, path: &str, is_live: bool) {
+        let Some(name) = path.rsplit('/').next().filter(|_| is_live) else { return };
+        self.0.insert(crc64(name.as_bytes()));
+        if name.contains('%') {
+            self.0.extend(basalt_wire::percent::decode(name, false).map(|it| crc64(it.as_bytes())));
+        }
+    }
+
+    fn add_manifest(&mut self, path: &str) {
+        self.add_file(path, true);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.len() as u64 * NAME_BYTES
+    }
+}
+
+/// Selects what a table no longer needs, and follows the table's commits.
+struct Garbage<'a> {
+    warehouse: &'a Warehouse<'a>,
+    name: &'a TableName,
+    /// The entry whose metadata was added last.
+    seen: Entry,
+    uuid: String,
+    live: Walk<'a, LiveNames>,
+    /// The snapshots whose files do not count as live. In a real run, none after its commit.
+    ignored: BTreeSet<i64>,
+    /// A commit in progress has a file with a higher number than the current one, and the export names
+    /// none lower than this.
+    number_limit: Option<u64>,
+    orphaned_before_ms: u64,
+}
+
+impl Garbage<'_> {
+    async fn add(&mut self, entry: Entry, contents: &Contents) -> Result<()> {
+        if entry.id != self.seen.id || contents.uuid != self.uuid {
+            return Err(ErrorKind::CommitFailed.with("The table was replaced meanwhile."));
+        }
+        check_gc(contents)?;
+        let is_live = |id: &i64| !self.ignored.contains(id);
+        self.live.folders.clone_from(&entry.folders);
+        self.live
+            .add_snapshots(contents.snapshots.iter().filter(|it| is_live(&it.snapshot_id)))
+            .await?;
+        let statistics = contents.statistics.iter().filter(|it| is_live(&it.snapshot_id));
+        let statistics = statistics.map(|it| &it.statistics_path);
+        for path in statistics.chain(&contents.log).chain([&entry.metadata_location]) {
+            self.live.collector.add_file(path, true);
+        }
+        self.number_limit = self.number_limit.min(file_number(&entry.metadata_location));
+        self.seen = entry;
+        Ok(())
+    }
+
+    async fn follow(&mut self, always: bool) -> Result<()> {
+        let (warehouse, name, seen) = (self.warehouse, self.name, &self.seen);
+        let read = async || {
+            let entry = warehouse.entry(Kind::Table, name).await?;
+            if !always
+                && (&entry.id, &entry.metadata_location) == (&seen.id, &seen.metadata_location)
+            {
+                return Ok(None);
+            }
+            Ok(Some((warehouse.current_contents(name, &entry).await?, entry)))
+        };
+        match warehouse.retry(read).await? {
+            Some((contents, entry)) => self.add(entry, &contents).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Selection for Garbage<'_> {
+    fn selects_metadata(&self, key: &str) -> bool {
+        let numbers = file_number(key).zip(self.number_limit);
+        numbers.is_some_and(|(number, limit)| number < limit)
+            && !self.live.collector.contains(key.as_bytes())
+    }
+
+    fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool {
+        (ownership != Ownership::PossibleOrphan || object.modified_ms < self.orphaned_before_ms)
+            && !self.live.collector.contains(&object.key)
+    }
+
+    async fn confirm(&mut self) -> Result<bool> {
+        self.follow(false).await.map(|()| true)
+    }
+}
+
+impl Warehouse<'_> {
+    /// Maintains a table, and stores the result in its entry.
+    pub(crate) fn maintain_table<'a>(
+        &'a self,
+        name: &'a TableName,
+        request: Request,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (id, mut run) = (self.entry(Kind::Table, name).await?.id, None);
+            let outcome = self.run_maintenance(name, request, &mut run).await;
+            let report = |entry: &Entry| {
+                let mut report = Report {
+                    checked_ms: self.now_ms(),
+                    is_dry_run: request.is_dry_run,
+                    problem: outcome.as_ref().err().map(|error| shortened(&error.message)),
+                    ..entry.report.clone().unwrap_or_default()
+                };
+                report.last = run.or(report.last);
+                report.total += run.filter(|run| !run.dry_run).unwrap_or_default().freed;
+                (entry.id == id).then(|| Entry { report: Some(report), ..entry.clone() })
+            };
+            let stored = self.amend(name, report).await;
+            outcome.and(stored.map(drop))
+        })
+    }
+
+    /// `run` holds what was freed, also after an error.
+    async fn run_maintenance(
+        &self,
+        name: &TableName,
+        Request { is_dry_run, always_sweeps }: Request,
+        run: &mut Option<Run>,
+    ) -> Result<()> {
+        let now_ms = self.now_ms();
+        let read = async || {
+            let entry = self.entry(Kind::Table, name).await?;
+            Ok((self.decide_expiry(name, &entry, now_ms).await?, entry))
+        };
+        let ((contents, expiry), entry) = self.retry(read).await?;
+        check_gc(&contents)?;
+        self.check_other_sites(&entry, &contents).await?;
+        if expiry.is_empty() && !always_sweeps {
+            return Ok(());
+        }
+
+        // All manifests are read before anything changes.
+        let mut garbage = Garbage {
+            warehouse: self,
+            name,
+            seen: entry.clone(),
+            uuid: contents.uuid.clone(),
+            live: Walk::new(self, &entry.folders, LiveNames::default(), OnDamage::Fail),
+            ignored: expiry.snapshots.clone(),
+            number_limit: file_number(&entry.metadata_location),
+            orphaned_before_ms: now_ms.saturating_sub(contents.orphan_age_ms()?),
+        };
+        garbage.add(entry.clone(), &contents).await?;
+        let is_expired = |id: &i64| expiry.snapshots.contains(id);
+        let mut expired = Walk::new(self, &entry.folders, NamedFiles::default(), OnDamage::Fail);
+        expired.visited.clone_from(&garbage.live.visited);
+        expired
+            .add_snapshots(contents.snapshots.iter().filter(|it| is_expired(&it.snapshot_id)))
+            .await?;
+        for file in contents.statistics.iter().filter(|it| is_expired(&it.snapshot_id)) {
+            expired.collector.add_file(&file.statistics_path, true);
+        }
+
+        let run = run.insert(Run { timestamp_ms: now_ms, dry_run: is_dry_run, ..Run::default() });
+        if is_dry_run {
+            run.freed.snapshots = expiry.snapshots.len() as u64;
+        } else {
+            run.freed.snapshots = self.expire(name, &entry.id, &expiry, now_ms).await?;
+            garbage.ignored.clear();
+            garbage.follow(true).await?;
+            self.refresh_export(&name.key()).await?;
+        }
+        let mut sweep = Sweep::new(self, &entry, &contents).await;
+        sweep.is_dry_run = is_dry_run;
+        let logged = BTreeSet::from_iter(contents.log.iter().chain([&entry.metadata_location]));
+        let is_logged = |key: &str| logged.contains(&format!("s3://{}/{key}", self.name()));
+        let swept = async {
+            sweep.delete_metadata(&mut garbage, is_logged).await?;
+            sweep.delete_files(&mut garbage, &expired.collector).await
+        };
+        let outcome = swept.await;
+        run.freed += sweep.freed;
+        run.keeps_orphans = !sweep.can_find_orphans();
+        outcome
+    }
+
+    async fn decide_expiry(
+        &self,
+        name: &TableName,
+        entry: &Entry,
+        now_ms: u64,
+    ) -> Result<(Contents, Expiry)> {
+        let text = self.current_metadata(name, entry, COPIES_TO_PARSE).await?.text;
+        let bytes = text.len();
+        let decide = move || {
+            let contents = Contents::parse(&text)?;
+            contents.expiry(now_ms.cast_signed()).map(|expiry| (contents, expiry))
+        };
+        self.catalog.compute(bytes, decide).await
+    }
+
+    /// Removes what is `planned` and has still expired, since a commit may have added a tag or raised a
+    /// limit. Returns the number of snapshots.
+    async fn expire(
+        &self,
+        name: &TableName,
+        id: &str,
+        planned: &Expiry,
+        now_ms: u64,
+    ) -> Result<u64> {
+        let turn = self.turn_of(&name.key());
+        self.retry(async || {
+            let _turn = turn.lock().await;
+            let before = self.read_to_change(&name.key()).await?;
+            let entry = before.entry_of(Kind::Table, name)?;
+            let (contents, mut expiry) = self.decide_expiry(name, entry, now_ms).await?;
+            check_gc(&contents)?;
+            expiry.snapshots.retain(|id| planned.snapshots.contains(id));
+            if entry.id != id || expiry.is_empty() {
+                return Ok(0);
+            }
+            let (count, mut plan) = (expiry.snapshots.len() as u64, Plan::default());
+            let subject = Subject { caller: None, kind: Kind::Table, name, before };
+            self.plan_update(&mut plan, subject, &Arc::new(expiry.into_request())).await?;
+            self.execute(plan).await.map(|_| count)
+        })
+        .await
+    }
+
+    /// The newer files of another site would look like orphans here, and replication may carry a
+    /// deletion back. Only the site that has all commits maintains a table.
+    async fn check_other_sites(&self, entry: &Entry, contents: &Contents) -> Result<()> {
+        for (key, table) in &*self.foreign_tables().await? {
+            let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
+            let file = &table.metadata_location;
+            let has_their_commits = table.is_standby()
+                || entry.imported == Some(digest(file))
+                || contents.log.contains(file);
+            if table.folders.iter().any(shares) && (entry.is_standby() || !has_their_commits) {
+                let export = key.split_inclusive('/').take(2).collect::<String>();
+                return Err(invalid(format!(
+                    "The table belongs to the catalog that writes {export}. Commit to it on one site only, and import on the other. If that catalog is gone, delete the folder."
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_gc(contents: &Contents) -> Result<()> {
+    match contents.allows_deletes() {
+        true => Ok(()),
+        false => Err(invalid(
+            "The property gc.enabled is false, so the table may share its files. Remove it, or set basalt.maintenance to off.",
+        )),
+    }
+}
+
+/// Keeps both ends of a message, which has its remedy last.
+fn shortened(message: &str) -> String {
+    let message = message.replace(|one: char| one.is_control() || "\"\\".contains(one), "'");
+    if message.len() <= PROBLEM_BYTES_MAX {
+        return message;
+    }
+    let start = message.floor_char_boundary(PROBLEM_BYTES_MAX / 4);
+    let end = message.ceil_char_boundary(message.len() - PROBLEM_BYTES_MAX * 3 / 4);
+    format!("{}…{}", &message[..start], &message[end..])
+}

@@ -1,0 +1,96 @@
+//! Whether table maintenance is on, when a table is due, and what operators are told about it.
+
+use serde::Serialize;
+
+use super::Request;
+use crate::error::{Result, raced};
+use crate::metadata::{Mode, settings};
+use crate::records::{Entry, Freed, Properties, Run, SETTINGS, Value};
+use crate::transaction::Transaction;
+use crate::warehouse::Warehouse;
+
+const MINUTE_MS: u64 = 60 * 1000;
+const CHECK_INTERVAL_MS: u64 = 60 * MINUTE_MS;
+const RETRY_INTERVAL_MS: u64 = 10 * MINUTE_MS;
+/// For a table in which no snapshot expires.
+const SWEEP_INTERVAL_MS: u64 = 24 * CHECK_INTERVAL_MS;
+/// About two days of one commit a minute.
+const LARGE_BYTES: u64 = 2 << 20;
+/// Half of the limit.
+const VERY_LARGE_BYTES: u64 = 16 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct TableStatus {
+    mode: Mode,
+    metadata_bytes: Option<u64>,
+    last_run: Option<Run>,
+    pub(crate) total: Freed,
+    pub(crate) warning: Option<String>,
+}
+
+impl Entry {
+    /// `None` until the table has been inspected.
+    fn mode(&self, of_warehouse: Mode) -> Option<Mode> {
+        self.summary.map(|summary| summary.mode.unwrap_or(of_warehouse))
+    }
+
+    /// The run that is due, if any.
+    pub(super) fn due(&self, of_warehouse: Mode, now_ms: u64) -> Option<Request> {
+        let is_dry_run = self.mode(of_warehouse).filter(|mode| *mode != Mode::Off)? == Mode::DryRun;
+        let Some(report) = self.report.as_ref().filter(|it| it.is_dry_run == is_dry_run) else {
+            return Some(Request { is_dry_run, always_sweeps: true });
+        };
+        let interval = if report.problem.is_some() { RETRY_INTERVAL_MS } else { CHECK_INTERVAL_MS };
+        let is_recent = |run: Run| now_ms.abs_diff(run.timestamp_ms) < SWEEP_INTERVAL_MS;
+        let always_sweeps = report.problem.is_some() || !report.last.is_some_and(is_recent);
+        (now_ms.abs_diff(report.checked_ms) >= interval)
+            .then_some(Request { is_dry_run, always_sweeps })
+    }
+
+    pub(crate) fn status(&self, of_warehouse: Mode) -> TableStatus {
+        let mode = self.mode(of_warehouse).unwrap_or(of_warehouse);
+        let metadata_bytes = self.summary.map(|summary| summary.metadata_bytes);
+        let (bytes, report) =
+            (metadata_bytes.unwrap_or(0), self.report.clone().unwrap_or_default());
+        let size =
+            format!("The table's metadata has {} MiB, and each commit rewrites it.", bytes >> 20);
+        let warning = match (mode, report.problem) {
+            // The site that it was imported from maintains it.
+            _ if self.is_standby() => None,
+            (Mode::On | Mode::DryRun, Some(problem)) => {
+                Some(format!("Table maintenance has stopped. {problem}"))
+            }
+            (Mode::On, None) => (bytes >= VERY_LARGE_BYTES)
+                .then(|| format!("{size} Lower history.expire.max-snapshot-age-ms.")),
+            _ => (bytes >= LARGE_BYTES)
+                .then(|| format!("{size} Set the table property {} to on.", settings::MODE)),
+        };
+        TableStatus { mode, metadata_bytes, last_run: report.last, total: report.total, warning }
+    }
+}
+
+impl Warehouse<'_> {
+    /// The mode of the tables that have none of their own.
+    pub(crate) async fn mode(&self) -> Result<Mode> {
+        Ok(match self.read(SETTINGS).await?.value {
+            Some(Value::Namespace(properties)) => settings::mode(&properties).unwrap_or_default(),
+            _ => Mode::Off,
+        })
+    }
+
+    pub(crate) async fn set_mode(&self, mode: Mode) -> Result<()> {
+        self.retry(async || {
+            match self.store().catalog_records().add_warehouse(&self.bucket).await {
+                Err(basalt_store::Error::Conflict) => return Err(raced(None)),
+                added => added?,
+            }
+            let properties = Properties::from([(settings::MODE.into(), mode.name().into())]);
+            let mut transaction = Transaction::default();
+            transaction
+                .set(self.read_to_change(SETTINGS).await?, Some(Value::Namespace(properties)));
+            self.commit(&transaction).await
+        })
+        .await
+    }
+}

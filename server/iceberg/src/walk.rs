@@ -1,0 +1,216 @@
+//! Reads the manifest lists and manifests of snapshots, each once, and collects the files that they name.
+//!
+//! Only files in the table's folders are read: the caller who committed a path may have no right to it.
+
+use std::collections::BTreeSet;
+
+use basalt_store::shared_memory::Charge;
+use futures_util::future::{LocalBoxFuture, join_all};
+use sha2::{Digest, Sha256};
+
+use crate::error::{Error, Result, invalid};
+use crate::files::read_body;
+use crate::location::{is_inside, literal_key};
+use crate::manifests::{self, Damage, Manifest};
+use crate::metadata::Snapshot;
+use crate::warehouse::Warehouse;
+
+const FILES_IN_FLIGHT: usize = 16;
+/// The manifests that are in memory together, unless one is larger. Writers aim at this size.
+const BATCH_BYTES: u64 = 8 << 20;
+const FILE_BYTES_MAX: u64 = 128 << 20;
+/// What a set of digests takes for each.
+pub(crate) const DIGEST_BYTES: u64 = 28;
+
+/// Gathers what a walk finds. It moves to the thread that parses the manifests.
+pub(crate) trait Collector: Default + Send + 'static {
+    /// A data or delete file. It is not live if its manifest only records its removal.
+    fn add_file(&mut self, path: &str, is_live: bool);
+    /// A manifest list or manifest.
+    fn add_manifest(&mut self, _path: &str) {}
+    fn bytes(&self) -> u64;
+}
+
+/// What to do with a file that is missing or cannot be understood.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDamage {
+    Fail,
+    Skip,
+}
+
+/// After an error, it has not collected everything and must be dropped.
+pub(crate) struct Walk<'a, C> {
+    pub(crate) collector: C,
+    pub(crate) folders: Vec<String>,
+    /// The digests of the lists and manifests that were read.
+    pub(crate) visited: BTreeSet<u128>,
+    /// If set, only the manifests that these snapshots have added are read.
+    pub(crate) added_by: Option<BTreeSet<i64>>,
+    warehouse: &'a Warehouse<'a>,
+    on_damage: OnDamage,
+    memory: Charge,
+}
+
+/// A path with the content of its file.
+type Fetched = (String, std::result::Result<Vec<u8>, Damage>);
+
+pub(crate) fn path_digest(path: &[u8]) -> u128 {
+    u128::from_le_bytes(*Sha256::digest(path).first_chunk().expect("it has 32 bytes"))
+}
+
+impl<'a, C: Collector> Walk<'a, C> {
+    pub(crate) fn new(
+        warehouse: &'a Warehouse<'a>,
+        folders: &[String],
+        collector: C,
+        on_damage: OnDamage,
+    ) -> Self {
+        let (folders, memory) = (folders.to_vec(), warehouse.store().shared_memory().charge(0));
+        let (visited, added_by) = Default::default();
+        Self { collector, folders, visited, added_by, warehouse, on_damage, memory }
+    }
+
+    pub(crate) async fn add_snapshots(
+        &mut self,
+        snapshots: impl IntoIterator<Item = &Snapshot>,
+    ) -> Result<()> {
+        let mut lists = Vec::new();
+        for Snapshot { snapshot_id, manifest_list, .. } in snapshots {
+            match manifest_list {
+                Some(list) => lists.push(&list[..]),
+                None => {
+                    self.damaged(&format!("snapshot {snapshot_id}"), "it has no manifest list")?
+                }
+            }
+        }
+        self.add_lists(&lists).await
+    }
+
+    pub(crate) fn add_lists<'b>(&'b mut self, lists: &'b [&str]) -> LocalBoxFuture<'b, Result<()>> {
+        Box::pin(async move {
+            for lists in lists.chunks(FILES_IN_FLIGHT) {
+                let new =
+                    lists.iter().filter(|list| self.visited.insert(path_digest(list.as_bytes())));
+                let new = Vec::from_iter(new.map(|list| (*list, 0)));
+                let mut manifests = &self.read_lists(&new).await?[..];
+                while !manifests.is_empty() {
+                    let (batch, rest) = manifests.split_at(batch_length(manifests));
+                    self.read_manifests(batch).await?;
+                    manifests = rest;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the manifests that were not visited before.
+    async fn read_lists(&mut self, lists: &[(&str, u64)]) -> Result<Vec<Manifest>> {
+        if lists.is_empty() {
+            return Ok(Vec::new());
+        }
+        let files = self.fetch_all(lists).await?;
+        let (mut visited, added_by) = (std::mem::take(&mut self.visited), self.added_by.clone());
+        let parse = move || {
+            let (mut manifests, mut damages) = (Vec::new(), Vec::new());
+            let is_wanted = |it: &Manifest| {
+                added_by.as_ref().zip(it.added_by).is_none_or(|(ids, id)| ids.contains(&id))
+            };
+            for (path, file) in files {
+                match file.and_then(|file| manifests::read_list(&file)) {
+                    Ok(listed) => manifests.extend(listed.into_iter().filter(|it| {
+                        is_wanted(it) && visited.insert(path_digest(it.path.as_bytes()))
+                    })),
+                    Err(damage) => damages.push((path, damage)),
+                }
+            }
+            Ok((visited, manifests, damages))
+        };
+        // A small file may expand a thousandfold, so its size says nothing about the time.
+        let (visited, manifests, damages) =
+            self.warehouse.catalog.compute(usize::MAX, parse).await?;
+        self.visited = visited;
+        damages.iter().try_for_each(|(path, damage)| self.damaged(path, damage))?;
+        Ok(manifests)
+    }
+
+    async fn read_manifests(&mut self, batch: &[Manifest]) -> Result<()> {
+        let wanted = Vec::from_iter(batch.iter().map(|it| (&it.path[..], it.bytes)));
+        let (files, mut collector) =
+            (self.fetch_all(&wanted).await?, std::mem::take(&mut self.collector));
+        let parse = move || {
+            let mut damages = Vec::new();
+            for (path, file) in files {
+                let add = |path: &str, is_live| collector.add_file(path, is_live);
+                let read = file.and_then(|file| manifests::read_manifest(&file, add));
+                damages.extend(read.err().map(|damage| (path, damage)));
+            }
+            Ok((collector, damages))
+        };
+        let (collector, damages) = self.warehouse.catalog.compute(usize::MAX, parse).await?;
+        self.collector = collector;
+        damages.iter().try_for_each(|(path, damage)| self.damaged(path, damage))?;
+        self.account_for(0)
+    }
+
+    /// Reads files, given with their least length.
+    async fn fetch_all(&mut self, files: &[(&str, u64)]) -> Result<Vec<Fetched>> {
+        files.iter().for_each(|(path, _)| self.collector.add_manifest(path));
+        let fetch = async |(path, bytes): &(&str, u64)| match self.fetch(path, *bytes).await {
+            Ok(file) => Ok(((*path).to_owned(), Ok(file))),
+            Err(error) if error.is_permanent() => Ok(((*path).to_owned(), Err(error.message))),
+            Err(error) => Err(error),
+        };
+        let fetched: Result<Vec<Fetched>> =
+            join_all(files.iter().map(fetch)).await.into_iter().collect();
+        let fetched = fetched?;
+        self.account_for(fetched.iter().flat_map(|it| &it.1).map(|it| it.len() as u64).sum())?;
+        Ok(fetched)
+    }
+
+    async fn fetch(&self, path: &str, bytes_min: u64) -> Result<Vec<u8>> {
+        let key = literal_key(self.warehouse.name(), path);
+        let key = key.filter(|key| is_inside(&self.folders, key));
+        let key = key.ok_or_else(|| invalid("it is outside the table's location"))?;
+        let file = self.warehouse.open_file(key, FILE_BYTES_MAX).await?;
+        match file.ok_or_else(|| invalid("it does not exist"))? {
+            (info, _) if info.size > FILE_BYTES_MAX => {
+                Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")))
+            }
+            // An Avro file that ends after any of its blocks looks complete.
+            (info, _) if info.size < bytes_min => Err(invalid("it is truncated")),
+            (info, body) => read_body(body, info.size).await,
+        }
+    }
+
+    fn account_for(&mut self, file_bytes: u64) -> Result<()> {
+        let collected = self.collector.bytes() + self.visited.len() as u64 * DIGEST_BYTES;
+        self.memory.resize(collected + file_bytes);
+        match collected > self.warehouse.store().shared_memory().capacity_bytes() / 2 {
+            true => Err(too_many_files()),
+            false => Ok(()),
+        }
+    }
+
+    fn damaged(&self, what: &str, damage: &str) -> Result<()> {
+        match self.on_damage {
+            OnDamage::Skip => Ok(()),
+            OnDamage::Fail => Err(invalid(format!(
+                "Cannot read {what}: {}. Restore it, or expire its snapshots with a query engine.",
+                damage.trim_end_matches('.')
+            ))),
+        }
+    }
+}
+
+fn batch_length(manifests: &[Manifest]) -> usize {
+    let mut bytes = 0u64;
+    let fits = |manifest: &&Manifest| {
+        bytes = bytes.saturating_add(manifest.bytes);
+        bytes <= BATCH_BYTES
+    };
+    manifests.iter().take(FILES_IN_FLIGHT).take_while(fits).count().max(1)
+}
+
+fn too_many_files() -> Error {
+    invalid("The list of the table's files does not fit into memory; raise BASALT_MEMORY.")
+}

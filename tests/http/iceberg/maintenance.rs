@@ -1,0 +1,199 @@
+//! Table maintenance: what it deletes, when it refuses, and what it reports.
+
+use basalt_fixture::iceberg::engine::Change::{Append, Overwrite};
+use basalt_fixture::iceberg::table_path;
+use basalt_fixture::world::World;
+use basalt_store::DAY_MS;
+use serde_json::{Value, json};
+
+use crate::writer::{Writer, files, let_pass, put_all, set_properties, start_workers};
+use crate::{Reply, assert_fails, lake, root};
+
+const TABLE: &str = "sales.a";
+const STATUS: &str = "namespaces/sales/tables/a/maintenance";
+const HOUR_MS: u64 = DAY_MS / 24;
+
+/// Six snapshots, all past the retention of an hour. The third and the fifth replace all data.
+fn old_table(world: &World) -> Writer<'_> {
+    root(world).create(TABLE, Some("s3://bucket/a"));
+    let properties = json!({
+        "history.expire.max-snapshot-age-ms": HOUR_MS.to_string(),
+        "write.metadata.previous-versions-max": "2",
+    });
+    set_properties(world, TABLE, &properties);
+    let mut writer = Writer::new(world);
+    for change in [Append, Append, Overwrite, Append, Overwrite, Append] {
+        writer.commit(TABLE, change);
+    }
+    let_pass(world, 2 * HOUR_MS);
+    writer
+}
+
+fn maintain(world: &World, is_dry_run: bool) -> Reply {
+    root(world).call("POST", STATUS, &json!({"dry-run": is_dry_run}))
+}
+
+fn snapshot_ids(world: &World) -> Value {
+    let table = root(world).load(TABLE).1;
+    let snapshots = table["metadata"]["snapshots"].as_array().expect("snapshots");
+    snapshots.iter().map(|snapshot| snapshot["snapshot-id"].clone()).collect()
+}
+
+fn stored_bytes(world: &World) -> u64 {
+    let listing = root(world).ask("GET", "/bucket?prefix=a/", &[], b"");
+    listing.elements("Size").iter().map(|size| size.parse::<u64>().expect("a size")).sum()
+}
+
+#[test]
+fn it_keeps_branches_and_tags_and_deletes_all_that_only_expired_snapshots_used() {
+    let world = lake();
+    let mut writer = old_table(&world);
+    let tag =
+        json!({"action": "set-snapshot-ref", "ref-name": "v1", "type": "tag", "snapshot-id": 1});
+    root(&world).update(TABLE, &tag);
+    let branch = writer.prepare(TABLE, ("audit", Some(3)), Append);
+    root(&world).expect("POST", &table_path(TABLE), &branch);
+    let before = files(&world);
+
+    let dry = maintain(&world, true).1;
+    assert_eq!((files(&world), &dry["total"]["files"]), (before.clone(), &json!(0)));
+    let real = maintain(&world, false).1;
+    assert_eq!(snapshot_ids(&world), json!([1, 6, 7]));
+    // The commit has pushed one more metadata file out of the log. The next run deletes it.
+    let deleted = before.difference(&files(&world)).count();
+    assert_eq!(real["total"]["files"], deleted);
+    assert_eq!(real["last-run"]["freed"], dry["last-run"]["freed"]);
+    let bytes = stored_bytes(&world);
+    let last = maintain(&world, false).1;
+    assert_eq!(last["last-run"]["freed"]["bytes"], bytes - stored_bytes(&world));
+    assert_eq!(files(&world), writer.needed(TABLE));
+}
+
+#[test]
+fn it_is_off_until_a_table_or_its_bucket_turns_it_on() {
+    let world = lake();
+    let (writer, runner) = (old_table(&world), start_workers(&world));
+    let mut kept = put_all(&world, &["a/README", "a/data/notes.txt", "a/other/x.parquet"]);
+    put_all(&world, &["a/data/orphan.parquet", "a/metadata/orphan.avro"]);
+    let before = files(&world);
+    let_pass(&world, 4 * DAY_MS);
+    root(&world).expect("POST", "maintenance", &json!({"mode": "dry-run"}));
+    let_pass(&world, 0);
+    let status = root(&world).expect("GET", STATUS, &Value::Null);
+    assert_eq!((files(&world), &status["last-run"]["freed"]["snapshots"]), (before, &json!(5)));
+
+    root(&world).expect("POST", "maintenance", &json!({"mode": "on"}));
+    set_properties(&world, TABLE, &json!({"basalt.maintenance": "off"}));
+    let_pass(&world, 0);
+    assert_eq!(snapshot_ids(&world), json!([1, 2, 3, 4, 5, 6]));
+    kept.extend(put_all(&world, &["a/data/being-written.parquet"]));
+    root(&world)
+        .update(TABLE, &json!({"action": "remove-properties", "removals": ["basalt.maintenance"]}));
+    let_pass(&world, 0);
+    let_pass(&world, DAY_MS);
+    assert_eq!(files(&world), &writer.needed(TABLE) | &kept);
+
+    let_pass(&world, 0);
+    let total = root(&world).expect("GET", "maintenance", &Value::Null)["total"].take();
+    let gauges = runner.statuses().into_iter().flat_map(|worker| worker.gauges);
+    let values = Value::from_iter(gauges.map(|gauge| gauge.value));
+    assert_eq!(values, json!([5, total["files"], total["bytes"], 0]));
+}
+
+#[test]
+fn it_changes_nothing_unless_it_can_read_every_manifest() {
+    const BLOCK_END: &[u8] = b"0123456789abcdef";
+    type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
+    fn last_block(file: &[u8]) -> usize {
+        let before = &file[..file.len() - 1];
+        before.windows(16).rposition(|it| it == BLOCK_END).expect("two blocks") + 16
+    }
+    let with_empty_block: Damage = |file| {
+        let (start, rest) = file.split_at(last_block(&file));
+        Some([start, b"\0\0", BLOCK_END, rest].concat())
+    };
+    let cases: [(&str, Damage, &str); 6] = [
+        ("snap-6.avro", |_| None, "does not exist"),
+        ("2-m0.avro", |_| None, "does not exist"),
+        ("snap-6.avro", |_| Some(b"PAR1 another format".to_vec()), "not valid Avro"),
+        ("5-m0.avro", |file| Some(vec![7; file.len()]), "not valid Avro"),
+        ("5-m0.avro", |file| Some(file[..last_block(&file)].to_vec()), "truncated"),
+        ("5-m0.avro", with_empty_block, "empty block"),
+    ];
+    for (name, damage, reason) in cases {
+        let world = lake();
+        old_table(&world);
+        let (client, path) = (root(&world), format!("/bucket/a/metadata/{name}"));
+        match damage(client.send("GET", &path, b"").1) {
+            Some(file) => client.send("PUT", &path, &file),
+            None => client.send("DELETE", &path, b""),
+        };
+        set_properties(&world, TABLE, &json!({"basalt.maintenance": "on"}));
+        let before = files(&world);
+        assert_fails(maintain(&world, false), 400, reason);
+        assert_eq!(files(&world), before);
+        let warnings = client.expect("GET", "maintenance", &Value::Null)["warnings"].to_string();
+        assert!(warnings.contains(name), "{warnings}");
+    }
+}
+
+#[test]
+fn it_refuses_shared_files_and_settings_that_it_cannot_follow() {
+    let world = lake();
+    old_table(&world);
+    for (name, value, reason) in [
+        ("basalt.maintenance", "true", "on, off or dry-run"),
+        ("basalt.maintenance.orphan-age-ms", "5", "at least"),
+        ("basalt.maintenance.enabled", "on", "unknown"),
+    ] {
+        let update = json!({"action": "set-properties", "updates": {name: value}});
+        assert_fails(root(&world).update(TABLE, &update), 400, reason);
+    }
+    for body in [json!({}), json!({"dryrun": true})] {
+        assert_fails(root(&world).call("POST", STATUS, &body), 400, "dry-run");
+    }
+    for (name, value) in [("history.expire.min-snapshots-to-keep", "all"), ("gc.enabled", "false")]
+    {
+        set_properties(&world, TABLE, &json!({name: value}));
+        let before = files(&world);
+        assert_fails(maintain(&world, false), 400, name);
+        assert_eq!(files(&world), before);
+        root(&world).update(TABLE, &json!({"action": "remove-properties", "removals": [name]}));
+    }
+}
+
+#[test]
+fn a_snapshot_cannot_follow_one_that_has_expired_meanwhile() {
+    let world = lake();
+    let late = old_table(&world).prepare(TABLE, ("late", Some(2)), Append);
+    assert_eq!(maintain(&world, false).0, 200);
+    assert_fails(root(&world).call("POST", &table_path(TABLE), &late), 409, "has expired");
+}
+
+#[test]
+fn with_a_days_retention_day_30_costs_what_day_2_does() {
+    let world = lake();
+    start_workers(&world);
+    root(&world).create(TABLE, Some("s3://bucket/a"));
+    let properties = json!({
+        "basalt.maintenance": "on",
+        "history.expire.max-snapshot-age-ms": DAY_MS.to_string(),
+        "write.metadata.previous-versions-max": "5",
+    });
+    set_properties(&world, TABLE, &properties);
+    let mut writer = Writer::new(&world);
+    writer.last_id = 1000;
+    let mut day = || {
+        for change in [Overwrite, Append, Append, Append, Append, Append] {
+            writer.commit(TABLE, change);
+            let_pass(&world, 4 * HOUR_MS);
+        }
+        let bytes = root(&world).load(TABLE).1["metadata"].to_string().len();
+        (bytes, files(&world).len())
+    };
+    let days = Vec::from_iter((1..=30).map(|_| day()));
+    let (second, last) = (days[1], days[29]);
+    // Sequence numbers have gained a digit.
+    assert!(last.0 < second.0 + 20 && last.1 == second.1, "{days:?}");
+    assert!(writer.needed(TABLE).is_subset(&files(&world)));
+}

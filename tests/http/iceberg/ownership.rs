@@ -1,0 +1,153 @@
+//! Purges and lifecycle rules delete only what is theirs to delete.
+
+use std::collections::BTreeSet;
+
+use basalt_fixture::iceberg::engine::Change::{Adopt, Append, Overwrite};
+use basalt_fixture::iceberg::table_path;
+use basalt_fixture::world::World;
+use serde_json::{Value, json};
+
+use crate::writer::{
+    Writer, downgrade_entries, expire_everything, files, let_pass, put_all, set_properties,
+    start_workers,
+};
+use crate::{lake, path_of, root};
+
+/// Leaves the files of a table that another catalog could serve, and returns that table.
+fn table_of_another_catalog(world: &World, writer: &mut Writer<'_>, location: &str) -> Value {
+    root(world).create("hr.other", Some(location));
+    writer.commit("hr.other", Append);
+    let table = writer.commit("hr.other", Append);
+    root(world).expect("DELETE", &table_path("hr.other"), &Value::Null);
+    table
+}
+
+#[test]
+fn a_purge_leaves_what_was_in_the_folder_before() {
+    for is_of_0_3 in [false, true] {
+        let world = lake();
+        let mut writer = Writer::new(&world);
+        for location in ["s3://bucket/shared", "s3://bucket/shared/orders"] {
+            table_of_another_catalog(&world, &mut writer, location);
+        }
+        put_all(&world, &["shared/exports/2025.csv", "shared/data/hive.parquet"]);
+        let foreign = files(&world);
+        root(&world).create("sales.a", Some("s3://bucket/shared"));
+        set_properties(&world, "sales.a", &json!({"write.metadata.previous-versions-max": "1"}));
+        for change in [Append, Overwrite, Append] {
+            writer.commit("sales.a", change);
+        }
+        if is_of_0_3 {
+            downgrade_entries(&world);
+        }
+        assert_eq!(root(&world).purge("sales.a").0, 204);
+        assert_eq!(files(&world), foreign);
+    }
+}
+
+#[test]
+fn a_purge_takes_orphans_only_from_a_folder_of_its_own() {
+    let world = lake();
+    let mut writer = Writer::new(&world);
+    let mut foreign = put_all(&world, &["used/data/hive.parquet"]);
+    for (name, folder) in [("sales.fresh", "fresh"), ("sales.used", "used")] {
+        root(&world).create(name, Some(&format!("s3://bucket/{folder}")));
+        writer.commit(name, Append);
+    }
+    put_all(&world, &["fresh/data/failed-task.parquet"]);
+    foreign
+        .extend(put_all(&world, &["fresh/README", "fresh/data/a.csv", "fresh/b/data/a.parquet"]));
+    assert_eq!(["sales.fresh", "sales.used"].map(|name| root(&world).purge(name).0), [204; 2]);
+    assert_eq!(files(&world), foreign);
+}
+
+#[test]
+fn a_clone_deletes_no_file_of_its_original() {
+    for is_of_0_3 in [false, true] {
+        let world = lake();
+        let mut writer = Writer::new(&world);
+        let mut clone = table_of_another_catalog(&world, &mut writer, "s3://bucket/prod/orders");
+        let original = files(&world);
+        clone["metadata"]["location"] = "s3://bucket/clone".into();
+        let file = json!("s3://bucket/clone/00003-a.metadata.json");
+        root(&world).send("PUT", &path_of(&file), clone["metadata"].to_string().as_bytes());
+        let request = json!({"name": "clone", "metadata-location": file});
+        root(&world).expect("POST", "namespaces/sales/register", &request);
+        if is_of_0_3 {
+            downgrade_entries(&world);
+        }
+        let properties = json!({
+            "history.expire.max-snapshot-age-ms": "1",
+            "write.metadata.delete-after-commit.enabled": "true",
+            "write.metadata.previous-versions-max": "1",
+        });
+        set_properties(&world, "sales.clone", &properties);
+        writer.commit("sales.clone", Overwrite);
+        let_pass(&world, 0);
+        let path = format!("{}/maintenance", table_path("sales.clone"));
+        let status = root(&world).expect("POST", &path, &json!({"dry-run": false}));
+        assert_eq!(status["total"]["snapshots"], 2);
+        assert_eq!(root(&world).purge("sales.clone").0, 204);
+        assert_eq!(files(&world), original);
+    }
+}
+
+#[test]
+fn a_purge_leaves_adopted_files_and_those_that_another_table_has_adopted() {
+    let world = lake();
+    let mut writer = Writer::new(&world);
+    let mut expected = put_all(&world, &["raw/a.parquet"]);
+    root(&world).create("sales.a", Some("s3://bucket/a"));
+    root(&world).create("sales.b", None);
+    writer.commit("sales.a", Append);
+    writer.commit("sales.a", Adopt("s3://bucket/raw/a.parquet"));
+    writer.commit("sales.b", Adopt("s3://bucket/a/data/day=a%2Fb/1.parquet"));
+    assert_eq!(root(&world).purge("sales.a").0, 204);
+    expected.extend(writer.needed("sales.b"));
+    assert_eq!(files(&world), expected);
+}
+
+#[test]
+fn a_lifecycle_rule_spares_adopted_files_while_a_snapshot_has_them() {
+    for is_of_0_3 in [false, true] {
+        let world = lake();
+        let (client, mut writer) = (root(&world), Writer::new(&world));
+        put_all(&world, &["raw/a.parquet", "raw/b.parquet", "zz.log"]);
+        for path in ["/landing", "/landing/c.orc", "/landing/d.orc"] {
+            assert_eq!(client.send("PUT", path, b"").0, 200);
+        }
+        client.create("sales.a", None);
+        for file in ["s3://bucket/raw/a.parquet", "s3a://landing/c.orc"] {
+            writer.commit("sales.a", Adopt(file));
+        }
+        let statuses = || {
+            let paths = [
+                "bucket/raw/a.parquet",
+                "landing/c.orc",
+                "bucket/raw/b.parquet",
+                "landing/d.orc",
+                "bucket/zz.log",
+            ];
+            paths.map(|path| client.send("GET", &format!("/{path}"), b"").0)
+        };
+        if is_of_0_3 {
+            downgrade_entries(&world);
+        }
+        ["bucket", "landing"].iter().for_each(|bucket| expire_everything(&world, bucket));
+        let undecided = if is_of_0_3 { 200 } else { 404 };
+        assert_eq!(statuses(), [200, 200, undecided, undecided, 404]);
+        start_workers(&world);
+        let_pass(&world, 0);
+        assert_eq!(statuses(), [200, 200, 404, 404, 404]);
+        let needed = BTreeSet::from_iter(
+            writer.needed("sales.a").into_iter().filter(|it| !it.contains("landing")),
+        );
+        assert_eq!(files(&world), needed);
+
+        writer.commit("sales.a", Overwrite);
+        client.update("sales.a", &json!({"action": "remove-snapshots", "snapshot-ids": [1, 2]}));
+        let_pass(&world, 0);
+        let_pass(&world, basalt_store::DAY_MS);
+        assert_eq!(statuses(), [404; 5]);
+    }
+}

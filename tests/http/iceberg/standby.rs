@@ -1,0 +1,116 @@
+//! A second site that gets the bucket's objects, and imports the catalog now and then.
+
+use basalt_fixture::iceberg::engine::Change::{Adopt, Append};
+use basalt_fixture::iceberg::engine::request_path;
+use basalt_fixture::iceberg::table_path;
+use basalt_fixture::world::World;
+use serde_json::{Value, json};
+
+use crate::writer::{Writer, downgrade_entries, expire_everything, files, put_all, set_properties};
+use crate::{assert_fails, keys, lake, root};
+
+fn other_site() -> World {
+    let world = World::new(7).at_newest_level();
+    assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
+    world
+}
+
+/// Copies the objects that the target lacks.
+fn replicate(source: &World, target: &World) {
+    root(source).expect("POST", "export", &Value::Null);
+    let present = keys(target);
+    for key in keys(source).into_iter().filter(|key| !present.contains(key)) {
+        let path = request_path(&format!("s3://bucket/{key}"));
+        assert_eq!(root(target).send("PUT", &path, &root(source).send("GET", &path, b"").1).0, 200);
+    }
+}
+
+/// The tables that were advanced, and those that have diverged.
+#[track_caller]
+fn import(world: &World) -> [Value; 2] {
+    let mut report = root(world).expect("POST", "import", &Value::Null);
+    assert_eq!(report["failed"], json!({}));
+    ["advanced", "diverged"].map(|field| report[field].take())
+}
+
+#[test]
+fn a_lifecycle_rule_spares_tables_that_were_not_imported_yet() {
+    for is_of_0_3 in [false, true] {
+        let (primary, standby) = (lake(), other_site());
+        let mut writer = Writer::new(&primary);
+        put_all(&primary, &["raw/000000_0", "zz.log"]);
+        root(&primary).create("sales.a", None);
+        writer.commit("sales.a", Append);
+        writer.commit("sales.a", Adopt("s3://bucket/raw/000000_0"));
+        if is_of_0_3 {
+            downgrade_entries(&primary);
+        }
+        replicate(&primary, &standby);
+        expire_everything(&standby, "bucket");
+        assert_eq!(files(&standby), writer.needed("sales.a"));
+        import(&standby);
+        let [copy, original] = [&standby, &primary].map(|site| root(site).load("sales.a").1);
+        assert_eq!(copy["metadata"], original["metadata"]);
+    }
+}
+
+#[test]
+fn a_repeated_import_advances_stale_tables_and_names_those_that_have_diverged() {
+    for is_of_0_3 in [false, true] {
+        let (primary, standby) = (lake(), other_site());
+        let names = ["sales.ahead", "sales.both", "sales.equal", "sales.stale"];
+        for name in names {
+            root(&primary).create(name, None);
+            set_properties(&primary, name, &json!({"write.metadata.previous-versions-max": "2"}));
+        }
+        replicate(&primary, &standby);
+        import(&standby);
+        if is_of_0_3 {
+            downgrade_entries(&standby);
+        }
+        for (site, name, commits) in [
+            (&standby, "sales.ahead", 4),
+            (&standby, "sales.both", 1),
+            (&primary, "sales.both", 2),
+            (&primary, "sales.stale", 7),
+        ] {
+            (0..commits).for_each(|_| set_properties(site, name, &json!({"a": "1"})));
+        }
+        let file = |site, name| root(site).load(name).1["metadata-location"].take();
+        let agree = || names.map(|name| file(&primary, name) == file(&standby, name));
+        replicate(&primary, &standby);
+        assert_eq!(import(&standby), [json!(["sales.stale"]), json!(["sales.both"])]);
+        assert_eq!(import(&standby), [json!([]), json!(["sales.both"])]);
+        assert_eq!(agree(), [false, false, true, true]);
+
+        replicate(&standby, &primary);
+        assert_eq!(import(&primary), [json!(["sales.ahead"]), json!(["sales.both"])]);
+        assert_eq!(agree(), [true, false, true, true]);
+    }
+}
+
+#[test]
+fn only_the_site_that_has_all_commits_maintains_a_table() {
+    let (primary, standby) = (lake(), other_site());
+    let mut writer = Writer::new(&primary);
+    let maintain = |site| {
+        let path = format!("{}/maintenance", table_path("sales.a"));
+        root(site).call("POST", &path, &json!({"dry-run": false}))
+    };
+    root(&primary).create("sales.a", None);
+    set_properties(&primary, "sales.a", &json!({"write.metadata.previous-versions-max": "1"}));
+    replicate(&primary, &standby);
+    import(&standby);
+    assert_fails(maintain(&standby), 400, "belongs to the catalog that writes .iceberg/");
+    for _ in 0..3 {
+        writer.commit("sales.a", Append);
+    }
+    replicate(&primary, &standby);
+    replicate(&standby, &primary);
+    assert_eq!(maintain(&primary).0, 200);
+
+    import(&standby);
+    set_properties(&standby, "sales.a", &json!({"failed-over": "true"}));
+    replicate(&standby, &primary);
+    assert_eq!([&primary, &standby].map(|site| maintain(site).0), [400, 200]);
+}
