@@ -3,6 +3,8 @@
 //! A commit reads the manifests that it adds. A table that was registered, was written by 0.3.0 or
 //! has lost snapshots is inspected as a whole, in the background.
 
+use futures_util::future::LocalBoxFuture;
+
 use crate::error::{ErrorKind, Result, raced};
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{bucket_and_key, is_inside};
@@ -31,6 +33,15 @@ impl Collector for Adopted {
         }
     }
 
+    /// Such a manifest is not read. It belongs to the table that this one is a clone of.
+    fn add_manifest(&mut self, path: &str) {
+        let Some((directory, _)) = path.rsplit_once('/') else { return };
+        if bucket_and_key(path).is_some_and(|it| !is_inside(&self.own, it)) {
+            let location = directory.strip_suffix("/metadata").unwrap_or(directory);
+            self.add_file(&format!("{location}/"), true);
+        }
+    }
+
     fn bytes(&self) -> u64 {
         0
     }
@@ -54,7 +65,7 @@ impl Warehouse<'_> {
             entry.adopted = walk.collector.prefixes;
         }
         let may_have_released = metadata.has_removed_snapshots && !entry.adopted.is_empty();
-        let summary = Summary { metadata_bytes: metadata.text.len() as u64, mode: metadata.mode };
+        let summary = Summary::of(metadata);
         entry.summary = entry.summary.and((is_read && !may_have_released).then_some(summary));
     }
 
@@ -67,35 +78,51 @@ impl Warehouse<'_> {
         walk.add_snapshots(&contents.snapshots).await.map(|()| walk.collector.prefixes)
     }
 
-    /// Reads all manifests of a table, and completes its entry.
-    pub(crate) async fn inspect(&self, name: &TableName) -> Result<()> {
+    /// Reads all manifests of a table, completes its entry, and returns what it has adopted.
+    pub(crate) fn inspect<'a>(
+        &'a self,
+        name: &'a TableName,
+    ) -> LocalBoxFuture<'a, Result<Prefixes>> {
+        Box::pin(async move {
+            let outcome = self.complete_entry(name).await;
+            if let Some(error) = outcome.as_ref().err().filter(|error| error.is_permanent()) {
+                let note = |entry: &Entry| {
+                    let mut report = entry.report.clone().unwrap_or_default();
+                    report.set_problem(Some(error));
+                    entry.summary.is_none().then(|| Entry { report: Some(report), ..entry.clone() })
+                };
+                self.amend(name, note).await?;
+            }
+            outcome
+        })
+    }
+
+    async fn complete_entry(&self, name: &TableName) -> Result<Prefixes> {
         let first = self.entry(Kind::Table, name).await?;
         let mut walk = self.adoption_walk(&first.folders, Prefixes::default());
         for _ in 0..ROUNDS_MAX {
             let seen = self.entry(Kind::Table, name).await?;
-            if seen.summary.is_some() || seen.id != first.id || seen.folders != first.folders {
-                return Ok(());
+            if seen.summary.is_some() {
+                return Ok(seen.adopted);
             }
-            let read = async {
-                let text = self.current_metadata(name, &seen, COPIES_TO_PARSE).await?.text;
-                Result::Ok((text.len() as u64, self.contents_of(text).await?))
-            };
-            let (summary, adopted) = match read.await {
-                Ok((metadata_bytes, contents)) => {
-                    walk.add_snapshots(&contents.snapshots).await?;
-                    let summary = Summary { metadata_bytes, mode: contents.mode() };
-                    (summary, walk.collector.prefixes.clone())
-                }
+            if seen.id != first.id || seen.folders != first.folders {
+                break;
+            }
+            let text = match self.current_metadata(name, &seen, COPIES_TO_PARSE).await {
                 Err(error) if matches!(error.kind, ErrorKind::Raced(_)) => continue,
-                Err(error) => return Err(error),
+                document => document?.text,
             };
+            let (metadata_bytes, contents) = (text.len() as u64, self.contents_of(text).await?);
+            walk.add_snapshots(&contents.snapshots).await?;
             let complete = |entry: &Entry| {
-                let (summary, adopted) = (Some(summary), adopted.clone());
-                (entry.metadata_location == seen.metadata_location && entry.id == seen.id)
-                    .then(|| Entry { summary, adopted, ..entry.clone() })
+                let mut entry = Some(entry).filter(|it| **it == seen)?.clone();
+                entry.summary = Some(Summary { metadata_bytes, mode: contents.mode() });
+                entry.adopted.clone_from(&walk.collector.prefixes);
+                entry.report.iter_mut().for_each(|report| report.set_problem(None));
+                Some(entry)
             };
             if self.amend(name, complete).await? {
-                return Ok(());
+                return Ok(walk.collector.prefixes);
             }
         }
         Err(raced(None))

@@ -261,10 +261,11 @@ impl Call<'_> {
 
     async fn export(&self) -> Result<S3Response> {
         let warehouse = self.open_for_export().await?;
-        if let Ok(purges) = warehouse.unfinished_purges().await {
-            warehouse.purge_briefly(&purges).await;
+        let mut pass = warehouse.maintain().await?;
+        if pass.unfinished_purges > 0 {
+            warehouse.purge_briefly(&warehouse.unfinished_purges().await?).await;
+            pass = warehouse.maintain().await?;
         }
-        let pass = warehouse.maintain().await?;
         pass.error.map_or_else(|| Ok(document(&json!({"source": warehouse.export_id()}))), Err)
     }
 

@@ -60,14 +60,20 @@ impl ExportedTable {
     }
 }
 
-/// The MD5 of each exported object, by its key.
-pub(crate) struct Exported(pub(crate) BTreeMap<String, [u8; 16]>);
+/// The exported objects, by their keys.
+pub(crate) struct Exported(pub(crate) BTreeMap<String, ExportFile>);
+
+pub(crate) struct ExportFile {
+    md5: [u8; 16],
+    /// Replication has yet to send it.
+    is_pending: bool,
+}
 
 impl Exported {
     pub(crate) fn under<'a>(
         &'a self,
         prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a String, &'a [u8; 16])> {
+    ) -> impl Iterator<Item = (&'a String, &'a ExportFile)> {
         self.0.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
@@ -109,11 +115,10 @@ impl Warehouse<'_> {
         let (mut files, mut after) = (BTreeMap::new(), None);
         loop {
             let (objects, next) = self.list_files(folder, after).await?;
-            files.extend(
-                objects
-                    .iter()
-                    .map(|it| (String::from_utf8_lossy(&it.key).into_owned(), it.etag.md5)),
-            );
+            files.extend(objects.iter().map(|it| {
+                let file = ExportFile { md5: it.etag.md5, is_pending: it.is_pending };
+                (String::from_utf8_lossy(&it.key).into_owned(), file)
+            }));
             if next.is_none() {
                 return Ok(Exported(files));
             }
@@ -125,7 +130,7 @@ impl Warehouse<'_> {
     pub(crate) async fn export(&self, read: &Read, exported: &Exported) -> Result<()> {
         let Some(text) = export_of(read) else { return Ok(()) };
         let prefix = self.export_prefix(&read.key);
-        if exported.under(&prefix).map(|(_, md5)| *md5).eq([BodyDigests::of(&text).md5]) {
+        if exported.under(&prefix).map(|(_, file)| file.md5).eq([BodyDigests::of(&text).md5]) {
             return Ok(());
         }
         self.refresh_export(&read.key).await
@@ -134,30 +139,31 @@ impl Warehouse<'_> {
     /// Replaces the copies of a record with a current one, or with none if the record was removed.
     /// Repeats that if the record has changed meanwhile, since a slow writer could otherwise
     /// supersede a newer copy, or bring back that of a dropped table.
+    ///
+    /// The last copy that was replicated stays until a newer one is, because the deletion could overtake
+    /// that. The lifecycle rules of the other site would then see no table.
     pub(crate) fn refresh_export<'a>(&'a self, record: &'a str) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let prefix = self.export_prefix(record);
             for _ in 0..WRITES_MAX {
                 let Exported(mut outdated) = self.files_in(&prefix).await?;
-                let has_written =
-                    match (export_of(&self.read(record).await?), outdated.last_entry()) {
-                        (None, _) => false,
-                        (Some(text), Some(newest))
-                            if *newest.get() == BodyDigests::of(&text).md5 =>
-                        {
-                            newest.remove();
-                            false
-                        }
-                        (Some(text), newest) => {
-                            let least =
-                                newest.map_or(0, |it| written_ms(it.key()).saturating_add(1));
-                            let number = self.now_ms().max(least);
-                            // It replaces another, and old metadata is deleted only after it.
-                            let key = format!("{prefix}{number:020}.json");
-                            self.write_file(&key, text.into(), Quota::Waived).await?;
-                            true
-                        }
-                    };
+                let mut has_written = false;
+                if let Some(text) = export_of(&self.read(record).await?) {
+                    let newest = outdated.pop_last();
+                    if newest.as_ref().is_some_and(|(_, file)| file.is_pending) {
+                        let replicated = outdated.iter().rfind(|(_, file)| !file.is_pending);
+                        let replicated = replicated.map(|(key, _)| key.clone());
+                        outdated.retain(|key, _| Some(key) != replicated.as_ref());
+                    }
+                    has_written =
+                        newest.as_ref().is_none_or(|(_, it)| it.md5 != BodyDigests::of(&text).md5);
+                    if has_written {
+                        let least = newest.map_or(0, |(key, _)| written_ms(&key).saturating_add(1));
+                        let key = format!("{prefix}{:020}.json", self.now_ms().max(least));
+                        // It replaces another, and old metadata is deleted only after it.
+                        self.write_file(&key, text.into(), Quota::Waived).await?;
+                    }
+                }
                 // In a versioned bucket, the condition avoids a second delete marker.
                 let deletion = |key: String| Deletion {
                     condition: Condition::Present,
@@ -170,6 +176,12 @@ impl Warehouse<'_> {
             }
             Ok(())
         })
+    }
+
+    /// Whether a record's copy has been replicated, or the record is gone.
+    pub(crate) async fn has_replicated_export(&self, record: &str) -> Result<bool> {
+        let Exported(files) = self.files_in(&self.export_prefix(record)).await?;
+        Ok(files.values().any(|file| !file.is_pending) || self.read(record).await?.value.is_none())
     }
 
     /// The newest copy of each table in the exports of other catalogs.

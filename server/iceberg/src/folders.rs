@@ -1,24 +1,26 @@
 //! Decides whether a table may take a folder, and whether it has that folder to itself.
 //!
-//! A caller without S3 rights gets only an unused folder in the namespace's own. A staged table
+//! A caller without S3 rights gets only an unused folder that is named after the table. A staged table
 //! fills its folder before it is committed, and staging stores nothing. The catalog therefore signs
 //! the UUID of a table whose folder it has found empty, and the client's commit repeats that UUID.
 
 use basalt_engine::seam::Random;
 use basalt_s3::auth::CatalogCaller;
+use basalt_s3::error::S3Error;
 use basalt_store::rules::replication::uuid;
 use basalt_wire::hex::hex_into;
 
 use crate::access::require_objects;
 use crate::error::{Error, Result};
 use crate::location::{
-    default_location, folder_of, is_in_namespace, is_metadata_file, namespace_folder,
+    default_location, folder_of, is_metadata_file, is_named_after, namespace_folder,
 };
 use crate::names::TableName;
 use crate::warehouse::Warehouse;
 
 /// The last group of a UUID holds the signature.
 const SIGNATURE_BYTES: usize = 6;
+const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// A table that takes a new folder.
 pub(crate) struct Claim<'a> {
@@ -34,20 +36,33 @@ impl Warehouse<'_> {
         let (folder, random) =
             (folder_of(self.name(), location)?, uuid(self.runtime().random_u128()));
         match self.is_empty(&folder).await? {
-            true => self.signed_uuid(name, &folder, &random).await,
+            true => self.signed_uuid((name, &folder), &random, self.now_ms() / HOUR_MS).await,
             false => Ok(random),
         }
     }
 
-    async fn signed_uuid(&self, name: &TableName, folder: &str, uuid: &str) -> Result<String> {
+    /// The signature lasts at least as long as vended credentials. Another node's clock may be ahead.
+    async fn was_staged_empty(&self, table: (&TableName, &str), uuid: &str) -> Result<bool> {
+        let hour = self.now_ms() / HOUR_MS;
+        for hour in [hour, hour.saturating_sub(1), hour + 1] {
+            if self.signed_uuid(table, uuid, hour).await? == uuid {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn signed_uuid(
+        &self,
+        (name, folder): (&TableName, &str),
+        uuid: &str,
+        hour: u64,
+    ) -> Result<String> {
         let random = uuid.rsplit_once('-').map_or("", |(random, _)| random);
-        let text = format!("{} {random} {}\0{folder}", self.export_id(), name.key());
+        let text = format!("{} {hour} {random} {}\0{folder}", self.export_id(), name.key());
         let signature = self.catalog.identities.sign_staged_table(&text).await;
         let mut signed = format!("{random}-");
-        hex_into(
-            &signature.map_err(basalt_s3::error::S3Error::from)?[..SIGNATURE_BYTES],
-            &mut signed,
-        );
+        hex_into(&signature.map_err(S3Error::from)?[..SIGNATURE_BYTES], &mut signed);
         Ok(signed)
     }
 
@@ -62,13 +77,14 @@ impl Warehouse<'_> {
             folder == folder_of(self.name(), &default_location(self.name(), name, uuid))?;
         let is_unused = self.is_empty(folder).await?
             || ((is_default
-                || (*was_staged && self.signed_uuid(name, folder, uuid).await? == *uuid))
+                || (*was_staged && self.was_staged_empty((name, folder), uuid).await?))
                 && !self.holds_metadata(folder).await?);
-        if !(is_unused && is_in_namespace(&name.namespace, folder)) {
+        if !(is_unused && (is_default || is_named_after(name, folder))) {
             require_objects(caller, folder).map_err(|error| {
-                let own = format!("s3://{}/{}", self.name(), namespace_folder(&name.namespace));
+                let (bucket, namespace) = (self.name(), namespace_folder(&name.namespace));
+                let own = format!("s3://{bucket}/{namespace}{}", name.name.as_str());
                 let message =
-                    format!("{error} A default location does not, nor an empty folder in {own}.");
+                    format!("{error} A default location does not, nor {own} if it is empty.");
                 Error { message, ..error }
             })?;
         }

@@ -18,6 +18,7 @@ use crate::export::{
 };
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{file_number, folder_of, key_of};
+use crate::names::TableName;
 use crate::plan::Origin;
 use crate::records::{Entry, digest};
 use crate::tables::{Overwrite, Registration};
@@ -35,6 +36,8 @@ pub(crate) struct ImportReport {
     /// Why an object could not be imported, by its key.
     failed: BTreeMap<String, String>,
 }
+
+type Renamed = BTreeMap<String, (TableName, Entry)>;
 
 enum Outcome {
     Imported,
@@ -90,10 +93,11 @@ impl Warehouse<'_> {
                 Err(error) => report.count(key, Err(error)),
             }
         }
+        let renamed = &self.renamed_tables(&tables).await?;
         let is_own = folder == format!("{EXPORT_FOLDER}{}/", self.export_id());
-        let imports = tables
-            .into_iter()
-            .map(async |(key, table)| (key, self.import_table(caller, table, is_own).await));
+        let imports = tables.into_iter().map(async |(key, table)| {
+            (key, self.import_table(caller, table, renamed, is_own).await)
+        });
         let mut imports = stream::iter(imports).buffer_unordered(IMPORTS_IN_FLIGHT);
         while let Some((key, outcome)) = imports.next().await {
             report.count(key, outcome);
@@ -133,11 +137,25 @@ impl Warehouse<'_> {
         Ok(format!("{EXPORT_FOLDER}{id}/"))
     }
 
+    /// The imported tables whose names the export no longer has, by their folders.
+    async fn renamed_tables(&self, exported: &[(&String, ExportedTable)]) -> Result<Renamed> {
+        let names = BTreeSet::from_iter(exported.iter().map(|(_, table)| table.identifier.key()));
+        let mut renamed = Renamed::new();
+        let listed = self.for_each_table(|name, entry| {
+            if entry.is_standby() && !names.contains(&name.key()) {
+                renamed.extend(entry.folders.last().map(|it| (it.clone(), (name, entry.clone()))));
+            }
+        });
+        listed.await.or_else(|error| if error.is_permanent() { Ok(()) } else { Err(error) })?;
+        Ok(renamed)
+    }
+
     /// This catalog's own export is never ahead of it.
     async fn import_table(
         &self,
         caller: &CatalogCaller,
         table: ExportedTable,
+        renamed: &Renamed,
         is_own: bool,
     ) -> Result<Outcome> {
         let ExportedTable { identifier: name, kind, metadata_location, exclusive, .. } = &table;
@@ -146,12 +164,21 @@ impl Warehouse<'_> {
             let check =
                 |folder: &String| folder_of(self.name(), &format!("s3://{}/{folder}", self.name()));
             let folders = &table.folders.iter().map(check).collect::<Result<Vec<_>>>()?;
-            let origin = Origin::Imported { folders, exclusive };
+            let origin = Origin::Imported { folders, exclusive, adopted: table.adopted.as_ref() };
             let register = async |overwrites| {
                 let registration = Registration { metadata_location, overwrites, origin };
                 self.register(caller, (*kind, name), registration).await.map(drop)
             };
-            let read = self.read(&name.key()).await?;
+            let mut read = self.read(&name.key()).await?;
+            if let Some((former, entry)) = folders.iter().find_map(|folder| renamed.get(folder))
+                && !is_own
+                && read.entry().is_none()
+                && matches!(self.standing(entry, &table).await?, Standing::Equal | Standing::Behind)
+            {
+                require(caller, Action::RenameTable, &former.path())?;
+                self.rename(caller, *kind, (former, name)).await?;
+                read = self.read(&name.key()).await?;
+            }
             let Some(entry) = read.entry() else {
                 return register(Overwrite::Never).await.map(|()| Outcome::Imported);
             };

@@ -13,11 +13,14 @@ use basalt_jobs::{TableFiles, TableUse, TableUses};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result, invalid, raced};
 use crate::export::ExportedTable;
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{has_table_extension, is_metadata_file, key_of};
+use crate::metadata::Contents;
+use crate::names::TableName;
 use crate::prefixes::{covers, outermost, overlap};
+use crate::records::{Entry, digest};
 use crate::warehouse::{Catalog, Warehouse};
 
 const REUSE_FACTOR: u32 = 4;
@@ -37,8 +40,10 @@ pub(crate) type ForeignTables = BTreeMap<String, Rc<ExportedTable>>;
 struct Adoptions {
     /// Each `BUCKET/KEY` prefix, with the ID of the entry that has adopted it.
     prefixes: Vec<(String, String)>,
-    /// Whether some table may have adopted more.
-    is_incomplete: bool,
+    /// The warehouse, name and entry ID of each table that may have adopted more.
+    uninspected: Vec<(String, TableName, String)>,
+    /// Why some entries were not read.
+    error: Option<Error>,
 }
 
 impl InUseCache {
@@ -60,19 +65,24 @@ impl Catalog {
             return known;
         }
         let warehouses = self.store.catalog_records().warehouses().await;
-        let mut found = Adoptions { is_incomplete: warehouses.is_err(), ..Adoptions::default() };
+        let mut found =
+            Adoptions { error: warehouses.clone().err().map(Error::from), ..Adoptions::default() };
         for (_, name) in warehouses.unwrap_or_default() {
             let listed = async {
                 let warehouse = self.open(&name, "", None).await?;
-                let listed = warehouse.for_each_table(|_, entry| {
-                    found.is_incomplete |= entry.summary.is_none();
+                let listed = warehouse.for_each_table(|table, entry| {
+                    if entry.summary.is_none() {
+                        found.uninspected.push((name.clone(), table, entry.id.clone()));
+                    }
                     let prefixes = entry.adopted.as_slice().iter();
                     found.prefixes.extend(prefixes.map(|it| (it.clone(), entry.id.clone())));
                 });
                 listed.await
             };
-            let has_failed = listed.await.is_err_and(|it| it.kind != ErrorKind::NoSuchWarehouse);
-            found.is_incomplete |= has_failed;
+            let error = listed.await.err().filter(|it| it.kind != ErrorKind::NoSuchWarehouse);
+            if error.is_some() && found.error.as_ref().is_none_or(Error::is_permanent) {
+                found.error = error;
+            }
         }
         let found = Rc::new(found);
         self.in_use.adoptions.replace((self.reusable_until(started), Rc::clone(&found)));
@@ -93,11 +103,17 @@ impl TableFiles for Catalog {
             }
             let prefixes = outermost(prefixes);
             // An outage or a damaged table must not stop the expiry of logs and backups.
-            let is_unsure = foreign.is_err() || adoptions.is_incomplete;
+            let is_incomplete = adoptions.error.is_some() || !adoptions.uninspected.is_empty();
+            let is_unsure = is_incomplete || foreign.is_err();
             let uses = move |key: &[u8]| {
+                // Hive's files have no extension.
+                let is_bare =
+                    || !key.iter().rev().take_while(|it| **it != b'/').any(|it| *it == b'.');
                 if covers(&prefixes, &[bucket.as_bytes(), b"/", key].concat()) {
                     TableUse::Used
-                } else if is_unsure && (has_table_extension(key) || is_metadata_file(key)) {
+                } else if (is_unsure && (has_table_extension(key) || is_metadata_file(key)))
+                    || (is_incomplete && is_bare())
+                {
                     TableUse::Unknown
                 } else {
                     TableUse::Unused
@@ -110,13 +126,50 @@ impl TableFiles for Catalog {
 
 impl Warehouse<'_> {
     /// The `BUCKET/KEY` prefixes in these folders that entries other than `own` have adopted.
-    pub(crate) async fn adopted_by_others(&self, folders: &[String], own: &str) -> Vec<String> {
-        let folders = Vec::from_iter(folders.iter().map(|it| format!("{}/{it}", self.name())));
+    /// A damaged table does not count: no engine can read it either.
+    pub(crate) async fn adopted_by_others(
+        &self,
+        folders: &[String],
+        own: &str,
+    ) -> Result<Vec<String>> {
         let adoptions = self.catalog.adoptions().await;
-        let theirs = adoptions.prefixes.iter().filter(|(prefix, entry)| {
-            entry != own && folders.iter().any(|folder| overlap(folder, prefix))
-        });
-        outermost(theirs.map(|(prefix, _)| prefix.clone()))
+        if let Some(error) = adoptions.error.clone().filter(|error| !error.is_permanent()) {
+            return Err(error);
+        }
+        let theirs = adoptions.prefixes.iter().filter(|(_, entry)| entry != own);
+        let mut prefixes = Vec::from_iter(theirs.map(|(prefix, _)| prefix.clone()));
+        for (warehouse, table, _) in adoptions.uninspected.iter().filter(|it| it.2 != own) {
+            match async { self.catalog.open(warehouse, "", None).await?.inspect(table).await }.await
+            {
+                Ok(adopted) => prefixes.extend_from_slice(adopted.as_slice()),
+                Err(error) if error.is_permanent() => {}
+                // It was dropped or renamed.
+                Err(Error { kind: ErrorKind::NoSuchTable, .. }) => return Err(raced(None)),
+                Err(error) => return Err(error),
+            }
+        }
+        let folders = Vec::from_iter(folders.iter().map(|it| format!("{}/{it}", self.name())));
+        prefixes.retain(|prefix| folders.iter().any(|folder| overlap(folder, prefix)));
+        Ok(outermost(prefixes))
+    }
+
+    /// The newer files of another site would look like orphans here, and replication may carry a
+    /// deletion back. Only the site that has all commits deletes a table's files.
+    pub(crate) async fn check_other_sites(&self, entry: &Entry, contents: &Contents) -> Result<()> {
+        for (key, table) in &*self.foreign_tables().await? {
+            let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
+            let file = &table.metadata_location;
+            let has_their_commits = table.is_standby()
+                || entry.imported == Some(digest(file))
+                || contents.log.contains(file);
+            if table.folders.iter().any(shares) && (entry.is_standby() || !has_their_commits) {
+                let export = key.split_inclusive('/').take(2).collect::<String>();
+                return Err(invalid(format!(
+                    "The table belongs to the catalog that writes {export}. Commit to it on one site only, and import on the other. If that catalog is gone, delete the folder."
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// The tables in the exports that have come into this bucket from other catalogs.

@@ -28,19 +28,19 @@ pub(crate) fn literal_key<'a>(bucket: &str, uri: &'a str) -> Option<&'a str> {
 
 /// The object key that `uri` names in the warehouse.
 pub(crate) fn key_of<'a>(bucket: &str, uri: &'a str) -> Result<&'a str> {
-    let shown = String::from_iter(uri.chars().take(OBJECT_KEY_BYTES_MAX));
+    let shown = &uri[..uri.floor_char_boundary(OBJECT_KEY_BYTES_MAX)];
     let refuse = |why: &str| invalid(format!("The location {shown:?} is not valid: {why}."));
     let key = literal_key(bucket, uri);
     let key = key.ok_or_else(|| refuse(&format!("it must be below s3://{bucket}/")))?;
+    if key.len() > OBJECT_KEY_BYTES_MAX {
+        return Err(refuse(&format!("its key may have {OBJECT_KEY_BYTES_MAX} bytes")));
+    }
     let key = key.trim_end_matches('/');
     if key.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
         return Err(refuse("its path must not be empty, or have an empty segment, `.` or `..`"));
     }
     if key.contains(|one: char| one.is_control() || "?#%\\\"".contains(one)) {
         return Err(refuse("it must not contain control characters or any of ? # % \\ \""));
-    }
-    if key.len() > OBJECT_KEY_BYTES_MAX {
-        return Err(refuse(&format!("its key may have {OBJECT_KEY_BYTES_MAX} bytes")));
     }
     Ok(key)
 }
@@ -85,10 +85,14 @@ pub(crate) fn namespace_folder(namespace: &Namespace) -> String {
     namespace.levels().iter().map(|level| readable(level, READABLE_BYTES.0) + "/").collect()
 }
 
-/// Whether `folder` is directly below that of a namespace.
-pub(crate) fn is_in_namespace(namespace: &Namespace, folder: &str) -> bool {
-    let name = folder.strip_prefix(&namespace_folder(namespace));
-    name.is_some_and(|name| name.matches('/').count() == 1)
+/// Whether `folder` is `NAMESPACE/TABLE/`, perhaps with a hexadecimal suffix as Trino adds it.
+pub(crate) fn is_named_after(table: &TableName, folder: &str) -> bool {
+    let name = table.name.as_str();
+    let rest = folder.strip_prefix(&(namespace_folder(&table.namespace) + name));
+    let is_suffix =
+        |it: &str| it.starts_with('-') && it[1..].bytes().all(|it| it.is_ascii_hexdigit());
+    let suffix = rest.and_then(|rest| rest.strip_suffix('/'));
+    !name.contains('/') && suffix.is_some_and(|suffix| suffix.is_empty() || is_suffix(suffix))
 }
 
 fn readable(name: &str, bytes: usize) -> String {
@@ -131,6 +135,7 @@ mod tests {
             "s3://lake/a/%2e%2e/b",
             "s3://lake/.iceberg",
             &deep,
+            &format!("s3://lake/t{}", "/".repeat(2000)),
         ] {
             assert!(folder_of("lake", wrong).is_err(), "{wrong}");
         }

@@ -164,8 +164,14 @@ impl Warehouse<'_> {
         self.visit(REMOVALS, &mut Pass::default(), select).await
     }
 
+    /// Returns `false` if it waits for its purge.
     async fn finish_removal(&self, key: &str) -> Result<bool> {
         let Some(Value::Removal(removal)) = self.read(key).await?.value else { return Ok(true) };
+        if let Some(successor) = &removal.successor
+            && !self.has_replicated_export(successor).await?
+        {
+            return Ok(true);
+        }
         self.refresh_export(&removal.key).await?;
         if !removal.folders.is_empty() {
             return Ok(false);

@@ -11,6 +11,8 @@ use apache_avro::{AvroResult, Reader, util};
 /// The limit of a decompressed block.
 const BLOCK_BYTES_MAX: usize = 64 << 20;
 const DEPTH_MAX: usize = 32;
+/// Bounds the time for a small file that expands.
+const RECORDS_MAX: u32 = 5_000_000;
 const STATUS_DELETED: i64 = 2;
 
 /// Why a file cannot be read.
@@ -32,17 +34,17 @@ impl RecordFieldNameValidator for AnyFieldName {
     }
 }
 
-pub(crate) fn read_list(file: &[u8]) -> Result<Vec<Manifest>, Damage> {
-    let mut manifests = Vec::new();
+pub(crate) fn read_list(
+    file: &[u8],
+    mut visit: impl FnMut(Manifest) -> Result<(), Damage>,
+) -> Result<(), Damage> {
     for_each_record(file, |record| {
-        manifests.push(Manifest {
+        visit(Manifest {
             path: text(record, "manifest_path")?.to_owned(),
             bytes: number(record, "manifest_length")?.max(0).cast_unsigned(),
             added_by: number(record, "added_snapshot_id").ok(),
-        });
-        Ok(())
-    })?;
-    Ok(manifests)
+        })
+    })
 }
 
 /// Calls `visit` with the path of each data or delete file, and whether the snapshot still has it.
@@ -66,7 +68,10 @@ fn for_each_record(
         drop(set_record_field_name_validator(Box::new(AnyFieldName)));
     });
     let damage = |error: apache_avro::Error| format!("it is not valid Avro ({error})");
-    for record in Reader::new(&mut file).map_err(damage)? {
+    for (number, record) in (1..).zip(Reader::new(&mut file).map_err(damage)?) {
+        if number > RECORDS_MAX {
+            return Err(format!("it has more than {RECORDS_MAX} entries"));
+        }
         visit(&record.map_err(damage)?)?;
     }
     // The library takes an empty block for the end.

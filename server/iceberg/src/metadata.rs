@@ -109,6 +109,8 @@ pub(crate) struct Metadata {
     pub(crate) mode: Option<Mode>,
     /// Whether it changes the properties of table maintenance.
     pub(crate) changes_settings: bool,
+    /// Whether it removes snapshots, or changes the properties that say which must stay.
+    pub(crate) changes_retention: bool,
     /// Whether it makes the metadata smaller, or lets files be deleted.
     pub(crate) frees_space: bool,
 }

@@ -16,8 +16,9 @@ use crate::file_cache::{Document, Encryption};
 use crate::files::Quota;
 use crate::folders::Claim;
 use crate::location::{file_number, folder_of, is_inside, key_of};
-use crate::metadata::Metadata;
+use crate::metadata::{Metadata, Mode};
 use crate::names::TableName;
+use crate::prefixes::Prefixes;
 use crate::records::{Entry, Kind, Read, Summary, Value, digest, location_key};
 use crate::transaction::{Guard, Transaction};
 use crate::warehouse::Warehouse;
@@ -70,6 +71,7 @@ pub(crate) enum Origin<'a> {
     Imported {
         folders: &'a [String],
         exclusive: &'a [u64],
+        adopted: Option<&'a Prefixes>,
     },
 }
 
@@ -124,15 +126,22 @@ impl Warehouse<'_> {
                     )));
                 }
             }
-            if let Some(caller) = caller.filter(|_| metadata.changes_settings) {
+            let changes_retention = before.entry().is_some()
+                && (metadata.changes_retention || origin == Origin::Registered);
+            if let Some(caller) = caller.filter(|_| kind == Kind::Table)
+                && (metadata.changes_settings
+                    || (changes_retention && self.mode_of(metadata.mode).await? == Mode::On))
+            {
                 access::check(caller, Use::DeleteFiles, name, &entry)?;
             }
             match origin {
                 Origin::Request | Origin::Staged => self.note_adopted(&mut entry, &metadata).await,
                 Origin::Registered => entry.summary = None,
-                Origin::Imported { .. } => {
-                    (entry.summary, entry.imported) =
-                        (None, Some(digest(&entry.metadata_location)));
+                // The manifests may not have been replicated yet.
+                Origin::Imported { adopted, .. } => {
+                    entry.imported = Some(digest(&entry.metadata_location));
+                    entry.summary = adopted.map(|_| Summary::of(&metadata));
+                    entry.adopted = adopted.map_or(entry.adopted, Prefixes::checked);
                 }
             }
             let mut obsolete = self.obsolete_files(&entry, &metadata);
@@ -171,7 +180,7 @@ impl Warehouse<'_> {
         origin: Origin<'_>,
     ) -> Result<()> {
         let (mut wanted, exclusive) = match origin {
-            Origin::Imported { folders, exclusive } if kind == Kind::Table => {
+            Origin::Imported { folders, exclusive, .. } if kind == Kind::Table => {
                 (folders.to_vec(), exclusive)
             }
             _ => (Vec::new(), &[][..]),

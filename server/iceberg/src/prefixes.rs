@@ -1,7 +1,9 @@
-//! A small set of prefixes that covers any number of paths.
+//! A small set of prefixes that covers any number of paths of the form `BUCKET/KEY`.
 //!
 //! While there are few paths, each is its own prefix. Beyond that, the two most similar ones are
-//! replaced by what they have in common. The set may thus cover too much, but never too little.
+//! replaced by what they have in common. The set may thus cover too much, but only in their buckets.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,9 @@ const COUNT_MAX: usize = 16;
 /// The set must fit into an entry's record.
 const BYTES_MAX: usize = 900;
 const ONE_BYTES_MAX: usize = 300;
+/// Paths in further buckets are ignored.
+const BUCKETS_MAX: usize = 8;
+const BUCKET_BYTES_MAX: usize = 63;
 
 /// Sorted, and none begins with another.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,20 +28,35 @@ impl Prefixes {
         self.0.is_empty()
     }
 
+    /// For a set that a client may have written.
+    pub(crate) fn checked(&self) -> Self {
+        let mut checked = Self::default();
+        self.0.iter().for_each(|prefix| checked.insert(prefix));
+        checked
+    }
+
     pub(crate) fn insert(&mut self, path: &str) {
         if covers(&self.0, path.as_bytes()) {
             return;
         }
         // JSON would make these characters longer.
         let end = path.find(|one: char| one.is_control() || "\"\\".contains(one));
-        let end = path.floor_char_boundary(end.unwrap_or(path.len()).min(ONE_BYTES_MAX));
-        self.add(path[..end].to_owned());
+        let path = &path[..path.floor_char_boundary(end.unwrap_or(path.len()).min(ONE_BYTES_MAX))];
+        let mut buckets = BTreeSet::from_iter(self.0.iter().map(|prefix| bucket_of(prefix)));
+        buckets.insert(bucket_of(path));
+        if buckets.len() > BUCKETS_MAX || buckets.contains(&None) {
+            return;
+        }
+        self.add(path.to_owned());
         while self.0.len() > COUNT_MAX || self.0.iter().map(String::len).sum::<usize>() > BYTES_MAX
         {
             let common = self.0.windows(2).map(|pair| common_prefix(&pair[0], &pair[1]));
-            let longest =
-                common.max_by_key(|it| it.len()).expect("one prefix is within the limits");
-            self.add(longest.to_owned());
+            let shorter = common.filter(|it| it.contains('/')).max_by_key(|it| it.len());
+            let shorter = shorter.unwrap_or_else(|| {
+                let longest = self.0.iter().max_by_key(|it| it.len()).expect("it is not empty");
+                &longest[..longest.floor_char_boundary(longest.len() - 1)]
+            });
+            self.add(shorter.to_owned());
         }
     }
 
@@ -64,6 +84,11 @@ pub(crate) fn overlap(one: &str, other: &str) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
+fn bucket_of(path: &str) -> Option<&str> {
+    let (bucket, _) = path.split_once('/')?;
+    (1..=BUCKET_BYTES_MAX).contains(&bucket.len()).then_some(bucket)
+}
+
 fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
     let equal = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
     &one[..one.floor_char_boundary(equal)]
@@ -85,5 +110,16 @@ mod tests {
             assert!(!covers(prefixes.as_slice(), other.as_bytes()), "{other}");
         }
         assert!(serde_json::to_string(&prefixes).expect("texts").len() < 1000);
+    }
+
+    #[test]
+    fn no_paths_make_it_cover_a_bucket_that_they_do_not_name() {
+        let mut prefixes = Prefixes::default();
+        ["", "l", "/", "l\"ogs/a"].iter().for_each(|path| prefixes.insert(path));
+        (0..40).for_each(|n| prefixes.insert(&format!("logs{n}/{}", "x".repeat(400))));
+        assert!(
+            !covers(prefixes.as_slice(), b"logs/a")
+                && covers(prefixes.as_slice(), &[b"logs7/", &[b'x'; 400][..]].concat())
+        );
     }
 }

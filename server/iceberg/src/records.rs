@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
-use crate::metadata::Mode;
+use crate::metadata::{Metadata, Mode, settings};
 use crate::names::{TABLE_KEYS, TableName};
 use crate::prefixes::Prefixes;
 use crate::warehouse::Warehouse;
@@ -25,6 +25,7 @@ pub(crate) const SETTINGS: &str = "settings";
 pub(crate) const PAGE_RECORDS: u32 = 1000;
 /// A record with an intent holds two values.
 const ONE_VALUE_BYTES_MAX: usize = (VALUE_BYTES_MAX - 200) / 2;
+const PROBLEM_BYTES_MAX: usize = 400;
 
 pub(crate) type Properties = BTreeMap<String, String>;
 /// Records, and the key after which the next page begins.
@@ -109,6 +110,29 @@ pub(crate) struct Freed {
     pub(crate) bytes: u64,
 }
 
+impl Summary {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
+        Self { metadata_bytes: metadata.text.len() as u64, mode: metadata.mode }
+    }
+}
+
+impl Report {
+    /// Keeps both ends of a long message, which has its remedy last.
+    pub(crate) fn set_problem(&mut self, error: Option<&Error>) {
+        self.problem = error.map(|error| {
+            // JSON would make these characters longer.
+            let text =
+                error.message.replace(|it: char| it.is_control() || "\"\\".contains(it), "'");
+            if text.len() <= PROBLEM_BYTES_MAX {
+                return text;
+            }
+            let start = text.floor_char_boundary(PROBLEM_BYTES_MAX / 4);
+            let end = text.ceil_char_boundary(text.len() - PROBLEM_BYTES_MAX * 3 / 4);
+            format!("{}…{}", &text[..start], &text[end..])
+        });
+    }
+}
+
 impl Entry {
     /// Whether it was imported, and has had no commit since.
     pub(crate) fn is_standby(&self) -> bool {
@@ -144,11 +168,16 @@ pub(crate) struct Removal {
     pub(crate) key: String,
     /// The folders to purge. They stay reserved until that is done.
     pub(crate) folders: Vec<String>,
-    /// As in [`Entry`]. A removal of 0.3.0 has neither.
+    /// As in [`Entry`]. A removal of 0.3.0 has none of these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metadata_location: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) exclusive: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<u64>,
+    /// The record that has replaced a renamed one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) successor: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -264,6 +293,21 @@ impl Warehouse<'_> {
         })
     }
 
+    /// The mode of table maintenance for the tables that have none of their own.
+    pub(crate) async fn mode(&self) -> Result<Mode> {
+        Ok(match self.read(SETTINGS).await?.value {
+            Some(Value::Namespace(properties)) => settings::mode(&properties).unwrap_or_default(),
+            _ => Mode::Off,
+        })
+    }
+
+    pub(crate) async fn mode_of(&self, of_table: Option<Mode>) -> Result<Mode> {
+        match of_table {
+            Some(mode) => Ok(mode),
+            None => self.mode().await,
+        }
+    }
+
     /// Calls `visit` with each table of the warehouse. A damaged record does not stop that, and the
     /// first such error is returned at the end.
     pub(crate) async fn for_each_table(
@@ -332,5 +376,40 @@ impl Warehouse<'_> {
             Err(basalt_store::Error::Conflict) => Ok(false),
             Err(error) => Err(Error::from(error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
+    use basalt_store::catalog::LOCATION_BYTES_MAX;
+
+    use super::*;
+
+    #[test]
+    fn the_largest_entry_fits_into_half_a_record() {
+        let freed = Freed { snapshots: 1 << 50, files: 1 << 50, bytes: u64::MAX };
+        let last = Some(Run { timestamp_ms: 1 << 50, freed, ..Run::default() });
+        let mut report = Report { checked_ms: 1 << 50, last, total: freed, ..Report::default() };
+        report.set_problem(Some(&invalid("\"é".repeat(1000))));
+        let mut adopted = Prefixes::default();
+        (0..99).for_each(|n| adopted.insert(&format!("lake/{n:02}{}", "x".repeat(49))));
+        let entry = Entry {
+            id: "x".repeat(36),
+            metadata_location: format!(
+                "s3a://{}/{}",
+                "b".repeat(63),
+                "k".repeat(OBJECT_KEY_BYTES_MAX)
+            ),
+            checksum: u64::MAX,
+            folders: vec!["f".repeat(LOCATION_BYTES_MAX); 8],
+            exclusive: vec![u64::MAX; 8],
+            imported: Some(u64::MAX),
+            summary: Some(Summary { metadata_bytes: 1 << 26, mode: Some(Mode::DryRun) }),
+            report: Some(report),
+            kind: Kind::Table,
+            adopted,
+        };
+        check_size(&Value::Entry(entry)).expect("it fits");
     }
 }

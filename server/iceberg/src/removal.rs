@@ -14,7 +14,7 @@ use basalt_store::ListedObject;
 use futures_util::future::LocalBoxFuture;
 
 use crate::access::{self, Use};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{is_metadata_file, key_of};
 use crate::metadata::Contents;
@@ -75,9 +75,9 @@ impl Warehouse<'_> {
             access::check(caller, if purges { Use::DeleteFiles } else { Use::Drop }, name, &entry)?;
             let mut removal = Removal::default();
             if purges && self.current_contents(name, &entry).await?.allows_deletes() {
-                let Entry { folders, metadata_location, exclusive, .. } = entry;
+                let Entry { folders, metadata_location, exclusive, imported, .. } = entry;
                 let metadata_location = Some(metadata_location);
-                removal = Removal { folders, metadata_location, exclusive, ..removal };
+                removal = Removal { folders, metadata_location, exclusive, imported, ..removal };
             } else {
                 self.release(&mut transaction, &entry.folders).await?;
             }
@@ -143,10 +143,18 @@ impl Warehouse<'_> {
         Box::pin(async move {
             let Some((_, removal)) = self.unfinished(key).await? else { return Ok(()) };
             if let Some((current, contents)) = self.last_metadata(&removal).await? {
-                let Removal { folders, exclusive, .. } = removal;
+                let Removal { folders, exclusive, imported, metadata_location, .. } = removal;
+                let metadata_location = metadata_location.unwrap_or_default();
+                let entry =
+                    Entry { metadata_location, folders, exclusive, imported, ..Entry::default() };
                 let purge =
                     Purge { warehouse: self, removal: key, current: &current, stage: Stage::Files };
-                purge.run(&Entry { folders, exclusive, ..Entry::default() }, &contents).await?;
+                match self.check_other_sites(&entry, &contents).await {
+                    Err(error) if error.kind == ErrorKind::BadRequest => {
+                        self.report_left_files(&entry.folders, &error.message);
+                    }
+                    checked => checked.map(|()| purge.run(&entry, &contents))?.await?,
+                }
             }
             self.retry(async || {
                 let Some((read, removal)) = self.unfinished(key).await? else { return Ok(()) };
@@ -175,16 +183,16 @@ impl Warehouse<'_> {
         };
         match read.await {
             Err(error) if error.is_permanent() => {
-                tracing::warn!(
-                    warehouse = self.name(),
-                    folders = removal.folders.join(" "),
-                    %error,
-                    "a purge cannot read the table's metadata, so its files remain; delete them by hand"
-                );
+                self.report_left_files(&removal.folders, &error.message);
                 Ok(None)
             }
             read => read,
         }
+    }
+
+    fn report_left_files(&self, folders: &[String], reason: &str) {
+        let (warehouse, folders) = (self.name(), folders.join(" "));
+        tracing::warn!(warehouse, folders, reason, "the purge of an Iceberg table leaves files");
     }
 
     /// The last metadata file in a folder, if all there belong to one table.
@@ -213,7 +221,7 @@ impl Purge<'_> {
             .statistics
             .iter()
             .for_each(|it| walk.collector.add_file(&it.statistics_path, true));
-        let mut sweep = Sweep::new(warehouse, entry, contents).await;
+        let mut sweep = Sweep::new(warehouse, entry, contents).await?;
         sweep.add_metadata_file(current);
         sweep.delete_metadata(&mut self, |key| key == current).await?;
         for stage in [Stage::Files, Stage::Manifests] {
@@ -221,6 +229,11 @@ impl Purge<'_> {
             sweep.delete_files(&mut self, &walk.collector).await?;
         }
         self.stage = Stage::Last;
-        sweep.delete_metadata(&mut self, |key| key == current).await
+        sweep.delete_metadata(&mut self, |key| key == current).await?;
+        if let Some(prefix) = sweep.adopted_by_others().first() {
+            let reason = format!("Another table has adopted files at s3://{prefix}.");
+            warehouse.report_left_files(&entry.folders, &reason);
+        }
+        Ok(())
     }
 }

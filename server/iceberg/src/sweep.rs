@@ -20,7 +20,7 @@ use crate::location::{
     bucket_and_key, folder_of, has_table_extension, is_generated, is_inside, is_metadata_file,
 };
 use crate::metadata::Contents;
-use crate::prefixes::{covers, outermost};
+use crate::prefixes::{covers, outermost, overlap};
 use crate::records::{Entry, Freed, digest};
 use crate::walk::{Collector, DIGEST_BYTES, path_digest};
 use crate::warehouse::Warehouse;
@@ -57,6 +57,8 @@ pub(crate) enum Ownership {
     Manifest,
     /// Other snapshots may name it.
     PossibleOrphan,
+    /// An empty object that stands for one of its directories. PyArrow writes these.
+    DirectoryMarker,
 }
 
 /// Chooses what a sweep deletes.
@@ -85,7 +87,7 @@ impl<'a> Sweep<'a> {
         warehouse: &'a Warehouse<'a>,
         entry: &Entry,
         contents: &Contents,
-    ) -> Self {
+    ) -> Result<Self> {
         let bucket = warehouse.name();
         let (mut folders, mut metadata_folders, mut orphan_folders) = (vec![], vec![], vec![]);
         for location in contents.locations.iter().map(|it| it.trim_end_matches('/')) {
@@ -101,17 +103,23 @@ impl<'a> Sweep<'a> {
             }
             folders.push(folder);
         }
-        Self {
+        let adopted = async || warehouse.adopted_by_others(&folders, &entry.id).await;
+        Ok(Self {
             freed: Freed::default(),
             is_dry_run: false,
             uuid: contents.uuid.clone(),
-            adopted_by_others: warehouse.adopted_by_others(&folders, &entry.id).await,
+            adopted_by_others: warehouse.retry(adopted).await?,
             folders: outermost(folders),
             metadata_folders: outermost(metadata_folders),
             has_foreign_metadata: Cell::new(false),
             orphan_folders,
             warehouse,
-        }
+        })
+    }
+
+    /// The prefixes that the sweep leaves because other tables have adopted files there.
+    pub(crate) fn adopted_by_others(&self) -> &[String] {
+        &self.adopted_by_others
     }
 
     /// A registered file may be anywhere in the location.
@@ -154,7 +162,7 @@ impl<'a> Sweep<'a> {
         named: &NamedFiles,
     ) -> Result<()> {
         let selects = |sweep: &Self, selection: &_, object: &ListedObject| {
-            let ownership = sweep.ownership(&object.key, named);
+            let ownership = sweep.ownership(object, named);
             ownership.is_some_and(|ownership| Selection::selects(selection, object, ownership))
         };
         self.run(self.folders.clone(), selection, async |_, objects| Ok(objects), selects).await
@@ -203,16 +211,21 @@ impl<'a> Sweep<'a> {
         Ok(is_own)
     }
 
-    fn ownership(&self, key: &[u8], named: &NamedFiles) -> Option<Ownership> {
-        let digest = path_digest(&self.path(key));
+    fn ownership(&self, object: &ListedObject, named: &NamedFiles) -> Option<Ownership> {
+        let (digest, key) =
+            (path_digest(&self.path(&object.key)), String::from_utf8_lossy(&object.key));
         if named.manifests.contains(&digest) {
             Some(Ownership::Manifest)
         } else if named.files.contains(&digest) {
             Some(Ownership::File)
+        } else if !self.can_find_orphans() {
+            None
+        } else if key.ends_with('/') && object.size == 0 {
+            let is_own = self.orphan_folders.iter().any(|folder| overlap(folder, &key));
+            is_own.then_some(Ownership::DirectoryMarker)
         } else {
-            let is_placed = is_inside(&self.orphan_folders, &String::from_utf8_lossy(key));
-            (self.can_find_orphans() && is_placed && has_table_extension(key))
-                .then_some(Ownership::PossibleOrphan)
+            let is_own = is_inside(&self.orphan_folders, &key) && has_table_extension(&object.key);
+            is_own.then_some(Ownership::PossibleOrphan)
         }
     }
 

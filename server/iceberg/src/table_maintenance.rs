@@ -18,19 +18,16 @@ use futures_util::future::LocalBoxFuture;
 use crate::error::{ErrorKind, Result, invalid};
 use crate::files::COPIES_TO_PARSE;
 use crate::location::file_number;
-use crate::metadata::{Contents, Expiry};
+use crate::metadata::{Contents, Expiry, Mode};
 use crate::names::TableName;
 use crate::plan::{Plan, Subject};
-use crate::prefixes::overlap;
-use crate::records::{Entry, Kind, Report, Run, digest};
+use crate::records::{Entry, Kind, Report, Run};
 use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
 
 pub(crate) use worker::TableWorker;
 
-/// A problem must fit into the entry's record.
-const PROBLEM_BYTES_MAX: usize = 400;
 /// What a set of name digests takes for each.
 const NAME_BYTES: u64 = 16;
 
@@ -40,6 +37,8 @@ pub(crate) struct Request {
     pub(crate) is_dry_run: bool,
     /// Whether it looks for old metadata and orphans even if no snapshot has expired.
     pub(crate) always_sweeps: bool,
+    /// Whether the worker has started it. It then ends when table maintenance is turned off.
+    pub(crate) is_scheduled: bool,
 }
 
 /// The files that a table needs, by the last segment of their paths. However an engine spells the
@@ -78,6 +77,8 @@ struct Garbage<'a> {
     /// The entry whose metadata was added last.
     seen: Entry,
     uuid: String,
+    mode: Option<Mode>,
+    request: Request,
     live: Walk<'a, LiveNames>,
     /// The snapshots whose files do not count as live. In a real run, none after its commit.
     ignored: BTreeSet<i64>,
@@ -104,7 +105,7 @@ impl Garbage<'_> {
             self.live.collector.add_file(path, true);
         }
         self.number_limit = self.number_limit.min(file_number(&entry.metadata_location));
-        self.seen = entry;
+        (self.seen, self.mode) = (entry, contents.mode());
         Ok(())
     }
 
@@ -134,12 +135,17 @@ impl Selection for Garbage<'_> {
     }
 
     fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool {
-        (ownership != Ownership::PossibleOrphan || object.modified_ms < self.orphaned_before_ms)
-            && !self.live.collector.contains(&object.key)
+        let may_go = match ownership {
+            Ownership::File | Ownership::Manifest => true,
+            Ownership::PossibleOrphan => object.modified_ms < self.orphaned_before_ms,
+            Ownership::DirectoryMarker => false,
+        };
+        may_go && !self.live.collector.contains(&object.key)
     }
 
     async fn confirm(&mut self) -> Result<bool> {
-        self.follow(false).await.map(|()| true)
+        self.follow(false).await?;
+        self.warehouse.check_mode(self.request, self.mode).await.map(|()| true)
     }
 }
 
@@ -157,9 +163,9 @@ impl Warehouse<'_> {
                 let mut report = Report {
                     checked_ms: self.now_ms(),
                     is_dry_run: request.is_dry_run,
-                    problem: outcome.as_ref().err().map(|error| shortened(&error.message)),
                     ..entry.report.clone().unwrap_or_default()
                 };
+                report.set_problem(outcome.as_ref().err());
                 report.last = run.or(report.last);
                 report.total += run.filter(|run| !run.dry_run).unwrap_or_default().freed;
                 (entry.id == id).then(|| Entry { report: Some(report), ..entry.clone() })
@@ -173,16 +179,21 @@ impl Warehouse<'_> {
     async fn run_maintenance(
         &self,
         name: &TableName,
-        Request { is_dry_run, always_sweeps }: Request,
+        request: Request,
         run: &mut Option<Run>,
     ) -> Result<()> {
-        let now_ms = self.now_ms();
+        let (Request { is_dry_run, always_sweeps, .. }, now_ms) = (request, self.now_ms());
         let read = async || {
             let entry = self.entry(Kind::Table, name).await?;
             Ok((self.decide_expiry(name, &entry, now_ms).await?, entry))
         };
         let ((contents, expiry), entry) = self.retry(read).await?;
         check_gc(&contents)?;
+        if entry.is_standby() {
+            return Err(invalid(
+                "The table was imported, and the site that commits to it maintains it. A commit here changes that.",
+            ));
+        }
         self.check_other_sites(&entry, &contents).await?;
         if expiry.is_empty() && !always_sweeps {
             return Ok(());
@@ -194,6 +205,8 @@ impl Warehouse<'_> {
             name,
             seen: entry.clone(),
             uuid: contents.uuid.clone(),
+            mode: contents.mode(),
+            request,
             live: Walk::new(self, &entry.folders, LiveNames::default(), OnDamage::Fail),
             ignored: expiry.snapshots.clone(),
             number_limit: file_number(&entry.metadata_location),
@@ -210,17 +223,18 @@ impl Warehouse<'_> {
             expired.collector.add_file(&file.statistics_path, true);
         }
 
+        let mut sweep = Sweep::new(self, &entry, &contents).await?;
+        sweep.is_dry_run = is_dry_run;
+
         let run = run.insert(Run { timestamp_ms: now_ms, dry_run: is_dry_run, ..Run::default() });
         if is_dry_run {
             run.freed.snapshots = expiry.snapshots.len() as u64;
         } else {
-            run.freed.snapshots = self.expire(name, &entry.id, &expiry, now_ms).await?;
+            run.freed.snapshots = self.expire((name, &entry.id), request, &expiry, now_ms).await?;
             garbage.ignored.clear();
             garbage.follow(true).await?;
             self.refresh_export(&name.key()).await?;
         }
-        let mut sweep = Sweep::new(self, &entry, &contents).await;
-        sweep.is_dry_run = is_dry_run;
         let logged = BTreeSet::from_iter(contents.log.iter().chain([&entry.metadata_location]));
         let is_logged = |key: &str| logged.contains(&format!("s3://{}/{key}", self.name()));
         let swept = async {
@@ -252,8 +266,8 @@ impl Warehouse<'_> {
     /// limit. Returns the number of snapshots.
     async fn expire(
         &self,
-        name: &TableName,
-        id: &str,
+        (name, id): (&TableName, &str),
+        request: Request,
         planned: &Expiry,
         now_ms: u64,
     ) -> Result<u64> {
@@ -264,6 +278,7 @@ impl Warehouse<'_> {
             let entry = before.entry_of(Kind::Table, name)?;
             let (contents, mut expiry) = self.decide_expiry(name, entry, now_ms).await?;
             check_gc(&contents)?;
+            self.check_mode(request, contents.mode()).await?;
             expiry.snapshots.retain(|id| planned.snapshots.contains(id));
             if entry.id != id || expiry.is_empty() {
                 return Ok(0);
@@ -276,21 +291,10 @@ impl Warehouse<'_> {
         .await
     }
 
-    /// The newer files of another site would look like orphans here, and replication may carry a
-    /// deletion back. Only the site that has all commits maintains a table.
-    async fn check_other_sites(&self, entry: &Entry, contents: &Contents) -> Result<()> {
-        for (key, table) in &*self.foreign_tables().await? {
-            let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
-            let file = &table.metadata_location;
-            let has_their_commits = table.is_standby()
-                || entry.imported == Some(digest(file))
-                || contents.log.contains(file);
-            if table.folders.iter().any(shares) && (entry.is_standby() || !has_their_commits) {
-                let export = key.split_inclusive('/').take(2).collect::<String>();
-                return Err(invalid(format!(
-                    "The table belongs to the catalog that writes {export}. Commit to it on one site only, and import on the other. If that catalog is gone, delete the folder."
-                )));
-            }
+    async fn check_mode(&self, request: Request, of_table: Option<Mode>) -> Result<()> {
+        if request.is_scheduled && !request.is_dry_run && self.mode_of(of_table).await? != Mode::On
+        {
+            return Err(ErrorKind::CommitFailed.with("It was turned off meanwhile."));
         }
         Ok(())
     }
@@ -303,15 +307,4 @@ fn check_gc(contents: &Contents) -> Result<()> {
             "The property gc.enabled is false, so the table may share its files. Remove it, or set basalt.maintenance to off.",
         )),
     }
-}
-
-/// Keeps both ends of a message, which has its remedy last.
-fn shortened(message: &str) -> String {
-    let message = message.replace(|one: char| one.is_control() || "\"\\".contains(one), "'");
-    if message.len() <= PROBLEM_BYTES_MAX {
-        return message;
-    }
-    let start = message.floor_char_boundary(PROBLEM_BYTES_MAX / 4);
-    let end = message.ceil_char_boundary(message.len() - PROBLEM_BYTES_MAX * 3 / 4);
-    format!("{}…{}", &message[..start], &message[end..])
 }

@@ -226,7 +226,8 @@ impl Warehouse<'_> {
             let mut transaction = Transaction::default();
             transaction.guards.push(Guard::NamespaceExists(target.namespace.clone()));
             transaction.set(to, Some(Value::Entry(entry)));
-            self.remove_name(&mut transaction, from, Removal::default());
+            let removal = Removal { successor: Some(target.key()), ..Removal::default() };
+            self.remove_name(&mut transaction, from, removal);
             self.commit(&transaction).await
         })
         .await

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use basalt_engine::seam::Clock;
 use basalt_store::shared_memory::Charge;
 use futures_util::future::{LocalBoxFuture, join_all};
 use sha2::{Digest, Sha256};
@@ -18,6 +19,9 @@ use crate::warehouse::Warehouse;
 const FILES_IN_FLIGHT: usize = 16;
 /// The manifests that are in memory together, unless one is larger. Writers aim at this size.
 const BATCH_BYTES: u64 = 8 << 20;
+const CHUNKS_PER_TURN: u32 = 64;
+/// For the manifests that a chunk of lists adds. That is about 100,000 of them.
+const LISTED_BYTES_MAX: usize = 24 << 20;
 const FILE_BYTES_MAX: u64 = 128 << 20;
 /// What a set of digests takes for each.
 pub(crate) const DIGEST_BYTES: u64 = 28;
@@ -88,7 +92,11 @@ impl<'a, C: Collector> Walk<'a, C> {
 
     pub(crate) fn add_lists<'b>(&'b mut self, lists: &'b [&str]) -> LocalBoxFuture<'b, Result<()>> {
         Box::pin(async move {
-            for lists in lists.chunks(FILES_IN_FLIGHT) {
+            for (number, lists) in (1..).zip(lists.chunks(FILES_IN_FLIGHT)) {
+                // Nothing else suspends while all were visited before.
+                if number % CHUNKS_PER_TURN == 0 {
+                    self.warehouse.runtime().idle_point().await;
+                }
                 let new =
                     lists.iter().filter(|list| self.visited.insert(path_digest(list.as_bytes())));
                 let new = Vec::from_iter(new.map(|list| (*list, 0)));
@@ -115,13 +123,18 @@ impl<'a, C: Collector> Walk<'a, C> {
             let is_wanted = |it: &Manifest| {
                 added_by.as_ref().zip(it.added_by).is_none_or(|(ids, id)| ids.contains(&id))
             };
+            let mut bytes = 0;
             for (path, file) in files {
-                match file.and_then(|file| manifests::read_list(&file)) {
-                    Ok(listed) => manifests.extend(listed.into_iter().filter(|it| {
-                        is_wanted(it) && visited.insert(path_digest(it.path.as_bytes()))
-                    })),
-                    Err(damage) => damages.push((path, damage)),
-                }
+                let add = |it: Manifest| {
+                    if is_wanted(&it) && visited.insert(path_digest(it.path.as_bytes())) {
+                        bytes += size_of::<Manifest>() + DIGEST_BYTES as usize + it.path.len();
+                        manifests.push(it);
+                    }
+                    let fits = bytes <= LISTED_BYTES_MAX;
+                    if fits { Ok(()) } else { Err("it names too many manifests".into()) }
+                };
+                let read = file.and_then(|file| manifests::read_list(&file, add));
+                damages.extend(read.err().map(|damage| (path, damage)));
             }
             Ok((visited, manifests, damages))
         };

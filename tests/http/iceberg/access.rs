@@ -370,6 +370,12 @@ fn no_operation_gets_round_a_denial_of_the_tables_folder() {
     assert_fails(ann.update("hr.pay", &turn_on), 403, "denies s3:DeleteObject");
     assert_eq!(ann.call("POST", "maintenance", &json!({"mode": "on"})).0, 403);
     assert_eq!(root(&world).load("hr.pay").1["metadata"], latest["metadata"]);
+    let retention =
+        json!({"action": "set-properties", "updates": {"history.expire.max-snapshot-age-ms": "0"}});
+    assert_eq!(ann.update("hr.pay", &retention).0, 200);
+    root(&world).expect("POST", "maintenance", &json!({"mode": "on"}));
+    let collects = json!({"action": "set-properties", "updates": {"gc.enabled": "true"}});
+    assert_eq!([collects, update].map(|it| ann.update("hr.pay", &it).0), [403, 200]);
 }
 
 #[test]
@@ -409,8 +415,9 @@ fn a_team_gets_only_empty_folders_in_its_namespace() {
     let ann = ann(&world, &[allow(&json!("s3tables:*"), "sales/*")]);
     let namespace = ann.expect("GET", "namespaces/sales", &Value::Null);
     assert_eq!(namespace["properties"]["location"], "s3://bucket/sales");
-    let stage = |folder: &str| {
-        let mut request = new_table("sales.t", Some(&format!("s3://bucket/{folder}")));
+    let stage = |name: &str, folder: &str| {
+        let mut request =
+            new_table(&format!("sales.{name}"), Some(&format!("s3://bucket/{folder}")));
         request["stage-create"] = true.into();
         ann.call("POST", "namespaces/sales/tables", &request)
     };
@@ -419,18 +426,28 @@ fn a_team_gets_only_empty_folders_in_its_namespace() {
         "namespaces/sales/properties",
         &json!({"updates": {"location": "s3://bucket/hr"}}),
     );
-    for folder in ["sales/exports", "sales/exports/2026", "sales", "hr/t"] {
-        assert_fails(stage(folder), 403, "nor an empty folder in s3://bucket/sales/");
+    for (name, folder) in [
+        ("exports", "sales/exports"),
+        ("exports/2026", "sales/exports/2026"),
+        ("t", "sales/secret"),
+        ("t", "sales"),
+        ("t", "hr/t"),
+    ] {
+        assert_fails(stage(name, folder), 403, "if it is empty");
     }
+    let early = stage("later", "sales/later").1;
+    let_pass(&world, 3 * 3600 * 1000);
+    put_all(&world, &["sales/later/2026.csv"]);
+    assert_eq!(commit_staged(ann, "later", &early), 403);
 
-    let staged = stage("sales/t-1").1;
+    let staged = stage("t", "sales/t-1").1;
     let mut redirected = staged.clone();
     redirected["metadata"]["location"] = "s3://bucket/sales/exports".into();
-    assert_eq!(commit_staged(ann, "t", &redirected), 403);
+    assert_eq!(commit_staged(ann, "exports", &redirected), 403);
     assert_eq!(vended(&world, &staged).send("PUT", "/bucket/sales/t-1/data/a.orc", b"").0, 200);
     assert_eq!(commit_staged(ann, "t", &staged), 200);
     assert_eq!(ann.purge("sales.t").0, 204);
-    assert_eq!(crate::keys(&world), ["sales/exports/2025.csv"]);
+    assert_eq!(crate::keys(&world), ["sales/exports/2025.csv", "sales/later/2026.csv"]);
 }
 
 #[test]

@@ -55,6 +55,9 @@ fn a_purge_takes_orphans_only_from_a_folder_of_its_own() {
         writer.commit(name, Append);
     }
     put_all(&world, &["fresh/data/failed-task.parquet"]);
+    for marker in ["fresh/", "fresh/metadata/", "fresh/data/day%3D1/"] {
+        assert_eq!(root(&world).send("PUT", &format!("/bucket/{marker}"), b"").0, 200);
+    }
     foreign
         .extend(put_all(&world, &["fresh/README", "fresh/data/a.csv", "fresh/b/data/a.parquet"]));
     assert_eq!(["sales.fresh", "sales.used"].map(|name| root(&world).purge(name).0), [204; 2]);
@@ -94,17 +97,41 @@ fn a_clone_deletes_no_file_of_its_original() {
 
 #[test]
 fn a_purge_leaves_adopted_files_and_those_that_another_table_has_adopted() {
+    for is_of_0_3 in [false, true] {
+        let world = lake();
+        let mut writer = Writer::new(&world);
+        let mut expected = put_all(&world, &["raw/a.parquet"]);
+        root(&world).create("sales.a", Some("s3://bucket/a"));
+        root(&world).create("sales.b", None);
+        writer.commit("sales.a", Append);
+        writer.commit("sales.a", Adopt("s3://bucket/raw/a.parquet"));
+        writer.commit("sales.b", Adopt("s3://bucket/a/data/day=a%2Fb/1.parquet"));
+        if is_of_0_3 {
+            downgrade_entries(&world);
+        }
+        assert_eq!(root(&world).purge("sales.a").0, 204);
+        expected.extend(writer.needed("sales.b"));
+        assert_eq!(files(&world), expected);
+    }
+}
+
+#[test]
+fn a_purge_leaves_a_table_whose_manifests_a_clone_uses() {
     let world = lake();
     let mut writer = Writer::new(&world);
-    let mut expected = put_all(&world, &["raw/a.parquet"]);
     root(&world).create("sales.a", Some("s3://bucket/a"));
-    root(&world).create("sales.b", None);
-    writer.commit("sales.a", Append);
-    writer.commit("sales.a", Adopt("s3://bucket/raw/a.parquet"));
-    writer.commit("sales.b", Adopt("s3://bucket/a/data/day=a%2Fb/1.parquet"));
-    assert_eq!(root(&world).purge("sales.a").0, 204);
-    expected.extend(writer.needed("sales.b"));
-    assert_eq!(files(&world), expected);
+    let mut clone = writer.commit("sales.a", Append)["metadata"].take();
+    let list = &mut clone["snapshots"][0]["manifest-list"];
+    let content = root(&world).send("GET", &path_of(list), b"").1;
+    *list = "s3://bucket/clone/metadata/list.avro".into();
+    root(&world).send("PUT", &path_of(list), &content);
+    clone["location"] = "s3://bucket/clone".into();
+    let file = json!("s3://bucket/clone/metadata/00001-a.metadata.json");
+    root(&world).send("PUT", &path_of(&file), clone.to_string().as_bytes());
+    let request = json!({"name": "clone", "metadata-location": file});
+    root(&world).expect("POST", "namespaces/sales/register", &request);
+    let before = files(&world);
+    assert_eq!((root(&world).purge("sales.a").0, files(&world)), (204, before));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use basalt_fixture::iceberg::engine::Change::{Adopt, Append};
 use basalt_fixture::iceberg::engine::request_path;
-use basalt_fixture::iceberg::table_path;
+use basalt_fixture::iceberg::{identifier, table_path};
 use basalt_fixture::world::World;
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ fn only_the_site_that_has_all_commits_maintains_a_table() {
     set_properties(&primary, "sales.a", &json!({"write.metadata.previous-versions-max": "1"}));
     replicate(&primary, &standby);
     import(&standby);
-    assert_fails(maintain(&standby), 400, "belongs to the catalog that writes .iceberg/");
+    assert_fails(maintain(&standby), 400, "was imported");
     for _ in 0..3 {
         writer.commit("sales.a", Append);
     }
@@ -112,5 +112,22 @@ fn only_the_site_that_has_all_commits_maintains_a_table() {
     import(&standby);
     set_properties(&standby, "sales.a", &json!({"failed-over": "true"}));
     replicate(&standby, &primary);
-    assert_eq!([&primary, &standby].map(|site| maintain(site).0), [400, 200]);
+    assert_fails(maintain(&primary), 400, "belongs to the catalog that writes .iceberg/");
+    assert_eq!(maintain(&standby).0, 200);
+}
+
+#[test]
+fn a_standby_follows_a_rename_and_purges_no_file_of_the_primary() {
+    let (primary, standby) = (lake(), other_site());
+    let mut writer = Writer::new(&primary);
+    root(&primary).create("sales.a", None);
+    replicate(&primary, &standby);
+    import(&standby);
+    let rename = json!({"source": identifier("sales.a"), "destination": identifier("hr.b")});
+    root(&primary).expect("POST", "tables/rename", &rename);
+    writer.commit("hr.b", Append);
+    replicate(&primary, &standby);
+    assert_eq!(import(&standby), [json!(["hr.b"]), json!([])]);
+    assert_eq!([root(&standby).load("sales.a").0, root(&standby).purge("hr.b").0], [404, 204]);
+    assert_eq!(files(&standby), writer.needed("hr.b"));
 }

@@ -1,5 +1,6 @@
 //! Replication over HTTP, between servers that each have drives and a clock of their own.
 
+mod catalog;
 mod deletes;
 mod events;
 mod existing;

@@ -33,15 +33,16 @@ impl Call<'_> {
         let (warehouse, name) = (self.open_to_read().await?, self.table());
         let attempt = async || {
             let entry = warehouse.entry_for(&self.caller, (kind, name)).await?;
+            // Also for a 304, so that a deleted file is noticed.
+            let loaded = warehouse.load(name, entry, form).await?;
             if self.headers.contains_key(IF_NONE_MATCH) {
-                let etag = self.etag(&entry, form);
+                let etag = self.etag(&loaded.entry, form);
                 if self.has_etag(&etag) {
                     let mut response = response::empty(StatusCode::NOT_MODIFIED);
                     response::set(&mut response, ETAG, &etag);
                     return Ok(response);
                 }
             }
-            let loaded = warehouse.load(name, entry, form).await?;
             let response = self.respond(name, &loaded, false).await?;
             warehouse.reserve(response.body().document_bytes()).await.map(|()| response)
         };

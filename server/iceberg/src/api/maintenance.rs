@@ -61,7 +61,10 @@ impl Call<'_> {
         let entry = warehouse.entry(Kind::Table, name).await?;
         access::check(&self.caller, Use::DeleteFiles, name, &entry)?;
         warehouse
-            .maintain_table(name, Request { is_dry_run: dry_run, always_sweeps: true })
+            .maintain_table(
+                name,
+                Request { is_dry_run: dry_run, always_sweeps: true, is_scheduled: false },
+            )
             .await?;
         self.status(&warehouse).await
     }

@@ -52,8 +52,20 @@ pub(super) fn orphan_age_ms(properties: &Properties) -> Result<u64> {
 
 /// The properties that this module owns.
 pub(super) fn of(properties: &Properties) -> Properties {
-    let own = properties.iter().filter(|(name, _)| name.starts_with(MODE));
-    own.map(|(name, value)| (name.clone(), value.clone())).collect()
+    starting_with(properties, &[MODE])
+}
+
+/// Iceberg's properties that table maintenance follows.
+pub(super) fn retention(properties: &Properties) -> Properties {
+    starting_with(
+        properties,
+        &["gc.enabled", "history.expire.", "write.metadata.previous-versions-max"],
+    )
+}
+
+fn starting_with(properties: &Properties, starts: &[&str]) -> Properties {
+    let chosen = properties.iter().filter(|(name, _)| starts.iter().any(|it| name.starts_with(it)));
+    chosen.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 pub(super) fn check(settings: &Properties) -> Result<()> {

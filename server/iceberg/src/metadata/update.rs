@@ -28,6 +28,7 @@ struct Builder {
     has_changed_layout: bool,
     /// The settings of table maintenance before the commit.
     settings: Properties,
+    retention: Properties,
     /// The table's [`Table::count`] before the commit, as long as the updates only remove.
     count: Option<usize>,
 }
@@ -93,6 +94,7 @@ impl Builder {
         Self {
             has_changed_layout: table.schemas.is_empty(),
             settings: settings::of(&table.properties),
+            retention: settings::retention(&table.properties),
             count: Some(table.count()),
             last_added: [None; 3],
             table,
@@ -244,7 +246,8 @@ impl Builder {
         let frees_space = base.is_some_and(|base| {
             metadata.text.len() < base.text.len()
                 || self.count.is_some_and(|before| table.count() < before)
-                || (changes_settings && metadata.mode == Some(Mode::On))
+                || (metadata.mode == Some(Mode::On)
+                    && settings::mode(&self.settings) != metadata.mode)
         });
         Ok(Metadata {
             new_lists: std::mem::take(&mut table.history.new_lists),
@@ -257,6 +260,8 @@ impl Builder {
                 .collect(),
             obsolete_files,
             changes_settings,
+            changes_retention: table.history.has_removed_snapshots
+                || settings::retention(&table.properties) != self.retention,
             frees_space,
             ..metadata
         })

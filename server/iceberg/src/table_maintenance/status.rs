@@ -37,15 +37,20 @@ impl Entry {
 
     /// The run that is due, if any.
     pub(super) fn due(&self, of_warehouse: Mode, now_ms: u64) -> Option<Request> {
-        let is_dry_run = self.mode(of_warehouse).filter(|mode| *mode != Mode::Off)? == Mode::DryRun;
+        let mode =
+            self.mode(of_warehouse).filter(|mode| *mode != Mode::Off && !self.is_standby())?;
+        let is_dry_run = mode == Mode::DryRun;
         let Some(report) = self.report.as_ref().filter(|it| it.is_dry_run == is_dry_run) else {
-            return Some(Request { is_dry_run, always_sweeps: true });
+            return Some(Request { is_dry_run, always_sweeps: true, is_scheduled: true });
         };
         let interval = if report.problem.is_some() { RETRY_INTERVAL_MS } else { CHECK_INTERVAL_MS };
         let is_recent = |run: Run| now_ms.abs_diff(run.timestamp_ms) < SWEEP_INTERVAL_MS;
         let always_sweeps = report.problem.is_some() || !report.last.is_some_and(is_recent);
-        (now_ms.abs_diff(report.checked_ms) >= interval)
-            .then_some(Request { is_dry_run, always_sweeps })
+        (now_ms.abs_diff(report.checked_ms) >= interval).then_some(Request {
+            is_dry_run,
+            always_sweeps,
+            is_scheduled: true,
+        })
     }
 
     pub(crate) fn status(&self, of_warehouse: Mode) -> TableStatus {
@@ -56,6 +61,9 @@ impl Entry {
         let size =
             format!("The table's metadata has {} MiB, and each commit rewrites it.", bytes >> 20);
         let warning = match (mode, report.problem) {
+            (_, Some(problem)) if self.summary.is_none() => Some(format!(
+                "Lifecycle rules keep all data files until this table can be read. {problem}"
+            )),
             // The site that it was imported from maintains it.
             _ if self.is_standby() => None,
             (Mode::On | Mode::DryRun, Some(problem)) => {
@@ -71,14 +79,6 @@ impl Entry {
 }
 
 impl Warehouse<'_> {
-    /// The mode of the tables that have none of their own.
-    pub(crate) async fn mode(&self) -> Result<Mode> {
-        Ok(match self.read(SETTINGS).await?.value {
-            Some(Value::Namespace(properties)) => settings::mode(&properties).unwrap_or_default(),
-            _ => Mode::Off,
-        })
-    }
-
     pub(crate) async fn set_mode(&self, mode: Mode) -> Result<()> {
         self.retry(async || {
             match self.store().catalog_records().add_warehouse(&self.bucket).await {

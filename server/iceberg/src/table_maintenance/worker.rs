@@ -74,7 +74,11 @@ impl TableWorker {
         });
         let listed = listed.await;
         for name in uninspected {
-            report(reporter, &format!("table {name} in {bucket}"), warehouse.inspect(&name).await);
+            report(
+                reporter,
+                &format!("table {name} in {bucket}"),
+                warehouse.inspect(&name).await.map(drop),
+            );
         }
         listed.map(|()| findings.gauges.extend(gauges(bucket, total, warnings)))
     }

@@ -50,7 +50,7 @@ def an_earlier_snapshot_outlives_a_truncation():
 
 
 def tables_are_listed():
-    assert sql("SHOW TABLES FROM lake") == ["hr.rooms", "hr.salaries", "sales.doubled", "sales.numbers", "sales.orders"]
+    assert sql("SHOW TABLES FROM lake") == ["hr.rooms", "sales.doubled", "sales.numbers", "sales.orders"]
 
 
 def another_namespace_allows_only_what_the_policy_grants():
