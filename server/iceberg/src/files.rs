@@ -32,6 +32,8 @@ const HEAD_BYTES: u64 = 4096;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
+type Opened = (ObjectInfo, Option<ObjectBody>);
+
 pub(crate) struct File {
     pub(crate) text: Bytes,
     checksum: u64,
@@ -123,7 +125,7 @@ impl Warehouse<'_> {
         &'a self,
         key: &'a str,
         bytes_max: u64,
-    ) -> LocalBoxFuture<'a, Result<Option<(ObjectInfo, Option<ObjectBody>)>>> {
+    ) -> LocalBoxFuture<'a, Result<Option<Opened>>> {
         Box::pin(async move {
             let span = |info: &ObjectInfo| Some(Span { start: 0, end: info.size.min(bytes_max) });
             let (objects, name) = (self.store().objects(), Bytes::from(key.to_owned()));

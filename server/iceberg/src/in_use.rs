@@ -28,10 +28,13 @@ const READS_IN_FLIGHT: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct InUseCache {
-    adoptions: RefCell<(Moment, Rc<Adoptions>)>,
+    adoptions: RefCell<Until<Rc<Adoptions>>>,
     /// By bucket. It has only those with an export of another catalog, or that could not be listed.
-    exports: RefCell<BTreeMap<String, (Moment, Result<Rc<ForeignTables>>)>>,
+    exports: RefCell<BTreeMap<String, Until<Result<Rc<ForeignTables>>>>>,
 }
+
+/// A result, and when it must be read again.
+type Until<T> = (Moment, T);
 
 /// The tables of other catalogs, by the key of their export.
 pub(crate) type ForeignTables = BTreeMap<String, Rc<ExportedTable>>;

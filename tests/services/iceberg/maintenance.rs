@@ -205,8 +205,8 @@ impl Writers<'_> {
             };
             cluster.await_work("table maintenance", has_run).await;
         }
-        let mut expected =
-            self.engine.borrow().needed(&self.load(name).await.expect("all nodes run"));
+        let table = self.load(name).await.expect("all nodes run");
+        let mut expected = self.engine.borrow().needed(&table);
         expected.extend(FOREIGN.map(str::to_owned));
         expected.retain(|file| file.starts_with(TABLES[0].1));
         assert_eq!(self.stored("lake/stream/").await, expected);

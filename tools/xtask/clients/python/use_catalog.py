@@ -1,7 +1,9 @@
 """The Iceberg catalog: its page in the manual as written, and PyIceberg and DuckDB on each other's tables."""
 
 import importlib
+import json
 import os
+import re
 import shlex
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +24,7 @@ from checks import (
     aws_client,
     run,
 )
-from manual import catalog_example
+from manual import DOCS, catalog_example
 from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import CommitFailedException
 
@@ -87,6 +89,16 @@ def the_page_runs_as_written():
     printed = []
     exec(example("PyIceberg", "python"), {"print": printed.append})  # noqa: S102
     assert printed == [10], printed
+
+
+def table_maintenance_is_turned_on_as_its_page_says():
+    page = (DOCS / "operating/table-maintenance.md").read_text()
+    script = "\n".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).replace("/v1/lake/", f"/v1/{BUCKET}-page/")
+    variables = os.environ | {"URL": ENDPOINT, "ACCESS_KEY": ACCESS, "SECRET_KEY": SECRET}
+    output = subprocess.run(["sh", "-ec", script], env=variables, check=True, capture_output=True, text=True).stdout
+    table, mode, bucket = json.loads("[" + output.replace("}{", "},{") + "]")
+    assert table.keys() == json.loads(re.search(r"```json\n(.*?)```", page, re.DOTALL)[1]).keys()
+    assert table["last-run"]["dry-run"] and mode["mode"] == bucket["mode"] == "on" and not bucket["warnings"]
 
 
 def duckdb_reads_and_changes_a_table_of_pyiceberg():
@@ -165,7 +177,7 @@ def a_purge_deletes_all_files():
     assert not catalog.table_exists("sql.raced")
 
 
-run(the_page_runs_as_written, duckdb_reads_and_changes_a_table_of_pyiceberg,
+run(the_page_runs_as_written, table_maintenance_is_turned_on_as_its_page_says, duckdb_reads_and_changes_a_table_of_pyiceberg,
     pyiceberg_reads_and_changes_a_table_of_duckdb, duckdb_commits_two_tables_at_once_with_a_signature,
     every_format_is_read_by_both, racing_appends_are_kept_exactly_if_acknowledged,
     added_files_are_read_and_outlive_a_purge, a_purge_deletes_all_files)
