@@ -136,7 +136,10 @@ impl Warehouse<'_> {
             }
             match origin {
                 Origin::Request | Origin::Staged => self.note_adopted(&mut entry, &metadata).await,
-                Origin::Registered => entry.summary = None,
+                Origin::Registered => {
+                    entry.summary = None;
+                    entry.report.iter_mut().for_each(|report| report.set_problem(None));
+                }
                 // The manifests may not have been replicated yet.
                 Origin::Imported { adopted, .. } => {
                     entry.imported = Some(digest(&entry.metadata_location));

@@ -25,7 +25,9 @@ pub(crate) const SETTINGS: &str = "settings";
 pub(crate) const PAGE_RECORDS: u32 = 1000;
 /// A record with an intent holds two values.
 const ONE_VALUE_BYTES_MAX: usize = (VALUE_BYTES_MAX - 200) / 2;
-const PROBLEM_BYTES_MAX: usize = 400;
+const PROBLEM_BYTES_MAX: usize = 320;
+/// The name of a metadata file that the catalog has written is shorter.
+pub(crate) const UNSWEPT_BYTES_MAX: usize = 70;
 
 pub(crate) type Properties = BTreeMap<String, String>;
 /// Records, and the key after which the next page begins.
@@ -89,6 +91,9 @@ pub(crate) struct Report {
     pub(crate) is_dry_run: bool,
     /// Why it stopped then.
     pub(crate) problem: Option<String>,
+    /// The name of the metadata file before an expiry whose files may not all be deleted yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unswept: Option<String>,
     pub(crate) last: Option<Run>,
     pub(crate) total: Freed,
 }
@@ -392,6 +397,7 @@ mod tests {
         let last = Some(Run { timestamp_ms: 1 << 50, freed, ..Run::default() });
         let mut report = Report { checked_ms: 1 << 50, last, total: freed, ..Report::default() };
         report.set_problem(Some(&invalid("\"é".repeat(1000))));
+        report.unswept = Some("x".repeat(UNSWEPT_BYTES_MAX));
         let mut adopted = Prefixes::default();
         (0..99).for_each(|n| adopted.insert(&format!("lake/{n:02}{}", "x".repeat(49))));
         let entry = Entry {

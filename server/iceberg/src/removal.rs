@@ -28,28 +28,21 @@ use crate::warehouse::Warehouse;
 /// How long a request purges before it leaves the rest to the worker.
 const PURGE_IN_REQUEST: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Files,
-    Manifests,
-    /// The current metadata file.
-    Last,
-}
-
 struct Purge<'a> {
     warehouse: &'a Warehouse<'a>,
     removal: &'a str,
     current: &'a str,
-    stage: Stage,
+    /// The current metadata file goes last.
+    is_finishing: bool,
 }
 
 impl Selection for Purge<'_> {
     fn selects_metadata(&self, key: &str) -> bool {
-        key != self.current || self.stage == Stage::Last
+        key != self.current || self.is_finishing
     }
 
-    fn selects(&self, _: &ListedObject, ownership: Ownership) -> bool {
-        ownership != Ownership::Manifest || self.stage != Stage::Files
+    fn selects(&self, _: &ListedObject, _: Ownership) -> bool {
+        true
     }
 
     /// Once another node has finished the purge, the listed files may be those of a new table. So may
@@ -148,7 +141,7 @@ impl Warehouse<'_> {
                 let entry =
                     Entry { metadata_location, folders, exclusive, imported, ..Entry::default() };
                 let purge =
-                    Purge { warehouse: self, removal: key, current: &current, stage: Stage::Files };
+                    Purge { warehouse: self, removal: key, current: &current, is_finishing: false };
                 match self.check_other_sites(&entry, &contents).await {
                     Err(error) if error.kind == ErrorKind::BadRequest => {
                         self.report_left_files(&entry.folders, &error.message);
@@ -224,11 +217,8 @@ impl Purge<'_> {
         let mut sweep = Sweep::new(warehouse, entry, contents).await?;
         sweep.add_metadata_file(current);
         sweep.delete_metadata(&mut self, |key| key == current).await?;
-        for stage in [Stage::Files, Stage::Manifests] {
-            self.stage = stage;
-            sweep.delete_files(&mut self, &walk.collector).await?;
-        }
-        self.stage = Stage::Last;
+        sweep.delete_files(&mut self, &walk.collector).await?;
+        self.is_finishing = true;
         sweep.delete_metadata(&mut self, |key| key == current).await?;
         if let Some(prefix) = sweep.adopted_by_others().first() {
             let reason = format!("Another table has adopted files at s3://{prefix}.");

@@ -9,7 +9,7 @@
 //! - it is an orphan: it is named and placed as engines do it, in a folder that was empty when the
 //!   table took it and that holds no other table's metadata.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use basalt_store::{Condition, Deletion, ListedObject};
@@ -25,6 +25,7 @@ use crate::records::{Entry, Freed, digest};
 use crate::walk::{Collector, DIGEST_BYTES, path_digest};
 use crate::warehouse::Warehouse;
 
+const PAGE_OBJECTS: usize = 1000;
 const READS_IN_FLIGHT: usize = 16;
 
 /// The digests of `BUCKET/KEY` of the files that some snapshots name.
@@ -65,7 +66,7 @@ pub(crate) enum Ownership {
 pub(crate) trait Selection {
     fn selects_metadata(&self, key: &str) -> bool;
     fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool;
-    /// Runs between a listing and its deletions, and may narrow the selection. `false` ends the sweep.
+    /// Runs between a listing and its deletions, and may narrow the selection. `false` cancels them.
     async fn confirm(&mut self) -> Result<bool>;
 }
 
@@ -156,6 +157,8 @@ impl<'a> Sweep<'a> {
         self.run(self.metadata_folders.clone(), selection, own, selects).await
     }
 
+    /// Deletes a file before the manifest that names it, and that before its list, so that another
+    /// attempt still finds what remains.
     pub(crate) async fn delete_files(
         &mut self,
         selection: &mut impl Selection,
@@ -165,7 +168,21 @@ impl<'a> Sweep<'a> {
             let ownership = sweep.ownership(object, named);
             ownership.is_some_and(|ownership| Selection::selects(selection, object, ownership))
         };
-        self.run(self.folders.clone(), selection, async |_, objects| Ok(objects), selects).await
+        let manifests = RefCell::new(Vec::new());
+        let defer = async |sweep: &Self, mut objects: Vec<ListedObject>| {
+            let is_manifest =
+                |it: &mut ListedObject| sweep.ownership(it, named) == Some(Ownership::Manifest);
+            manifests.borrow_mut().extend(objects.extract_if(.., is_manifest));
+            Ok(objects)
+        };
+        self.run(self.folders.clone(), selection, defer, selects).await?;
+        // Every writer names its manifest lists so.
+        let is_list = |it: &ListedObject| it.key.windows(6).any(|part| part == b"/snap-");
+        let (lists, manifests): (Vec<_>, Vec<_>) = manifests.take().into_iter().partition(is_list);
+        for page in manifests.chunks(PAGE_OBJECTS).chain(lists.chunks(PAGE_OBJECTS)) {
+            self.delete_selected(page.to_vec(), selection, &selects).await??;
+        }
+        Ok(())
     }
 
     /// A failed deletion does not stop the others.
@@ -181,16 +198,8 @@ impl<'a> Sweep<'a> {
             let mut after = None;
             loop {
                 let (objects, next) = self.warehouse.list_files(&folder, after).await?;
-                let mut objects = filter(self, objects).await?;
-                objects.retain(|it| {
-                    selects(self, selection, it)
-                        && !covers(&self.adopted_by_others, &self.path(&it.key))
-                });
-                if !objects.is_empty() && !selection.confirm().await? {
-                    return Ok(());
-                }
-                objects.retain(|it| selects(self, selection, it));
-                outcome = outcome.and(self.delete(objects).await);
+                let objects = filter(self, objects).await?;
+                outcome = outcome.and(self.delete_selected(objects, selection, &selects).await?);
                 after = next;
                 if after.is_none() {
                     break;
@@ -198,6 +207,23 @@ impl<'a> Sweep<'a> {
             }
         }
         outcome
+    }
+
+    /// The outer error is that of the confirmation, and the inner one that of a deletion.
+    async fn delete_selected<S: Selection>(
+        &mut self,
+        mut objects: Vec<ListedObject>,
+        selection: &mut S,
+        selects: &impl Fn(&Self, &S, &ListedObject) -> bool,
+    ) -> Result<Result<()>> {
+        objects.retain(|it| {
+            selects(self, selection, it) && !covers(&self.adopted_by_others, &self.path(&it.key))
+        });
+        if objects.is_empty() || !selection.confirm().await? {
+            return Ok(Ok(()));
+        }
+        objects.retain(|it| selects(self, selection, it));
+        Ok(self.delete(objects).await)
     }
 
     async fn has_own_uuid(&self, key: &str) -> Result<bool> {

@@ -13,15 +13,16 @@ use std::sync::Arc;
 
 use basalt_engine::checksum::crc64;
 use basalt_store::ListedObject;
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use crate::error::{ErrorKind, Result, invalid};
 use crate::files::COPIES_TO_PARSE;
-use crate::location::file_number;
+use crate::location::{file_number, key_of};
 use crate::metadata::{Contents, Expiry, Mode};
 use crate::names::TableName;
 use crate::plan::{Plan, Subject};
-use crate::records::{Entry, Kind, Report, Run};
+use crate::records::{Entry, Kind, Report, Run, UNSWEPT_BYTES_MAX};
 use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
@@ -130,7 +131,7 @@ impl Garbage<'_> {
 impl Selection for Garbage<'_> {
     fn selects_metadata(&self, key: &str) -> bool {
         let numbers = file_number(key).zip(self.number_limit);
-        numbers.is_some_and(|(number, limit)| number < limit)
+        numbers.is_some_and(|(number, limit)| number <= limit)
             && !self.live.collector.contains(key.as_bytes())
     }
 
@@ -166,6 +167,9 @@ impl Warehouse<'_> {
                     ..entry.report.clone().unwrap_or_default()
                 };
                 report.set_problem(outcome.as_ref().err());
+                if outcome.is_ok() && run.is_some_and(|run| !run.dry_run) {
+                    report.unswept = None;
+                }
                 report.last = run.or(report.last);
                 report.total += run.filter(|run| !run.dry_run).unwrap_or_default().freed;
                 (entry.id == id).then(|| Entry { report: Some(report), ..entry.clone() })
@@ -195,7 +199,7 @@ impl Warehouse<'_> {
             ));
         }
         self.check_other_sites(&entry, &contents).await?;
-        if expiry.is_empty() && !always_sweeps {
+        if expiry.is_empty() && !always_sweeps && unswept_file(&entry).is_none() {
             return Ok(());
         }
 
@@ -213,14 +217,12 @@ impl Warehouse<'_> {
             orphaned_before_ms: now_ms.saturating_sub(contents.orphan_age_ms()?),
         };
         garbage.add(entry.clone(), &contents).await?;
-        let is_expired = |id: &i64| expiry.snapshots.contains(id);
         let mut expired = Walk::new(self, &entry.folders, NamedFiles::default(), OnDamage::Fail);
         expired.visited.clone_from(&garbage.live.visited);
-        expired
-            .add_snapshots(contents.snapshots.iter().filter(|it| is_expired(&it.snapshot_id)))
-            .await?;
-        for file in contents.statistics.iter().filter(|it| is_expired(&it.snapshot_id)) {
-            expired.collector.add_file(&file.statistics_path, true);
+        add_expired(&mut expired, &contents, &expiry).await?;
+        if let Some(file) = unswept_file(&entry) {
+            garbage.live.collector.add_file(&file, true);
+            self.add_unswept(&mut expired, &file, now_ms).await?;
         }
 
         let mut sweep = Sweep::new(self, &entry, &contents).await?;
@@ -230,6 +232,9 @@ impl Warehouse<'_> {
         if is_dry_run {
             run.freed.snapshots = expiry.snapshots.len() as u64;
         } else {
+            if !expiry.is_empty() {
+                self.note_unswept(name, &entry).await?;
+            }
             run.freed.snapshots = self.expire((name, &entry.id), request, &expiry, now_ms).await?;
             garbage.ignored.clear();
             garbage.follow(true).await?;
@@ -247,6 +252,40 @@ impl Warehouse<'_> {
         outcome
     }
 
+    /// Lets the next run finish the deletions if this one is interrupted after its commit.
+    async fn note_unswept(&self, name: &TableName, before: &Entry) -> Result<()> {
+        let file = before.metadata_location.rsplit('/').next();
+        let unswept = file.filter(|it| it.len() <= UNSWEPT_BYTES_MAX).map(str::to_owned);
+        let note = |entry: &Entry| {
+            let report =
+                Report { unswept: unswept.clone(), ..entry.report.clone().unwrap_or_default() };
+            (entry.id == before.id).then(|| Entry { report: Some(report), ..entry.clone() })
+        };
+        self.amend(name, note).await.map(drop)
+    }
+
+    /// Adds what remains of the snapshots that had expired in an earlier metadata file.
+    async fn add_unswept(
+        &self,
+        walk: &mut Walk<'_, NamedFiles>,
+        file: &str,
+        now_ms: u64,
+    ) -> Result<()> {
+        let read = async {
+            let Some(file) = self.read_file(key_of(self.name(), file)?, COPIES_TO_PARSE).await?
+            else {
+                return Ok(None);
+            };
+            self.expiry_in(file.text, now_ms).await.map(Some)
+        };
+        walk.on_damage = OnDamage::Skip;
+        match read.await {
+            Ok(Some((contents, expiry))) => add_expired(walk, &contents, &expiry).await,
+            Err(error) if !error.is_permanent() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     async fn decide_expiry(
         &self,
         name: &TableName,
@@ -254,6 +293,10 @@ impl Warehouse<'_> {
         now_ms: u64,
     ) -> Result<(Contents, Expiry)> {
         let text = self.current_metadata(name, entry, COPIES_TO_PARSE).await?.text;
+        self.expiry_in(text, now_ms).await
+    }
+
+    async fn expiry_in(&self, text: Bytes, now_ms: u64) -> Result<(Contents, Expiry)> {
         let bytes = text.len();
         let decide = move || {
             let contents = Contents::parse(&text)?;
@@ -300,11 +343,28 @@ impl Warehouse<'_> {
     }
 }
 
+async fn add_expired(
+    walk: &mut Walk<'_, NamedFiles>,
+    contents: &Contents,
+    expiry: &Expiry,
+) -> Result<()> {
+    let is_expired = |id: i64| expiry.snapshots.contains(&id);
+    for file in contents.statistics.iter().filter(|it| is_expired(it.snapshot_id)) {
+        walk.collector.add_file(&file.statistics_path, true);
+    }
+    walk.add_snapshots(contents.snapshots.iter().filter(|it| is_expired(it.snapshot_id))).await
+}
+
+fn unswept_file(entry: &Entry) -> Option<String> {
+    let (directory, _) = entry.metadata_location.rsplit_once('/')?;
+    Some(format!("{directory}/{}", entry.report.as_ref()?.unswept.as_ref()?))
+}
+
 fn check_gc(contents: &Contents) -> Result<()> {
     match contents.allows_deletes() {
         true => Ok(()),
         false => Err(invalid(
-            "The property gc.enabled is false, so the table may share its files. Remove it, or set basalt.maintenance to off.",
+            "The property gc.enabled is not true, so another table may use these files. Leave table maintenance off for this table, unless you know that none does.",
         )),
     }
 }

@@ -50,8 +50,8 @@ pub(crate) struct Walk<'a, C> {
     pub(crate) visited: BTreeSet<u128>,
     /// If set, only the manifests that these snapshots have added are read.
     pub(crate) added_by: Option<BTreeSet<i64>>,
+    pub(crate) on_damage: OnDamage,
     warehouse: &'a Warehouse<'a>,
-    on_damage: OnDamage,
     memory: Charge,
 }
 
@@ -208,7 +208,7 @@ impl<'a, C: Collector> Walk<'a, C> {
         match self.on_damage {
             OnDamage::Skip => Ok(()),
             OnDamage::Fail => Err(invalid(format!(
-                "Cannot read {what}: {}. Restore it, or expire its snapshots with a query engine.",
+                "Cannot read {what}: {}. Restore it. Otherwise use a query engine to roll back the branches that need it, and to expire the snapshots that do.",
                 damage.trim_end_matches('.')
             ))),
         }

@@ -105,6 +105,11 @@ fn a_commit_that_frees_space_is_accepted_at_the_quota() {
     let grows = append(TABLE, &client.load(TABLE).1["metadata"], 9);
     assert_fails(client.call("POST", &table_path(TABLE), &grows), 400, "quota");
     assert_fails(client.update(TABLE, &remove_snapshot(77)), 400, "quota");
+    let statuses = ["1000", "2000"].map(|ms| {
+        let properties = json!({"history.expire.max-snapshot-age-ms": ms});
+        client.update(TABLE, &json!({"action": "set-properties", "updates": properties})).0
+    });
+    assert_eq!(statuses, [200, 400]);
     let turn_on = json!({"action": "set-properties", "updates": {"basalt.maintenance": "on"}});
     assert_eq!(
         [remove_snapshot(2), turn_on].map(|update| client.update(TABLE, &update).0),

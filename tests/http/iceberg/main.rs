@@ -16,6 +16,7 @@ use basalt_engine::seam::Clock;
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::iceberg::{CATALOG, namespace_path, new_table, table_path};
 use basalt_fixture::world::{Response, World, plain, world};
+use basalt_s3::testing::{Pipe, TestRequest};
 use basalt_wire::date;
 use serde_json::{Value, json};
 
@@ -51,7 +52,6 @@ impl Client<'_> {
         (response.status, response.body)
     }
 
-    /// It is signed for the server's time, which a test may have moved.
     fn ask(
         &self,
         method: &'static str,
@@ -59,11 +59,29 @@ impl Client<'_> {
         headers: &[(&'static str, &str)],
         body: &[u8],
     ) -> Response {
+        self.world.send(&self.sign(method, target, headers, body), body)
+    }
+
+    /// Sends a request, and does not wait for its response.
+    fn begin(&self, method: &'static str, target: &str, body: &[u8]) -> Pipe {
+        let pipe = self.world.connect();
+        pipe.send(&self.sign(method, target, &[], body).wire(body));
+        pipe
+    }
+
+    /// Signs for the server's time, which a test may have moved.
+    fn sign(
+        &self,
+        method: &'static str,
+        target: &str,
+        headers: &[(&'static str, &str)],
+        body: &[u8],
+    ) -> TestRequest {
         let (mut headers, now) = (headers.to_vec(), date::compact(self.world.runtime.wall().0));
         headers.extend(self.token.map(|token| ("x-amz-security-token", token)));
         let mut head = plain(method, target, &headers, body).with("x-amz-date", &now);
         head.scope.timestamp = now;
-        self.world.send(&head.by(self.signer).sign(), body)
+        head.by(self.signer).sign()
     }
 
     fn call(&self, method: &'static str, path: &str, body: &Value) -> Reply {

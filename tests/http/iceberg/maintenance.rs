@@ -1,7 +1,9 @@
 //! Table maintenance: what it deletes, when it refuses, and what it reports.
 
+use std::time::Duration;
+
 use basalt_fixture::iceberg::engine::Change::{Append, Overwrite};
-use basalt_fixture::iceberg::table_path;
+use basalt_fixture::iceberg::{CATALOG, table_path};
 use basalt_fixture::world::World;
 use basalt_store::DAY_MS;
 use serde_json::{Value, json};
@@ -67,6 +69,31 @@ fn it_keeps_branches_and_tags_and_deletes_all_that_only_expired_snapshots_used()
     let last = maintain(&world, false).1;
     assert_eq!(last["last-run"]["freed"]["bytes"], bytes - stored_bytes(&world));
     assert_eq!(files(&world), writer.needed(TABLE));
+}
+
+#[test]
+fn the_next_run_finishes_the_deletions_of_one_that_was_interrupted() {
+    let mut interrupted = 0;
+    for step in 1.. {
+        let world = lake();
+        // With this, nothing in the location counts as an orphan.
+        let foreign = put_all(&world, &["a/README"]);
+        let writer = old_table(&world);
+        world.delay_requests(Duration::from_millis(1));
+        let (path, body) = (format!("{CATALOG}/{STATUS}"), br#"{"dry-run":false}"#);
+        let pipe = root(&world).begin("POST", &path, body);
+        world.simulation.run_for(Duration::from_millis(8) * step);
+        if pipe.peek(|response| !response.is_empty()) {
+            break;
+        }
+        pipe.close();
+        world.simulation.run_for(Duration::from_secs(1));
+        let has_list = files(&world).contains("a/metadata/snap-1.avro");
+        interrupted += u32::from(snapshot_ids(&world) == json!([6]) && has_list);
+        assert_eq!([(); 2].map(|()| maintain(&world, false).0), [200; 2]);
+        assert_eq!(files(&world), &writer.needed(TABLE) | &foreign, "step {step}");
+    }
+    assert!(interrupted > 1, "{interrupted} runs were interrupted after their commit");
 }
 
 #[test]

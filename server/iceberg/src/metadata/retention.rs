@@ -10,6 +10,7 @@ use super::CommitRequest;
 use super::contents::{Contents, Snapshot};
 use super::snapshots::MAIN;
 use crate::error::{Result, invalid};
+use crate::records::Properties;
 
 const SNAPSHOT_AGE: (&str, i64) = ("history.expire.max-snapshot-age-ms", 5 * 24 * 60 * 60 * 1000);
 const SNAPSHOTS_KEPT: (&str, i64) = ("history.expire.min-snapshots-to-keep", 1);
@@ -36,10 +37,27 @@ impl Expiry {
     }
 }
 
+/// Whether a change of properties lets more snapshots expire.
+pub(super) fn is_shortened(before: &Properties, after: &Properties) -> bool {
+    [SNAPSHOT_AGE, SNAPSHOTS_KEPT, REF_AGE].into_iter().any(|property| {
+        matches!((limit(before, property), limit(after, property)), (Ok(old), Ok(new)) if new < old)
+    })
+}
+
+fn limit(properties: &Properties, (name, default): (&str, i64)) -> Result<i64> {
+    let Some(text) = properties.get(name) else { return Ok(default) };
+    text.parse().ok().filter(|limit| *limit >= 0).ok_or_else(|| {
+        invalid(format!("The property {name} must be a whole number, not {text:?}."))
+    })
+}
+
 impl Contents {
     pub(crate) fn expiry(&self, now_ms: i64) -> Result<Expiry> {
-        let (snapshot_age, kept, ref_age) =
-            (self.limit(SNAPSHOT_AGE)?, self.limit(SNAPSHOTS_KEPT)?, self.limit(REF_AGE)?);
+        let (snapshot_age, kept, ref_age) = (
+            limit(&self.properties, SNAPSHOT_AGE)?,
+            limit(&self.properties, SNAPSHOTS_KEPT)?,
+            limit(&self.properties, REF_AGE)?,
+        );
         let by_id = BTreeMap::from_iter(self.snapshots.iter().map(|it| (it.snapshot_id, it)));
         let is_older = |it: &Snapshot, age_ms: i64| now_ms.saturating_sub(it.timestamp_ms) > age_ms;
         let (mut expiry, mut retained, mut referenced) =
@@ -74,13 +92,6 @@ impl Contents {
         });
         expiry.snapshots.extend(expired.map(|it| it.snapshot_id));
         Ok(expiry)
-    }
-
-    fn limit(&self, (name, default): (&str, i64)) -> Result<i64> {
-        let Some(text) = self.properties.get(name) else { return Ok(default) };
-        text.parse().ok().filter(|limit| *limit >= 0).ok_or_else(|| {
-            invalid(format!("The property {name} must be a whole number, not {text:?}."))
-        })
     }
 }
 

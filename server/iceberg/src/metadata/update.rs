@@ -10,7 +10,7 @@ use super::schema::{self, Columns};
 use super::table::{EarlierFile, EncryptionKey, Table, check_format};
 use super::{
     Base, CommitRequest, Context, CreateRequest, Metadata, Mode, apply_common, flag,
-    history_length, id_or_last_added, layout, settings,
+    history_length, id_or_last_added, layout, retention, settings,
 };
 use crate::error::{Result, invalid};
 use crate::records::Properties;
@@ -246,6 +246,7 @@ impl Builder {
         let frees_space = base.is_some_and(|base| {
             metadata.text.len() < base.text.len()
                 || self.count.is_some_and(|before| table.count() < before)
+                || retention::is_shortened(&self.retention, &table.properties)
                 || (metadata.mode == Some(Mode::On)
                     && settings::mode(&self.settings) != metadata.mode)
         });

@@ -43,7 +43,8 @@ impl Entry {
         let Some(report) = self.report.as_ref().filter(|it| it.is_dry_run == is_dry_run) else {
             return Some(Request { is_dry_run, always_sweeps: true, is_scheduled: true });
         };
-        let interval = if report.problem.is_some() { RETRY_INTERVAL_MS } else { CHECK_INTERVAL_MS };
+        let is_unfinished = report.problem.is_some() || (report.unswept.is_some() && !is_dry_run);
+        let interval = if is_unfinished { RETRY_INTERVAL_MS } else { CHECK_INTERVAL_MS };
         let is_recent = |run: Run| now_ms.abs_diff(run.timestamp_ms) < SWEEP_INTERVAL_MS;
         let always_sweeps = report.problem.is_some() || !report.last.is_some_and(is_recent);
         (now_ms.abs_diff(report.checked_ms) >= interval).then_some(Request {

@@ -12,8 +12,8 @@ use super::install::Program;
 use super::report::Checks;
 use crate::{command, random};
 
-/// A client that hangs is killed; the slowest takes a quarter of this on two busy cores.
-pub(super) const LIMIT: Duration = Duration::from_secs(600);
+/// A client that hangs is killed; the slowest takes half of this on two busy cores.
+pub(super) const LIMIT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Job<'a> {
     pub(crate) site: &'a Site,
