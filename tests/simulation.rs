@@ -467,6 +467,7 @@ fn seeds_that_were_found_stay_good() {
             "churning" => churning(seed),
             "evicting" => evicting(seed),
             "catalog" => services::run_catalog(seed, None),
+            "table-maintenance" => services::run_table_maintenance(seed),
             "services" => services::run(seed),
             "tiers" => services::run_tiers(seed),
             "lost-versions" => with_losses(seed),

@@ -37,8 +37,8 @@ struct Purge<'a> {
 }
 
 impl Selection for Purge<'_> {
-    fn selects_metadata(&self, key: &str) -> bool {
-        key != self.current || self.is_finishing
+    fn selects_metadata(&self, object: &ListedObject, _: bool) -> bool {
+        object.key != self.current || self.is_finishing
     }
 
     fn selects(&self, _: &ListedObject, _: Ownership) -> bool {

@@ -64,7 +64,8 @@ pub(crate) enum Ownership {
 
 /// Chooses what a sweep deletes.
 pub(crate) trait Selection {
-    fn selects_metadata(&self, key: &str) -> bool;
+    /// The file has the table's UUID. `may_be_orphan` says that its folder is the table's alone.
+    fn selects_metadata(&self, object: &ListedObject, may_be_orphan: bool) -> bool;
     fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool;
     /// Runs between a listing and its deletions, and may narrow the selection. `false` cancels them.
     async fn confirm(&mut self) -> Result<bool>;
@@ -151,8 +152,10 @@ impl<'a> Sweep<'a> {
             let checked = stream::iter(files).map(check).buffered(READS_IN_FLIGHT);
             checked.try_filter_map(async |own| Ok(own)).try_collect().await
         };
-        let selects = |_: &Self, selection: &_, object: &ListedObject| {
-            Selection::selects_metadata(selection, &String::from_utf8_lossy(&object.key))
+        let selects = |sweep: &Self, selection: &_, object: &ListedObject| {
+            let may_be_orphan =
+                is_inside(&sweep.orphan_folders, &String::from_utf8_lossy(&object.key));
+            Selection::selects_metadata(selection, object, may_be_orphan)
         };
         self.run(self.metadata_folders.clone(), selection, own, selects).await
     }

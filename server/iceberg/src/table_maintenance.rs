@@ -129,10 +129,11 @@ impl Garbage<'_> {
 }
 
 impl Selection for Garbage<'_> {
-    fn selects_metadata(&self, key: &str) -> bool {
-        let numbers = file_number(key).zip(self.number_limit);
-        numbers.is_some_and(|(number, limit)| number <= limit)
-            && !self.live.collector.contains(key.as_bytes())
+    fn selects_metadata(&self, object: &ListedObject, may_be_orphan: bool) -> bool {
+        let numbers = file_number(&String::from_utf8_lossy(&object.key)).zip(self.number_limit);
+        let is_old = numbers.is_some_and(|(number, limit)| number <= limit);
+        let is_orphan = may_be_orphan && object.modified_ms < self.orphaned_before_ms;
+        (is_old || is_orphan) && !self.live.collector.contains(&object.key)
     }
 
     fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool {

@@ -128,6 +128,18 @@ fn it_is_off_until_a_table_or_its_bucket_turns_it_on() {
 }
 
 #[test]
+fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
+    let world = lake();
+    let metadata = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata"].to_string();
+    root(&world).send("PUT", "/bucket/a/metadata/00001-b.metadata.json", metadata.as_bytes());
+    let remaining = [0, 4 * DAY_MS].map(|ms| {
+        let_pass(&world, ms);
+        (maintain(&world, false).0, files(&world).len())
+    });
+    assert_eq!(remaining, [(200, 2), (200, 1)]);
+}
+
+#[test]
 fn it_changes_nothing_unless_it_can_read_every_manifest() {
     const BLOCK_END: &[u8] = b"0123456789abcdef";
     type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
