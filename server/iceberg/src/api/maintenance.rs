@@ -29,17 +29,16 @@ struct RunRequest {
 impl Call<'_> {
     pub(super) async fn maintenance(&self) -> Result<S3Response> {
         let warehouse = self.open_namespace(Action::ListTables, &Namespace::default()).await?;
-        let (mode, mut total, mut warnings) = (warehouse.mode().await?, Freed::default(), vec![]);
+        let (mode, mut total, mut in_need) = (warehouse.mode().await?, Freed::default(), vec![]);
         let listed = warehouse.for_each_table(|name, entry| {
             if access::shows_entry(&self.caller, &name, entry) {
                 let status = entry.status(mode);
                 total += status.total;
-                warnings
-                    .extend(status.warning.map(|it| json!({"identifier": name, "warning": it})));
+                in_need.extend(status.warning.map(|it| json!({"identifier": name, "warning": it})));
             }
         });
         listed.await?;
-        Ok(document(&json!({"mode": mode, "total": total, "warnings": warnings})))
+        Ok(document(&json!({"mode": mode, "total": total, "warnings": in_need})))
     }
 
     /// It lets the catalog delete files anywhere in the bucket.
