@@ -1,4 +1,4 @@
-//! Whether table maintenance is on, when a table is due, and what operators are told about it.
+//! Whether table maintenance is on, when a table is due, and the status that operators see.
 
 use serde::Serialize;
 
