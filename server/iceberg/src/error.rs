@@ -12,6 +12,8 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 pub(crate) struct Error {
     pub(crate) kind: ErrorKind,
     pub(crate) message: String,
+    /// The file is intact, and can be read again once an operator enables or configures its key.
+    pub(crate) lacks_key: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,7 +43,7 @@ pub(crate) enum ErrorKind {
 
 impl ErrorKind {
     pub(crate) fn with(self, message: impl Into<String>) -> Error {
-        Error { kind: self, message: message.into() }
+        Error { kind: self, message: message.into(), lacks_key: false }
     }
 
     pub(crate) fn status_and_type(&self) -> (StatusCode, &'static str) {
@@ -83,7 +85,13 @@ pub(crate) fn raced(transaction: Option<&str>) -> Error {
 impl Error {
     /// Whether a file or record is damaged, so that another attempt would fail too.
     pub(crate) fn is_permanent(&self) -> bool {
-        matches!(self.kind, ErrorKind::BadRequest | ErrorKind::Forbidden | ErrorKind::Internal)
+        use ErrorKind::{BadRequest, Forbidden, Internal};
+        !self.lacks_key && matches!(self.kind, BadRequest | Forbidden | Internal)
+    }
+
+    /// Whether the catalog has rejected what it read.
+    pub(crate) fn is_invalid(&self) -> bool {
+        self.kind == ErrorKind::BadRequest && self.is_permanent()
     }
 }
 
@@ -120,6 +128,11 @@ impl From<S3Error> for Error {
 
 impl From<basalt_store::Error> for Error {
     fn from(error: basalt_store::Error) -> Self {
-        S3Error::from(error).into()
+        use basalt_store::EncryptionError::{NoMasterKey, OtherMasterKey, Service};
+        let lacks_key = matches!(
+            error,
+            basalt_store::Error::Encryption(NoMasterKey | OtherMasterKey { .. } | Service(_))
+        );
+        Self { lacks_key, ..S3Error::from(error).into() }
     }
 }

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use crate::access::require;
-use crate::error::{ErrorKind, Result, invalid};
+use crate::error::{Error, ErrorKind, Result, invalid};
 use crate::export::{
     Exported, ExportedNamespace, ExportedTable, NAMESPACE_FILES, TABLE_FILES, written_ms,
 };
@@ -197,7 +197,7 @@ impl Warehouse<'_> {
                 }
             }
         };
-        import.await.map_err(|error| error.kind.with(format!("{name}: {}", error.message)))
+        import.await.map_err(|error| Error { message: format!("{name}: {error}"), ..error })
     }
 
     async fn standing(&self, entry: &Entry, table: &ExportedTable) -> Result<Standing> {

@@ -204,7 +204,7 @@ impl Warehouse<'_> {
             match read {
                 Ok(table) => tables.extend([table]),
                 // It is no export, and no import could use it.
-                Err(error) if error.kind == ErrorKind::BadRequest => {}
+                Err(error) if error.is_invalid() => {}
                 Err(error) => return Err(error),
             }
         }

@@ -14,7 +14,7 @@ use basalt_store::ListedObject;
 use futures_util::future::LocalBoxFuture;
 
 use crate::access::{self, Use};
-use crate::error::{ErrorKind, Result};
+use crate::error::Result;
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{is_metadata_file, key_of};
 use crate::metadata::Contents;
@@ -143,7 +143,7 @@ impl Warehouse<'_> {
                 let purge =
                     Purge { warehouse: self, removal: key, current: &current, is_finishing: false };
                 match self.check_other_sites(&entry, &contents).await {
-                    Err(error) if error.kind == ErrorKind::BadRequest => {
+                    Err(error) if error.is_invalid() => {
                         self.report_left_files(&entry.folders, &error.message);
                     }
                     checked => checked.map(|()| purge.run(&entry, &contents))?.await?,

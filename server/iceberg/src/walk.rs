@@ -134,6 +134,12 @@ impl<'a, C: Collector> Walk<'a, C> {
                     if fits { Ok(()) } else { Err("it names too many manifests".into()) }
                 };
                 let read = file.and_then(|file| manifests::read_list(&file, add));
+                // The lists are intact, so they must not be skipped as damaged.
+                if bytes > LISTED_BYTES_MAX {
+                    return Err(invalid(format!(
+                        "The manifest list {path} names too many manifests; rewrite them with a query engine."
+                    )));
+                }
                 damages.extend(read.err().map(|damage| (path, damage)));
             }
             Ok((visited, manifests, damages))

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use basalt_fixture::iceberg::engine::Change::{Adopt, Append, Overwrite};
 use basalt_fixture::iceberg::table_path;
+use basalt_fixture::key_hosts::{KeyHosts, VAULT};
 use basalt_fixture::world::World;
+use basalt_s3::protocol::encryption::{ALGORITHM, KEY_ID, KMS};
 use serde_json::{Value, json};
 
 use crate::writer::{
@@ -177,4 +179,63 @@ fn a_lifecycle_rule_spares_adopted_files_while_a_snapshot_has_them() {
         let_pass(&world, basalt_store::DAY_MS);
         assert_eq!(statuses(), [404; 5]);
     }
+}
+
+/// Encrypts all manifests with a key of their own. The result enables or disables that key.
+fn encrypt_manifests(world: &World) -> impl Fn(bool) {
+    let hosts = KeyHosts::new();
+    hosts.connect(&world.store, &[VAULT]);
+    for key in files(world).iter().filter(|key| key.rsplit('.').next() == Some("avro")) {
+        let path = format!("/bucket/{key}");
+        let content = root(world).send("GET", &path, b"").1;
+        let headers = [(ALGORITHM, KMS), (KEY_ID, "tenant")];
+        assert_eq!(root(world).ask("PUT", &path, &headers, &content).status, 200);
+    }
+    move |is_enabled| {
+        hosts.vault.borrow_mut().key("tenant").is_disabled = !is_enabled;
+        // As after a restart, no key is cached.
+        hosts.connect(&world.store, &[VAULT]);
+    }
+}
+
+#[test]
+fn adopted_files_do_not_expire_while_the_key_of_the_manifests_is_disabled() {
+    let world = lake();
+    put_all(&world, &["raw/a.parquet", "raw/b.parquet"]);
+    root(&world).create("sales.a", None);
+    Writer::new(&world).commit("sales.a", Adopt("s3://bucket/raw/a.parquet"));
+    let enable_key = encrypt_manifests(&world);
+    downgrade_entries(&world);
+    enable_key(false);
+    start_workers(&world);
+    let_pass(&world, 0);
+    expire_everything(&world, "bucket");
+    let remaining = || ["raw/a.parquet", "raw/b.parquet"].map(|key| files(&world).contains(key));
+    assert_eq!(remaining(), [true, true]);
+
+    enable_key(true);
+    let_pass(&world, 0);
+    let_pass(&world, basalt_store::DAY_MS);
+    assert_eq!(remaining(), [true, false]);
+}
+
+#[test]
+fn a_purge_waits_for_a_disabled_key() {
+    let world = lake();
+    let mut expected = put_all(&world, &["a/notes.txt"]);
+    let mut writer = Writer::new(&world);
+    root(&world).create("sales.a", Some("s3://bucket/a"));
+    root(&world).create("sales.b", None);
+    writer.commit("sales.a", Append);
+    writer.commit("sales.a", Append);
+    writer.commit("sales.b", Adopt("s3://bucket/a/data/day=a%2Fb/1.parquet"));
+    let enable_key = encrypt_manifests(&world);
+    downgrade_entries(&world);
+    enable_key(false);
+    root(&world).purge("sales.a");
+    enable_key(true);
+    start_workers(&world);
+    let_pass(&world, basalt_store::DAY_MS);
+    expected.extend(writer.needed("sales.b"));
+    assert_eq!(files(&world), expected);
 }
