@@ -282,6 +282,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().index.counts.totals().held as usize
     }
 
+    /// Whether a download may still need one of the drive's shards.
+    pub fn may_have_readers(&self) -> bool {
+        self.payload_count() > 0 && self.state.borrow_mut().readers.may_want_any(self.runtime.now())
+    }
+
     /// Whether a local record references the payload and the payload is missing or not yet durable.
     pub fn lacks(&self, payload: PayloadId) -> bool {
         let mut state = self.state.borrow_mut();

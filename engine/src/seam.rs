@@ -170,6 +170,12 @@ pub trait Storage: 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
+    /// The space that a second drive in the same directory takes, as of the last [`Self::free`]. Either
+    /// drive may grow into all that is free. `None` if the storage shares its space with no such drive.
+    fn twin_blocks(&self) -> Option<BlockCount> {
+        None
+    }
+
     /// Whether what the operator sees at the drive's place is still this storage: fails when the
     /// directory was renamed, deleted or replaced.
     fn probe(&self) -> impl Future<Output = Result<()>>;

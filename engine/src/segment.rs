@@ -17,6 +17,7 @@ mod holes;
 mod lending;
 mod provisioning;
 mod selection;
+mod shared_space;
 mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ struct Segment {
     draining: bool,
     /// The file system has not reserved all of its blocks.
     unreserved: bool,
+    /// About how many of its filled blocks are punched out of the file ([`shared_space`]).
+    punched: u64,
     /// Dead bytes that a copy of its content would have too.
     padding_bytes: u32,
     /// The blocks that were filled when a snapshot was taken, while it needs them. It also has a pin.
@@ -113,6 +116,8 @@ pub(crate) struct Segments {
     lent_writing: Option<usize>,
     /// See [`provisioning`].
     is_thin: bool,
+    /// Set while the drive shares its directory with another.
+    shared: Option<shared_space::Measured>,
     holes: Holes,
     /// By segment, the extents that become holes once they may be reused.
     freed: BTreeMap<usize, Vec<Extent>>,
@@ -142,6 +147,7 @@ impl Segments {
             lent: BTreeSet::new(),
             lent_writing: None,
             is_thin: false,
+            shared: None,
             holes: Holes::default(),
             freed: BTreeMap::new(),
             unsurveyed: BTreeSet::new(),
@@ -388,7 +394,7 @@ impl Segments {
             {
                 return true;
             }
-            (segment.filled, segment.padding_bytes) = (0, 0);
+            (segment.filled, segment.padding_bytes, segment.punched) = (0, 0, 0);
             self.holes.clear(index);
             self.unsurveyed.remove(&index);
             segment.open = false;

@@ -287,7 +287,7 @@ impl State {
     }
 
     fn needs_survey(&self) -> bool {
-        self.has_few_empty_segments() && self.segments.wants_survey()
+        (self.has_few_empty_segments() || self.segments.is_shared()) && self.segments.wants_survey()
     }
 
     fn needed_effort(&self, awaited: u64) -> Option<Effort> {
@@ -296,6 +296,7 @@ impl State {
         let is_mostly_dead = segments.capacity().0 - segments.free().0 > used_max;
         let effort = match () {
             () if self.lacks_headroom(awaited) => Effort::Urgent,
+            () if segments.withholds_space() => Effort::ForTwin,
             () if self.has_few_empty_segments() || is_mostly_dead => Effort::Cheap,
             () => return None,
         };

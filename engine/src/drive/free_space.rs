@@ -24,6 +24,8 @@ use crate::units::BlockCount;
 /// The interval at which the capacity is measured again, because the file system may grow or other
 /// programs may fill it.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a drive with a twin, which takes and frees space all the time.
+const SHARED_MEASURE_INTERVAL: Duration = Duration::from_millis(500);
 /// The least and the most segments by which the storage grows in one step.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// The segments that a merge allocates before it frees as many: each run can have two partly merged
@@ -35,6 +37,8 @@ const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 const KEEP_FOR_HEALING: Duration = Duration::from_secs(900);
 /// Punching a hole blocks all I/O on the file, so a pause of this many times its duration follows.
 const RETURN_PAUSE_FACTOR: u32 = 20;
+/// How long a drive with a twin punches holes before it pauses.
+const PUNCH_BURST: Duration = Duration::from_millis(2);
 /// The slack, `capacity / SLACK_DIVISOR`, is not announced as capacity. It may hold dead data,
 /// which limits what compaction has to copy.
 pub const SLACK_DIVISOR: u64 = 24;
@@ -84,6 +88,7 @@ impl<R: Runtime> Space<R> {
     fn is_needed_by_healing(&self, state: &State, now: Moment) -> bool {
         self.full_at.get().is_some_and(|at| now.since(at) < KEEP_FOR_HEALING)
             && state.index.counts.totals().unsettled > 0
+            && !state.segments.is_shared()
     }
 
     pub(super) fn growth_just_failed(&self) -> bool {
@@ -169,11 +174,37 @@ impl<R: Runtime> Space<R> {
         });
     }
 
+    /// Gives the space of deleted shards to the drive's twin. Half of the time is left to other I/O.
+    fn punch_holes(&self, drive: &Rc<Drive<R, impl Storage>>) {
+        self.discards.start(drive, async |drive| {
+            let mut began = drive.runtime.now();
+            while drive.storage.is_sparse() && drive.check_writable().is_ok() {
+                let durable = drive.journal.durable_reached();
+                let hole = drive.state.borrow_mut().segments.begin_punch(durable);
+                let Some(hole) = hole else { break };
+                let punched = drive.storage.unreserve(hole).await;
+                drive.state.borrow_mut().segments.end_punch(hole);
+                punched?;
+                let taken = drive.runtime.now().since(began);
+                if taken >= PUNCH_BURST {
+                    drive.runtime.sleep(taken.min(RETRY)).await;
+                    began = drive.runtime.now();
+                }
+            }
+            Ok(())
+        });
+    }
+
     /// Measures the capacity and returns unneeded space to the file system, unless that was done
     /// recently.
     pub(super) async fn maintain(&self, drive: &Rc<Drive<R, impl Storage>>) {
         let now = drive.runtime.now();
-        if now.since(self.maintained_at.get()) < MEASURE_INTERVAL || self.growth.is_running() {
+        let is_shared = drive.state.borrow().segments.is_shared();
+        if is_shared {
+            self.punch_holes(drive);
+        }
+        let interval = if is_shared { SHARED_MEASURE_INTERVAL } else { MEASURE_INTERVAL };
+        if now.since(self.maintained_at.get()) < interval || self.growth.is_running() {
             return;
         }
         self.maintained_at.set(now);
@@ -291,7 +322,17 @@ impl<R: Runtime> Space<R> {
         let reachable =
             free.map_or(geometry.length_max, |free| within(free).min(geometry.length_max));
         let segments = &mut drive.state.borrow_mut().segments;
-        segments.set_capacity(geometry.length, reachable);
+        match drive.storage.twin_blocks() {
+            Some(twin) => {
+                let taken = within(BlockCount(0));
+                let free = BlockCount(reachable.0.saturating_sub(taken.0));
+                segments.set_shared_capacity(geometry.length, (taken, free), twin);
+            }
+            None => {
+                segments.end_sharing();
+                segments.set_capacity(geometry.length, reachable);
+            }
+        }
         self.unusable.set(segments.unusable());
     }
 
@@ -320,7 +361,7 @@ impl State {
 
     /// The space for live data: objects, the index, and the reserve that grows with the index.
     pub(super) fn announced_capacity(&self) -> BlockCount {
-        announced(self.segments.capacity(), self.segments.segment_length())
+        announced(self.segments.backed_capacity(), self.segments.segment_length())
     }
 
     /// The space available to new objects, including what compaction would have to reclaim first.

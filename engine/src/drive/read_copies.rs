@@ -267,7 +267,9 @@ impl State {
 
     fn read_copy_limits(&self) -> Limits {
         let share = BlockCount(self.segments.capacity().0 / CAPACITY_DIVISOR);
-        let blocks = share.0.min(self.headroom().0 / HEADROOM_DIVISOR);
+        // A twin cannot take a lent segment back.
+        let headroom = if self.segments.is_shared() { 0 } else { self.headroom().0 };
+        let blocks = share.0.min(headroom / HEADROOM_DIVISOR);
         Limits {
             segments: (blocks / self.segments.segment_length().0) as usize,
             written_bytes_per_day: share.bytes(),

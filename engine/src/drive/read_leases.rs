@@ -36,6 +36,12 @@ impl Readers {
         self.recent.contains(&payload) || self.before.contains(&payload)
     }
 
+    /// Whether a read of any payload may still be in progress.
+    pub(super) fn may_want_any(&mut self, now: Moment) -> bool {
+        self.turn(now);
+        !self.recent.is_empty() || !self.before.is_empty()
+    }
+
     fn turn(&mut self, now: Moment) {
         let passed = now.since(self.turned);
         if passed >= READ_GRACE_PERIOD {

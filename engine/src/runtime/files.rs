@@ -9,6 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -24,6 +25,8 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// Follows the name of the first file, and is followed by a block number.
 const FURTHER: &str = ".from-block-";
+/// The folder in a drive's directory that holds the old drive during a reshape.
+pub const PREVIOUS_FOLDER: &str = "basalt.previous";
 /// No drive is longer.
 const BLOCKS_MAX: BlockCount = BlockCount(1 << 50);
 /// Share of the space that is left to the file system itself, in percent.
@@ -40,6 +43,8 @@ pub struct Growth {
     pub file_max: Option<BlockCount>,
     /// The deployment was taken over from MinIO.
     pub is_takeover: bool,
+    /// It is one of the two drives of a directory during a reshape.
+    pub may_have_twin: bool,
 }
 
 /// The bytes that a drive can hold which has `held_bytes` now, on a file system with `free_bytes` that so many drives are
@@ -51,6 +56,36 @@ pub fn capacity_bytes(held_bytes: u64, free_bytes: u64, sharing: usize) -> u64 {
 fn capacity_beside(spare_percent: u64, held_bytes: u64, free_bytes: u64, sharing: usize) -> u64 {
     let own = held_bytes + free_bytes / sharing.max(1) as u64;
     held_bytes.max(own - own / 100 * spare_percent)
+}
+
+/// As [`capacity_beside`], if a twin takes `twin_bytes` of the same share. The two leave the spare together.
+/// A new drive may take half of it, because the old one frees space only once both are formatted.
+fn capacity_with_twin(
+    spare_percent: u64,
+    held_bytes: u64,
+    free_bytes: u64,
+    twin_bytes: u64,
+) -> u64 {
+    let own = held_bytes + free_bytes;
+    let spare = (own + twin_bytes) / 100 * spare_percent;
+    held_bytes.max(own.saturating_sub(spare)).max(own.saturating_sub(spare / 2).min(spare / 2))
+}
+
+/// The space that the data file at `first` and its further files take. `None` if there is no such file. This call blocks.
+pub fn held_bytes(first: &Path) -> Option<u64> {
+    let taken = |file: std::fs::Metadata| file.len().min(file.blocks() * 512);
+    let further = further_files(first).into_iter().flatten();
+    let further = further.flat_map(|(_, path)| std::fs::metadata(path)).map(taken);
+    Some(taken(std::fs::metadata(first).ok()?) + further.sum::<u64>())
+}
+
+/// The first data file of the other drive in the directory, and whether `first` is that of the old drive.
+fn twin_of(first: &Path) -> Option<(PathBuf, bool)> {
+    let (folder, name) = (first.parent()?, first.file_name()?);
+    Some(match folder.ends_with(PREVIOUS_FOLDER) {
+        true => (folder.with_file_name(name), true),
+        false => (folder.join(PREVIOUS_FOLDER).join(name), false),
+    })
 }
 
 /// The name of the further file that continues the data file called `first` at block `start`.
@@ -91,6 +126,14 @@ pub struct DriveStorage {
     length: Cell<BlockCount>,
     /// As of the last look at the file system.
     length_max: Cell<BlockCount>,
+    twin: Option<Twin>,
+}
+
+struct Twin {
+    first_file: PathBuf,
+    /// It is the new drive, and has not been formatted yet.
+    is_expected: Cell<bool>,
+    blocks: Cell<Option<BlockCount>>,
 }
 
 struct DataFile {
@@ -182,6 +225,11 @@ impl DriveStorage {
             files: RefCell::new(vec![DataFile::new(BlockIndex(0), first)]),
             length: Cell::new(length),
             length_max: Cell::new(length),
+            twin: twin_of(path).filter(|_| growth.may_have_twin).map(|(first_file, is_old)| Twin {
+                first_file,
+                is_expected: Cell::new(is_old),
+                blocks: Cell::default(),
+            }),
         };
         if !storage.is_device() {
             storage.open_further(access).await?;
@@ -311,6 +359,18 @@ impl DriveStorage {
         join_all(writes).await.into_iter().collect()
     }
 
+    async fn measure_twin(&self) -> Option<BlockCount> {
+        let twin = self.twin.as_ref()?;
+        let path = twin.first_file.clone();
+        // If no thread can start, the last measurement stands.
+        if let Ok(held) = self.runtime.spawn_blocking(move || held_bytes(&path)).await {
+            twin.is_expected.update(|is_expected| is_expected && held.is_none());
+            let held = held.or(twin.is_expected.get().then_some(0));
+            twin.blocks.set(held.map(BlockCount::covering));
+        }
+        twin.blocks.get()
+    }
+
     async fn add_file(&self, start: BlockIndex) -> Result<()> {
         let first = Rc::clone(&self.files.borrow()[0]);
         // The directory at the path must still be the drive's, and the drive in use.
@@ -423,6 +483,10 @@ impl Storage for DriveStorage {
         Ok(ranges)
     }
 
+    fn twin_blocks(&self) -> Option<BlockCount> {
+        self.twin.as_ref()?.blocks.get()
+    }
+
     async fn probe(&self) -> Result<()> {
         try_join_all(self.all().iter().map(|file| file.storage.probe())).await.map(drop)
     }
@@ -435,16 +499,21 @@ impl Storage for DriveStorage {
         if self.is_device() {
             return Ok(BlockCount(0));
         }
+        let twin = self.measure_twin().await;
         let (mut free, mut held) = (BlockCount(0), 0);
         for file in self.all() {
             free = file.storage.free().await?;
             let Geometry { length, unreserved, .. } = file.storage.geometry();
             held += length.bytes() - unreserved.bytes();
         }
-        let capacity = capacity_beside(self.spare_percent, held, free.bytes(), self.sharing)
-            / BLOCK_BYTES as u64;
-        self.length_max.set(BlockCount(capacity));
+        let (spare, share) = (self.spare_percent, free.bytes() / self.sharing.max(1) as u64);
+        let capacity = match twin {
+            None => capacity_beside(spare, held, free.bytes(), self.sharing),
+            Some(twin) => capacity_with_twin(spare, held, share, twin.bytes()),
+        } / BLOCK_BYTES as u64;
         let Geometry { length, unreserved, .. } = self.geometry();
+        // The holes of a drive with a twin are not filled before the file grows.
+        self.length_max.set(BlockCount(capacity + twin.map_or(0, |_| unreserved.0)));
         Ok(BlockCount(capacity.saturating_sub(length.0 - unreserved.0)))
     }
 }

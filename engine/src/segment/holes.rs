@@ -64,12 +64,12 @@ impl Holes {
         }
     }
 
-    fn longest(&self) -> BlockCount {
+    pub(super) fn longest(&self) -> BlockCount {
         self.by_length.last().map_or(BlockCount(0), |(length, _)| *length)
     }
 
     /// Takes `length` blocks from the shortest hole that has them.
-    fn take(&mut self, length: BlockCount) -> Extent {
+    pub(super) fn take(&mut self, length: BlockCount) -> Extent {
         let best = self.by_length.range((length, (0, BlockIndex(0)))..).next();
         let (_, position) = *best.expect("the caller asks for no more than the longest hole");
         let hole = self.remove(position);
@@ -183,6 +183,8 @@ impl Segments {
                 .then(|| Extent { start: BlockIndex(first), length: BlockCount(end - first) })
         });
         self.holes.clear(index);
+        // The gaps include what was punched before.
+        self.table[index].punched = 0;
         self.freed.insert(index, holes.collect());
     }
 }

@@ -30,6 +30,7 @@ impl Segments {
         let Some(last) = self.number_of(BlockIndex(range.end().0 - 1)) else { return };
         for index in self.number_of(range.start).unwrap_or(0)..self.existing.min(last + 1) {
             self.table[index].unreserved = true;
+            self.note_punched(index, range);
             self.take_back(index);
             if self.empty.remove(&index) {
                 self.emptied.remove(&index);
@@ -45,7 +46,7 @@ impl Segments {
 
     fn should_be_thin(&self) -> bool {
         let live_max = self.length.bytes() / if self.is_thin { 1 } else { 2 };
-        self.live_bytes < live_max && self.empty_count() >= THIN_FREE_SEGMENTS
+        self.live_bytes < live_max && self.empty_count() >= THIN_FREE_SEGMENTS && !self.is_shared()
     }
 
     /// A returned segment that growth can take back.
@@ -58,6 +59,11 @@ impl Segments {
         self.is_thin = self.should_be_thin();
         if self.empty.len() > empty_max {
             return Some(Provision::Return(self.withdraw_empty(*self.empty.last()?)));
+        }
+        if self.is_shared() {
+            // Reserving a segment with data would take back the space that it has given to the twin.
+            let index = *self.empty.iter().find(|index| self.table[**index].unreserved)?;
+            return Some(Provision::Return(self.withdraw_empty(index)));
         }
         if self.is_thin {
             let index = *self
@@ -77,7 +83,7 @@ impl Segments {
         let index = self.segment_of(segment.start).expect("it was taken from the table");
         match provision {
             Reserve(_) if has_succeeded => {
-                self.table[index].unreserved = false;
+                (self.table[index].unreserved, self.table[index].punched) = (false, 0);
                 self.empty.extend(self.returned.take(&index));
                 self.max = self.max.max(self.provisioned());
             }

@@ -9,7 +9,7 @@ use crate::format::Extent;
 use crate::units::{BLOCK_BYTES, BlockCount};
 
 /// Even urgent compaction skips a segment of which less than its length divided by this is dead.
-const DEAD_DIVISOR: u64 = 128;
+pub(super) const DEAD_DIVISOR: u64 = 128;
 /// A segment of a thin drive may waste its length divided by this.
 const THIN_WASTE_DIVISOR: u64 = 32;
 
@@ -20,6 +20,8 @@ pub(crate) enum Effort {
     Cheap,
     /// Up to three times as much, because the drive has nothing else to write.
     Idle,
+    /// Up to 32 times as much, because the drive's twin needs the space.
+    ForTwin,
     /// Whatever it takes, because writes need the space.
     Urgent,
 }
@@ -46,6 +48,9 @@ impl Segments {
         if live == 0 || segment.spoiled || segment.draining || segment.held > 0 {
             return None;
         }
+        if self.compacts_for_space_only(effort) {
+            return self.gain_of_space(segment, effort);
+        }
         if self.is_thin && effort == Effort::Idle {
             let waste = if segment.unreserved { dead } else { length - live };
             let is_worth = waste >= (live / 3).max(length / THIN_WASTE_DIVISOR);
@@ -54,7 +59,7 @@ impl Segments {
         let dead_min = match effort {
             Effort::Cheap => length / 2 + 1,
             Effort::Idle => length / 4,
-            Effort::Urgent => (length / DEAD_DIVISOR).max(BLOCK_BYTES as u64),
+            Effort::ForTwin | Effort::Urgent => (length / DEAD_DIVISOR).max(BLOCK_BYTES as u64),
         };
         match () {
             () if segment.open => None,
@@ -102,7 +107,7 @@ impl Segments {
         let held: BTreeSet<usize> = unmovable.filter_map(|it| self.segment_of(it.start)).collect();
         let mut best = BTreeSet::new();
         for (index, segment) in self.table.iter().enumerate() {
-            let rank = (segment.live_bytes, index);
+            let rank = (segment.live_bytes + self.bytes_given_to_twin(segment), index);
             let is_better = best.len() < count || best.last().is_some_and(|worst| rank < *worst);
             if is_better && self.gain(segment, effort).is_some() && !held.contains(&index) {
                 best.insert(rank);
@@ -111,12 +116,12 @@ impl Segments {
                 }
             }
         }
-        let withdraw = |(live_bytes, index): (u64, usize)| {
+        let withdraw = |(_, index): (u64, usize)| {
             (self.table[index].draining, self.table[index].open) = (true, false);
             self.open = self.open.map(|open| open.filter(|open| *open != index));
             self.partial.remove(&index);
             self.forget_holes(index);
-            Victim { extent: self.whole(index), live_bytes }
+            Victim { extent: self.whole(index), live_bytes: self.table[index].live_bytes }
         };
         best.into_iter().map(withdraw).collect()
     }

@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::ops::Range;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use super::Prng;
@@ -48,6 +48,8 @@ pub(super) struct State {
     pub(super) discards: bool,
     /// The blocks of a sparse file that have no space. `None` for other storage.
     pub(super) unreserved: Option<BTreeSet<u64>>,
+    /// The other data file in its directory.
+    twin: Weak<RefCell<State>>,
     prng: Prng,
     faults: Faults,
     latency: Latency,
@@ -113,6 +115,7 @@ impl SimDisk {
             first_file_max: u64::MAX,
             discards: true,
             unreserved: None,
+            twin: Weak::new(),
             prng: Prng::new(seed),
             faults: Faults::default(),
             latency: Latency::default(),
@@ -173,6 +176,17 @@ impl SimDisk {
     pub fn make_sparse(&self) {
         self.set_discards(false);
         self.state.borrow_mut().unreserved.get_or_insert_default();
+    }
+    /// Makes both disks sparse files on one file system, which has the length of either.
+    pub fn share_space_with(&self, other: &Self) {
+        for (disk, twin) in [(self, other), (other, self)] {
+            disk.make_sparse();
+            disk.state.borrow_mut().twin = Rc::downgrade(&twin.state);
+        }
+    }
+    /// The other disk is deleted.
+    pub fn end_sharing(&self) {
+        self.state.borrow_mut().twin = Weak::new();
     }
     /// The space that the disk takes on its file system.
     pub fn taken(&self) -> BlockCount {
@@ -436,17 +450,22 @@ impl State {
 
     /// Gets space for those of `blocks` that have none.
     pub(super) fn reserve(&mut self, blocks: Range<u64>) -> Result<()> {
+        let limit = self.twin_taken().map(|_| self.free()).or(self.condition.free_max);
         let Some(unreserved) = &mut self.unreserved else { return Ok(()) };
         let needed = unreserved.range(blocks.clone()).count() as u64;
-        if self.condition.free_max.is_some_and(|free| free < needed) {
+        if limit.is_some_and(|free| free < needed) {
             return Err(Error::Full { free_bytes: 0, capacity_bytes: 0 });
         }
         unreserved.extract_if(blocks, |_| true).for_each(drop);
         Ok(())
     }
 
+    pub(super) fn twin_taken(&self) -> Option<u64> {
+        Some(self.twin.upgrade()?.borrow().taken())
+    }
+
     pub(super) fn free(&self) -> u64 {
-        let free = self.length_max - self.taken();
+        let free = self.length_max.saturating_sub(self.taken() + self.twin_taken().unwrap_or(0));
         free.min(self.condition.free_max.unwrap_or(u64::MAX))
     }
 

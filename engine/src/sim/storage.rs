@@ -193,6 +193,10 @@ impl Storage for SimStorage {
         })
     }
 
+    fn twin_blocks(&self) -> Option<BlockCount> {
+        self.disk.state.borrow().twin_taken().map(BlockCount)
+    }
+
     fn probe(&self) -> impl Future<Output = Result<()>> {
         let delay = self.delay(|latency| latency.read.clone());
         self.operation(delay, |_, presence| presence)

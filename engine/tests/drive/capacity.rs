@@ -11,6 +11,7 @@ use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::runtime::files::capacity_bytes;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk, SimRuntime, check_seeds};
+use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, OperationId, PayloadId};
 use futures_util::future::join_all;
 
@@ -326,5 +327,54 @@ fn a_small_drive_is_not_full_before_its_announced_capacity() {
             assert!(full.free_bytes <= (kib.end << 10) + full.capacity_bytes / 100, "{full:?}");
             assert!(full.capacity_bytes > mebibytes << 19, "{full:?}");
         });
+    }
+}
+
+/// The two drives share a file system that is 85 % full, and every segment loses an eighth at a time.
+#[test]
+fn the_shards_of_a_full_drive_move_to_its_twin() {
+    for (seed, kib) in [(2, 36..96), (5, MIXED)] {
+        let (old, new) = (disk(seed), disk(seed + 1));
+        let (filled, twin) = (old.clone(), new.clone());
+        with_drive(&old, seed, async move |source, runtime| {
+            source.mark_formed().await.expect("the disk is well");
+            filled.share_space_with(&twin);
+            let opened = Drive::open_within(
+                runtime.clone(),
+                twin.open(&runtime),
+                SetCount::default(),
+                u64::MAX,
+            );
+            let target = opened.await.expect("the drive opens");
+            target.mark_formed().await.expect("the disk is well");
+            let shards = fill(&source, &mut Prng::new(seed), &kib, 85).await;
+            for eighth in 0..8 {
+                for shard in shards.iter().skip(eighth).step_by(8) {
+                    let mut waited = 0;
+                    while !write(&target, *shard).await {
+                        waited += 1;
+                        assert!(
+                            waited < 30,
+                            "no space in eighth {eighth}: {:?}",
+                            status(&target).await
+                        );
+                        runtime.sleep(Duration::from_secs(1)).await;
+                        for drive in [&source, &target] {
+                            drive.probe().await.expect("the disk is well");
+                        }
+                    }
+                    delete(&source, *shard).await;
+                }
+                let left = Vec::from_iter(
+                    shards.chunks(8).flat_map(|it| it.iter().skip(eighth + 1)).copied(),
+                );
+                check(&source, &left).await;
+            }
+            check(&target, &shards).await;
+            for drive in [source, target] {
+                drive.close().await.expect("checkpoints have space");
+            }
+        });
+        [old, new].iter().for_each(audit);
     }
 }

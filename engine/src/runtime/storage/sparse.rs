@@ -11,6 +11,8 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 /// From `linux/fs.h`. The size in the request is that of the header of [`ExtentMap`].
 const FS_IOC_FIEMAP: libc::Ioctl = libc::_IOWR::<[u64; 4]>(b'f' as u32, 11);
 const EXTENTS_PER_CALL: usize = 512;
+/// Limits the list to 16 MiB.
+const RANGES_MAX: usize = 1 << 20;
 
 /// `struct fiemap`.
 #[repr(C)]
@@ -41,18 +43,19 @@ pub(super) fn unreserved_blocks(file: &OwnedFd) -> io::Result<BlockCount> {
     Ok(BlockCount(length.saturating_sub(taken) / BLOCK_BYTES as u64))
 }
 
-/// Returns all of a sparse file if its file system cannot tell where the holes are.
+/// Returns all of a sparse file if its file system cannot tell where the holes are, and its rest once
+/// there are too many.
 pub(super) fn unreserved_ranges(file: &OwnedFd) -> io::Result<Vec<Extent>> {
     let ((length, taken), mut ranges, mut at) = (sizes(file)?, Vec::new(), 0);
     if taken >= length {
         return Ok(ranges);
     }
-    let mut add = |from: u64, to: u64| {
+    let add = |ranges: &mut Vec<Extent>, from: u64, to: u64| {
         let start = BlockIndex(from / BLOCK_BYTES as u64);
         let length = || BlockCount(BlockCount::covering(to).0 - start.0);
         ranges.extend((from < to).then(|| Extent { start, length: length() }));
     };
-    while at < length {
+    while at < length && ranges.len() < RANGES_MAX {
         let mut map = ExtentMap {
             start: at,
             length: length - at,
@@ -68,10 +71,10 @@ pub(super) fn unreserved_ranges(file: &OwnedFd) -> io::Result<Vec<Extent>> {
             break;
         }
         for [offset, _, bytes, ..] in &map.extents[..map.mapped as usize] {
-            add(at, *offset);
+            add(&mut ranges, at, *offset);
             at = offset + bytes;
         }
     }
-    add(at, length);
+    add(&mut ranges, at, length);
     Ok(ranges)
 }
