@@ -32,6 +32,8 @@ const BESIEGED: u64 = 150;
 const CONTRACT: u64 = 45;
 const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
+const RESHAPES: u64 = 60;
+const WIDENING: u64 = 30;
 const ROLLING: u64 = 20;
 const OVERFLOWS: u64 = 100;
 const POOLS: u64 = 120;
@@ -322,6 +324,21 @@ fn a_decommissioned_pool_is_not_needed() {
 }
 
 #[test]
+fn a_reshape_holds_the_invariants() {
+    hold("a_reshape_holds_the_invariants", RESHAPES, world::reshape::run);
+}
+
+#[test]
+fn a_pool_is_reshaped_by_a_rolling_restart() {
+    hold("a_pool_is_reshaped_by_a_rolling_restart", ROLLING, world::rolling::run_reshape);
+}
+
+#[test]
+fn objects_return_to_full_width() {
+    hold("objects_return_to_full_width", WIDENING, world::widening::run);
+}
+
+#[test]
 fn pools_change_by_rolling_restarts_without_a_failed_request() {
     hold("pools_change_by_rolling_restarts_without_a_failed_request", ROLLING, world::rolling::run);
 }
@@ -464,6 +481,9 @@ fn seeds_that_were_found_stay_good() {
             "shared-reads" => shared_reads(seed),
             "growing" => growing(seed),
             "decommission" => decommission::run(seed),
+            "reshape" => world::reshape::run(seed),
+            "rolling-reshape" => world::rolling::run_reshape(seed),
+            "widening" => world::widening::run(seed),
             "churning" => churning(seed),
             "evicting" => evicting(seed),
             "catalog" => services::run_catalog(seed, None),

@@ -145,6 +145,8 @@ fn run(state: State) -> Latencies {
         purge_pause: None,
         syncs_records: false,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
+        widening_interval: None,
+        is_reshaping: false,
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),
         upload_expiry: None,

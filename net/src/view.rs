@@ -5,6 +5,9 @@
 //! command line: those of nodes and of listed sets. Drive requests need no translation, because
 //! they use the sets' permanent numbers.
 //!
+//! An *introduction* is a view without sets. It lets a starting node connect that has one of the command
+//! lines of a reshape and lacks its plan. That node can ask for the plan, and finds no drives.
+//!
 //! Invariant: after [`Views::raise_set_count`], no request is served under a view that lacks the
 //! added sets.
 
@@ -16,6 +19,9 @@ use basalt_engine::units::SetIndex;
 use crate::node::NodeIndex;
 use crate::wire::Malformed;
 use crate::wire::message::{Call, CallAnswer, PoolState};
+
+/// The `set_count` of an introduction.
+const INTRODUCTION: u16 = u16::MAX;
 
 /// A shorter command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,6 +45,7 @@ struct Shared {
     fingerprint: u64,
     all: Mutex<Vec<Arc<View>>>,
     guesses: Mutex<Vec<Arc<View>>>,
+    introductions: Mutex<Vec<Arc<View>>>,
     set_count: AtomicU16,
 }
 
@@ -62,6 +69,18 @@ impl Views {
         *self.0.guesses.lock().expect("no core panicked here") = views.map(Arc::new).collect();
     }
 
+    /// Accepts starting nodes with the command line of `view`, while no valid view has that.
+    pub fn add_introduction(&self, view: View) {
+        let view = View { sets: Vec::new(), set_count: INTRODUCTION, ..view };
+        self.0.introductions.lock().expect("no core panicked here").push(Arc::new(view));
+    }
+
+    pub(crate) fn introductions(&self) -> Vec<Arc<View>> {
+        let mut all = self.0.introductions.lock().expect("no core panicked here").clone();
+        all.retain(|view| self.check(view).is_ok());
+        all
+    }
+
     pub(crate) fn guesses(&self) -> Vec<Arc<View>> {
         let guesses = self.0.guesses.lock().expect("no core panicked here");
         let known = self.0.all.lock().expect("no core panicked here");
@@ -79,6 +98,11 @@ impl Views {
 
     /// Fails if the view has been withdrawn.
     pub(crate) fn check(&self, view: &View) -> Result<(), Malformed> {
+        if view.set_count == INTRODUCTION
+            && self.valid().iter().any(|valid| valid.topology == view.topology)
+        {
+            return Err(Malformed("the peer's command line is in use now"));
+        }
         match view.set_count >= self.0.set_count.load(Ordering::SeqCst) {
             true => Ok(()),
             false => Err(Malformed("the peer's command line lacks a pool that was added")),

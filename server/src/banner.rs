@@ -219,6 +219,7 @@ mod tests {
 
     use basalt_cluster::drives::{Drive, DriveRequirements, State};
     use basalt_cluster::peers::config::Cluster;
+    use basalt_cluster::reshape::{Layout, NodeReshape};
     use basalt_config::environment::Environment;
     use basalt_config::topology::{DriveEndpoint, Topology};
     use basalt_net::node::NodeIndex;
@@ -260,6 +261,7 @@ mod tests {
                 may_be_on_root: false,
                 accepts_minio: false,
                 accepts_folders: false,
+                is_shared: false,
             },
         };
         let this = NodeIndex(0);
@@ -295,6 +297,7 @@ mod tests {
                 compression: None,
             },
             environment: Environment::of(&[]),
+            reshape: NodeReshape::new(Layout::given(topology.clone(), this), Default::default()),
             sets,
             cluster,
             topology,

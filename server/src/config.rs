@@ -12,9 +12,11 @@ mod rescue;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use basalt_admin::minio_import::Accepted;
 use basalt_cluster::peers::config::Cluster;
+use basalt_cluster::reshape::NodeReshape;
 use basalt_config::confirmation::{LikelyMistake, StartupCheck};
 use basalt_config::environment::{self, Environment};
 use basalt_config::error::CommandError;
@@ -94,6 +96,7 @@ pub struct ServerConfig {
     pub topology: Topology,
     /// By set, then by position: the topology's order.
     pub sets: Vec<Vec<DriveSlot>>,
+    pub reshape: Arc<NodeReshape>,
     /// `None`: this node has no peers.
     pub cluster: Option<Cluster>,
     /// What can be changed while the node runs.
@@ -224,6 +227,18 @@ impl Settings {
             output: Output { json: global.json, quiet: global.quiet, anonymous: global.anonymous },
             warnings,
         })
+    }
+
+    /// Puts the layout of a reshape in place of that of the command line.
+    pub(crate) fn replace_topology(&mut self, topology: Topology) -> Result<(), CommandError> {
+        if topology.nodes.len() > 1 && self.credentials.is_none() {
+            return Err(no_credentials());
+        }
+        certificates::check_scheme(&topology, self.certificates.as_ref())?;
+        let set_drives: Vec<usize> = topology.sets().map(<[DriveEndpoint]>::len).collect();
+        self.adjustable = DynamicConfig::decide(&set_drives, &self.environment)?;
+        self.topology = topology;
+        Ok(())
     }
 }
 

@@ -58,6 +58,21 @@ pub enum Origin {
     },
 }
 
+impl Credentials {
+    /// For generated credentials: their file, and those of `drives` through which a start finds them.
+    pub(crate) fn file_and_drives(&self, drives: &[Drive]) -> Option<(PathBuf, Vec<PathBuf>)> {
+        let Origin::File { path, .. } = &self.origin else { return None };
+        let has_file = |drive: &PathBuf| {
+            file_beside(drive).exists()
+                || !hung::is_hung(drive) && drive.join(ROOT_CREDENTIALS_FILE).exists()
+        };
+        Some((
+            path.clone(),
+            drives.iter().map(|drive| drive.path.clone()).filter(has_file).collect(),
+        ))
+    }
+}
+
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials of {} from {:?}", self.user, self.origin)

@@ -90,12 +90,9 @@ fn check_node_loss(
     topology: &Topology,
     environment: &Environment,
 ) -> Result<Vec<Finding>, CommandError> {
-    let classes = StorageClasses::parse(
-        environment.get("STORAGE_CLASS_STANDARD"),
-        environment.get("STORAGE_CLASS_RRS"),
-    )?;
-    let parity: Result<Vec<_>, _> = topology.sets().map(|set| classes.on_set(set.len())).collect();
-    let pools = NodeLoss::by_pool(topology, &parity?).into_iter().zip(1..);
+    let set_drives = Vec::from_iter(topology.sets().map(<[_]>::len));
+    let parity = StorageClasses::of(environment)?.on_sets(&set_drives)?;
+    let pools = NodeLoss::by_pool(topology, &parity).into_iter().zip(1..);
     let findings = pools.filter_map(|(loss, number)| {
         let (loss, pool) = (loss?, format!("pool {number}"));
         Some(match loss.remedy() {
@@ -137,8 +134,13 @@ fn why_unusable(path: &Path, accepts_folders: bool) -> Option<Finding> {
             Finding::new(Severity::Warning, path.display(), "it does not exist on this machine");
         return Some(finding.advice("Mount or create it, unless it is a drive of another node."));
     }
-    let requirements =
-        DriveRequirements { accepts_minio: true, accepts_folders, ..DriveRequirements::DEFAULT };
+    let is_shared = path.join(drives::RESHAPE_FILE).exists();
+    let requirements = DriveRequirements {
+        accepts_minio: true,
+        accepts_folders,
+        is_shared,
+        ..DriveRequirements::DEFAULT
+    };
     let State::Refused(fault) = drives::current_state(path, requirements) else { return None };
     Some(Finding::new(Severity::Error, path.display(), fault.cause).advice(&fault.remedy))
 }

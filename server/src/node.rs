@@ -25,6 +25,7 @@ mod takeover;
 use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::{Arc, Barrier, Mutex, OnceLock, mpsc};
 use std::time::Duration;
@@ -44,6 +45,7 @@ use basalt_cluster::local_drives;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::moved_drives;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::reshape::NodeReshape;
 use basalt_cluster::runner::Runner;
 use basalt_cluster::shutdown::{ExitAction, ShutdownHandle};
 use basalt_cluster::supervisor::liveness::StallDetector;
@@ -115,6 +117,7 @@ pub struct NodeConfig {
     /// How many of the sets are each pool's.
     pub pool_sets: Vec<usize>,
     pub pool_arguments: Vec<String>,
+    pub reshape: Arc<NodeReshape>,
     /// `None`: all drives are here.
     pub cluster: Option<Cluster>,
     pub address: SocketAddr,
@@ -188,7 +191,10 @@ pub fn run(
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let listed = config;
-    let Some((mut config, plan)) = form(&listed, &signals)? else { return Ok(ExitAction::ForGood) };
+    let (mut config, plan) = match form(&listed, &signals)? {
+        ControlFlow::Continue(formed) => formed,
+        ControlFlow::Break(action) => return Ok(action),
+    };
     basalt_store::set_name::init_unlisted(plan.paths.unlisted().collect());
     for set in plan.sets_without_quorum() {
         tracing::warn!(
@@ -337,12 +343,12 @@ pub(crate) fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
 }
 
 /// Examines the drives and formats new ones on a separate core, together with any other nodes.
-/// Returns the configuration with each path at its drive's position, or `None` if a stop was
-/// requested first.
+/// Returns the configuration with each path at its drive's position, unless the process has to
+/// stop or restart first.
 fn form(
     config: &NodeConfig,
     signals: &Arc<Signals>,
-) -> Result<Option<(NodeConfig, Plan)>, StartFailure> {
+) -> Result<ControlFlow<ExitAction, (NodeConfig, Plan)>, StartFailure> {
     let (sender, receiver) = mpsc::channel();
     let (config, signals) = (Arc::new(config.clone()), Arc::clone(signals));
     let options = Options::new(1, config.arena_bytes.min(64 << 20));
@@ -352,13 +358,13 @@ fn form(
             let mut config = NodeConfig::clone(&config);
             drive_paths::arrange(&runtime, &mut config).await;
             let formed = match &config.cluster {
-                None => standalone::form(&runtime, &config).await.map(Some),
+                None => standalone::form(&runtime, &config).await.map(ControlFlow::Continue),
                 Some(cluster) => {
                     let agreeing = std::pin::pin!(distributed::agree(&runtime, &config, cluster));
                     let stop_signal = std::pin::pin!(signals.arrived(&runtime));
                     match select(agreeing, stop_signal).await {
-                        Either::Left((agreed, _)) => agreed.map(Some),
-                        Either::Right(_) => Ok(None),
+                        Either::Left((agreed, _)) => agreed,
+                        Either::Right(_) => Ok(ControlFlow::Break(ExitAction::ForGood)),
                     }
                 }
             };
@@ -369,7 +375,7 @@ fn form(
                 (config, plan)
             };
             // The receiver waits for exactly this.
-            let _ = sender.send(formed.map(|plan| plan.map(labelled)));
+            let _ = sender.send(formed.map(|plan| plan.map_continue(labelled)));
         }
     })?;
     let formed = receiver.recv();
@@ -441,10 +447,13 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
             shared.config.kms.has_service().then(|| shared.config.kms.counters()),
         ),
     );
-    let admin = (&witness, &freeze, pages.activity_reporter());
-    let for_peers = for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, jobs));
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
-    let overview = Overview::new(&runtime, places, nodes, inlets.looks);
+    let overview = Overview::new(&runtime, places, nodes.clone(), inlets.looks);
+    let reshaper = pools::reshaper(&shared, &store, &overview);
+    reshaper.follow(&runner, &hosts, shared.config.cores);
+    let admin = (&witness, &freeze, pages.activity_reporter());
+    let for_peers =
+        for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, jobs, reshaper));
     runtime.spawn(moved_drives::follow(overview.clone(), mailbox.clone()));
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));

@@ -4,14 +4,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use basalt_cluster::drives::{self, Drive, DriveRequirements, hung, unmounted};
+use basalt_cluster::drives::{self, Drive, DriveRequirements, Loss, RESHAPE_FILE, hung, unmounted};
 use basalt_cluster::format::{FormatReason, LayoutMismatch as FormationRefusal};
 use basalt_cluster::peers::config::{Cluster, peer_key, topology_hash};
+use basalt_cluster::reshape::{Layout, NodeReshape, NodeSettings};
 use basalt_cluster::shutdown::ExitAction;
 use basalt_config::error::CommandError;
 use basalt_config::parse::parse_or_warn;
 use basalt_config::topology::this_node::{self, Listening};
-use basalt_config::topology::{DriveEndpoint, Topology};
+use basalt_config::topology::{DriveEndpoint, Topology, wanted_set_drives};
 use basalt_config::{confirmation, memory};
 use basalt_engine::Error;
 use basalt_engine::runtime::StartError;
@@ -31,24 +32,27 @@ use crate::node::{self, DriveSlot, NodeConfig, StartFailure};
 use crate::{banner, credentials, machine};
 
 /// Identifies this node, examines its drives and resolves the root credentials. Logs any warnings.
-pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
+pub fn prepare(mut settings: Settings) -> Result<ServerConfig, CommandError> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
     let (this, paths) = local_paths(&settings)?;
     let file_max = drives::file_max(&settings.environment)?;
-    // A probe's thread may outlive the start, and must not receive the signal to stop.
-    let signals = node::block_signals().map_err(refusal_of)?;
-    let has_peers = settings.topology.nodes.len() > 1;
-    let responding =
-        hung::responding(&paths, has_peers, || signals.is_pending()).ok_or_else(|| {
-            CommandError::machine(
-                "the node cannot start",
-                "it received a stop signal while it waited for its drives to respond",
-                "check dmesg for device errors, and start it again",
-            )
-        })?;
+    let mut responding = responding_paths(&settings.topology, &paths)?;
+    let probe = |paths: &[PathBuf]| responding_paths(&settings.topology, paths).map(drop);
+    let layout = Layout::given(settings.topology.clone(), this).prepare(&responding, probe)?;
+    let (this, given_paths) = (layout.this, paths);
+    let paths = layout.topology.located().directories_of(this);
+    if layout.topology != settings.topology {
+        settings.replace_topology(layout.topology.clone())?;
+    }
+    if paths != given_paths {
+        responding = responding_paths(&settings.topology, &paths)?;
+    }
     let is_first_start = drives::is_first_start(&paths);
+    if is_first_start {
+        check_first_start(&layout, &paths)?;
+    }
     let accepts_minio = setup::may_take_over(&settings, &responding, is_first_start)?;
     check_likely_mistakes(&settings, &paths, is_first_start)?;
     node::initial_buckets::check(&settings.environment, is_first_start)?;
@@ -57,13 +61,16 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
         may_be_on_root: true,
         accepts_minio,
         accepts_folders: settings.topology.drives().count() == 1,
+        is_shared: false,
     };
     let mut examination = drives::examine_with(&paths, terms)?;
     examination.drives.iter_mut().for_each(|drive| drive.file_max = file_max);
     for warning in &examination.warnings {
         tracing::warn!("{warning}");
     }
-    for drive in examination.drives.iter().filter(|drive| drive.is_usable()) {
+    let directories = examination.drives.iter().filter(|drive| !drives::is_previous(&drive.path));
+    let directories = Vec::from_iter(directories.cloned());
+    for drive in directories.iter().filter(|drive| drive.is_usable()) {
         if let Some(risk) = machine::temporary_volume(&drive.path) {
             tracing::warn!("drive {} can lose its data: {risk}", drive.path.display());
         }
@@ -71,9 +78,67 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, CommandError> {
     // Made while the drives are still locked, so that of two first starts only one makes them.
     let credentials = match settings.credentials.clone() {
         Some(given) => given,
-        None => credentials::load_or_generate(&examination.drives, settings.surroundings)?,
+        None => credentials::load_or_generate(&directories, settings.surroundings)?,
     };
-    Ok(server_config(settings, this, examination.drives, credentials))
+    let reshape =
+        NodeReshape::new(layout, reshape_settings(&settings, &credentials, &directories)?);
+    Ok(ServerConfig { reshape, ..server_config(settings, this, examination.drives, credentials) })
+}
+
+fn responding_paths(topology: &Topology, paths: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
+    // A probe's thread may outlive the start, and must not receive the signal to stop.
+    let signals = node::block_signals().map_err(refusal_of)?;
+    hung::responding(paths, topology.nodes.len() > 1, || signals.is_pending()).ok_or_else(|| {
+        CommandError::machine(
+            "the node cannot start",
+            "it received a stop signal while it waited for its drives to respond",
+            "check dmesg for device errors, and start it again",
+        )
+    })
+}
+
+/// Refuses the layouts that only an existing deployment can have, on a node that has found none of its drives.
+fn check_first_start(layout: &Layout, paths: &[PathBuf]) -> Result<(), CommandError> {
+    let Topology { pools, nodes } = &layout.topology;
+    match (layout.reshape(), &pools[..]) {
+        (Some(plan), _) if nodes.len() < 2 => Err(CommandError::machine(
+            "a reshape is in progress, but the drives that hold the data were not found",
+            format!("they were at {}", plan.change.former_command_line()),
+            format!(
+                "mount them. To create a new deployment here instead, delete {RESHAPE_FILE} from each directory"
+            ),
+        )),
+        (None, [first, _, ..])
+            if first.drives.len() == 1
+                && first.drives[0].node == layout.this
+                && Loss::marked_at(&paths[0]).is_none() =>
+        {
+            Err(CommandError::usage(
+                "arguments with and without ellipses are mixed",
+                format!(
+                    "`{}` would be a pool without parity, which only an existing drive may be",
+                    first.argument
+                ),
+                "write every argument with an ellipsis, such as /mnt/drive{1...4}, or none. If the drive is in use, mount it",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn reshape_settings(
+    settings: &Settings,
+    credentials: &Credentials,
+    directories: &[Drive],
+) -> Result<NodeSettings, CommandError> {
+    Ok(NodeSettings {
+        port: settings.listen.port(),
+        set_drives: wanted_set_drives(settings.environment.get("ERASURE_SET_DRIVE_COUNT"))?,
+        memory_bytes: memory::given(&settings.environment)?,
+        allow_buffered: settings.allow_buffered,
+        is_secure: settings.certificates.is_some(),
+        generated_credentials: credentials.file_and_drives(directories),
+    })
 }
 
 pub(crate) fn check_likely_mistakes(
@@ -118,6 +183,10 @@ pub(crate) fn server_config(
     ServerConfig {
         minio: MinioSetup::new(&settings, &credentials),
         sets: drive_slots(&settings.topology, this, drives),
+        reshape: NodeReshape::new(
+            Layout::given(settings.topology.clone(), this),
+            NodeSettings::default(),
+        ),
         cluster,
         topology: settings.topology,
         credentials,
@@ -196,7 +265,8 @@ pub(crate) fn node_config(config: &ServerConfig, memory: memory::Budget) -> Node
     let basis = BaseConfig::new(set_drives, config.environment.clone());
     NodeConfig {
         sets: config.sets.clone(),
-        names: names(&config.topology),
+        names: names(&config.topology.located()),
+        reshape: Arc::clone(&config.reshape),
         pool_arguments: config.topology.pools.iter().map(|pool| pool.argument.clone()).collect(),
         pool_sets: config.topology.pools.iter().map(|pool| pool.sets().len()).collect(),
         cluster: config.cluster.clone(),
@@ -327,11 +397,12 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
              assumes a first start only because none of them can be read"
         }
         FormationRefusal::NotAllBlank { occasion: FormatReason::NewPool, .. } => {
-            "name unused drives for the new pool, or start without the pool"
+            "name unused drives for the new pool, or start without the pool. Its directories must \
+             exist. During a reshape, the former command line starts without it"
         }
         FormationRefusal::WrongPosition { .. } => {
             "leave the existing arguments unchanged, and append one argument with the drives of \
-             the new pool"
+             the new pool. To change the drives of a pool, use `basalt admin reshape`"
         }
         FormationRefusal::TooFewToAdd { .. } => {
             "make the drives of that set available, or start without the new pool until they are"
@@ -339,7 +410,7 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         FormationRefusal::FewerSets { .. } | FormationRefusal::OtherOrder { .. } => {
             "name every pool in the order in which they were added, beginning with those of the \
              first start. Leave a pool out only after `mc admin decommission status` shows it \
-             as complete"
+             as complete. To change the drives of a pool, use `basalt admin reshape`"
         }
         FormationRefusal::Uncounted { .. } => {
             "if that set is new, start once without its pool, on all drives, and add it afterwards; \
@@ -350,8 +421,8 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         }
         FormationRefusal::OtherSetSize { .. } => {
             "name the drives of each pool as when it was formatted, with the same \
-             BASALT_ERASURE_SET_DRIVE_COUNT if that was set; add new drives as a separate pool, \
-             in an argument after the others"
+             BASALT_ERASURE_SET_DRIVE_COUNT if that was set. Then change a pool's drives with \
+             `basalt admin reshape`, or add new drives as a separate pool, in an argument after the others"
         }
     }
 }

@@ -86,7 +86,8 @@ fn the_doctor_says_what_the_loss_of_a_node_would_mean() {
         let output = cluster.run(&["doctor", &drives], &[("MINIO_STORAGE_CLASS_STANDARD", parity)]);
         let report = text(&output.stdout);
         assert!(report.contains(&format!("pool 1: {effect}")), "{report}");
-        let advises_parity = report.contains("standard=EC:4` and upload existing objects again");
+        let advises_parity = report
+            .contains("standard=EC:4` and then `basalt admin heal --recursive --update-parity");
         assert_eq!(advises_parity, parity == "EC:3", "{report}");
     }
 }

@@ -53,7 +53,7 @@ fn image(name: &str, write: fn() -> Cluster) -> PathBuf {
         return format!("{}/tests/stored_state/{name}.tar.gz", env!("CARGO_MANIFEST_DIR")).into();
     };
     let image = std::path::absolute(folder).unwrap().join(format!("{name}.tar.gz"));
-    let pack = "for file in */d?/basalt.data; do fallocate --dig-holes $file; done; \
+    let pack = "for file in $(find */d? -name basalt.data); do fallocate --dig-holes $file; done; \
                 tar --sparse --numeric-owner -I 'gzip -9n' -cf \"$0\" */d?";
     shell(&write(), pack, &image);
     image
@@ -386,6 +386,48 @@ fn overflowed_data_is_read() {
 fn overflowed_data_returns_to_its_set() {
     let cluster = read_overflow();
     cluster.await_line(0, &["released data that this erasure set took", "left=0"]);
+    paths().for_each(|path| assert_intact(&cluster.client(0), &path));
+}
+
+/// A plan has absolute paths. These lead to the node's directory, wherever the image is unpacked.
+fn reshaped(drives: usize) -> Vec<String> {
+    (1..=drives).map(|drive| format!("/proc/self/cwd/a/d{drive}")).collect()
+}
+
+/// Two drives become three. The node is killed while both pools hold data.
+fn write_reshape() -> Cluster {
+    let mut cluster = node(&[]);
+    cluster.drives = reshaped(2);
+    cluster.start(ARGUMENTS);
+    let client = cluster.client(0);
+    client.put("/lake", b"");
+    paths().for_each(|path| client.put(&path, &content(&path)));
+    shell(&cluster, "mkdir a/d3", "");
+    let drives = String::from_iter(json!(reshaped(3)).to_string().bytes().map(|byte| match byte {
+        b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    }));
+    admin(&client, "POST", &format!("reshape/start?drives={drives}"));
+    cluster.stop(0);
+    cluster.drives = reshaped(3);
+    cluster.start(ARGUMENTS);
+    cluster.await_line(0, &["keys have moved"]);
+    client.put("/lake/0", &content("/lake/0"));
+    cluster.kill(0);
+    cluster
+}
+
+#[test]
+fn a_reshape_in_progress_is_completed() {
+    let mut cluster = unpack(&image("reshape", write_reshape), &[]);
+    assert!(cluster.path("a/d1/basalt.previous/basalt.data").exists());
+    cluster.drives = reshaped(3);
+    cluster.start(ARGUMENTS);
+    paths().for_each(|path| assert_intact(&cluster.client(0), &path));
+    cluster.await_line(0, &["the reshape has deleted this node's drives"]);
+    cluster.stop(0);
+    shell(&cluster, "rm -r a/d1", "");
+    cluster.start(ARGUMENTS);
     paths().for_each(|path| assert_intact(&cluster.client(0), &path));
 }
 

@@ -115,7 +115,7 @@ pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option
 }
 
 /// Runs `question` on the first store of a serving node.
-async fn ask<T: 'static, F: Future<Output = T> + 'static>(
+pub(super) async fn ask<T: 'static, F: Future<Output = T> + 'static>(
     runtime: &SimRuntime,
     shared: &Rc<Shared>,
     question: impl FnOnce(node::SimStore) -> F,

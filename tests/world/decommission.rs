@@ -104,15 +104,25 @@ impl Operator {
         come_to_rest(runtime, shared, &machine).await;
         self.started.await.expect("the operator finishes");
         come_to_rest(runtime, shared, &machine).await;
-        let mut places = Vec::clone(&machine.places);
-        self.sets.for_each(|set| places[usize::from(set)].clear());
-        (0..machine.nodes()).for_each(|node| processes::kill(&machine, shared, node, true));
-        let machine = Machine { places: Rc::new(places), ..machine };
-        (0..machine.nodes()).for_each(|node| processes::launch(&machine, shared, runtime, node));
-        processes::all_serve(shared, runtime, REST_MAX).await;
-        runtime.sleep(LINKS_STAND).await;
-        machine
+        restart_without(self.sets, runtime, shared, machine).await
     }
+}
+
+/// Cuts the power of all nodes, and starts them without `sets`. Returns the new configuration.
+pub(super) async fn restart_without(
+    sets: Range<u16>,
+    runtime: &SimRuntime,
+    shared: &Rc<Shared>,
+    machine: Machine,
+) -> Machine {
+    let mut places = Vec::clone(&machine.places);
+    sets.for_each(|set| places[usize::from(set)].clear());
+    (0..machine.nodes()).for_each(|node| processes::kill(&machine, shared, node, true));
+    let machine = Machine { places: Rc::new(places), ..machine };
+    (0..machine.nodes()).for_each(|node| processes::launch(&machine, shared, runtime, node));
+    processes::all_serve(shared, runtime, REST_MAX).await;
+    runtime.sleep(LINKS_STAND).await;
+    machine
 }
 
 /// Sends a command after `delay`, and retries it while faults prevent an answer.

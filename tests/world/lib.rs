@@ -40,6 +40,7 @@ pub mod peering;
 pub mod pending_revocation;
 pub mod pools;
 pub mod processes;
+pub mod reshape;
 pub mod revocation;
 pub mod rolling;
 pub mod scripted;
@@ -49,6 +50,7 @@ pub mod start;
 pub mod streams;
 pub mod takeover;
 pub mod versions;
+pub mod widening;
 
 use std::cell::{Cell, RefCell};
 use std::ops::AddAssign;
@@ -281,7 +283,8 @@ fn machine(
         };
         places.push((0..options.drives).map(place).collect());
     }
-    let has_several_pools = options.decommission.is_some() || options.full_sets.is_some();
+    let has_several_pools =
+        options.decommission.is_some() || options.full_sets.is_some() || options.reshape.is_some();
     Machine {
         places: Rc::new(places),
         cores: options.cores,
@@ -296,12 +299,15 @@ fn machine(
         has_older_node: options.growth.sets == 0
             && !has_several_pools
             && !options.workload.is_compressible
+            && options.widening_interval.is_none()
             && prng.clone().coin(),
         admitted_bytes_max: node::ADMITTED_BYTES_MAX,
         credit_bytes: peering::CREDIT_BYTES,
         minio: None,
         mends: true,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
+        widening_interval: options.widening_interval,
+        is_reshaping: options.reshape.is_some(),
         first_level: options.first_level,
         purge_pause: options.purge_pause,
         syncs_records: options.purge_pause.is_some(),
@@ -335,7 +341,9 @@ async fn script(
     for (places, victim) in places.iter().zip(&nemesis.victims) {
         places[*victim].may_fail.set(true);
     }
-    if options.growth.sets > 0 {
+    if options.reshape.is_some() {
+        reshape::found_and_plan(&mut nemesis).await;
+    } else if options.growth.sets > 0 {
         nemesis.found().await;
     }
     nemesis.start(options.shaky_start).await;
@@ -357,6 +365,12 @@ async fn script(
             client(options.workload.clients, &runtime, &mut prng, &shared),
         )
     });
+    let reshaping = options.reshape.map(|scenario| {
+        reshape::Operator::start(
+            scenario,
+            client(options.workload.clients, &runtime, &mut prng, &shared),
+        )
+    });
     let (ended, strikes) = (running.clone(), options.strikes);
     runtime.spawn(async move {
         nemesis.run(strikes).await;
@@ -369,11 +383,13 @@ async fn script(
         options.full_sets.iter().for_each(|full| full.change(&mut prng, options.sets));
     }
     options.full_sets.iter().for_each(|full| full.clear());
-    let machine = match operator {
-        Some(operator) => operator.finish(&runtime, &shared, machine).await,
-        None => machine,
+    let machine = match (operator, reshaping) {
+        (Some(operator), _) => operator.finish(&runtime, &shared, machine).await,
+        (_, Some(operator)) => operator.finish(&runtime, &shared, machine).await,
+        (None, None) => machine,
     };
     come_to_rest(&runtime, &shared, &machine).await;
+    widening::await_full_width(&runtime, &shared, &machine).await;
     look(&shared).await;
     let readers = options.workload.clients;
     client(readers, &runtime, &mut prng, &shared).read_all().await;

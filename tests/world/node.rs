@@ -70,6 +70,10 @@ pub struct Machine {
     /// Whether the scrub and the comparison of drives run.
     pub mends: bool,
     pub compare_interval: Duration,
+    /// The time between two passes that return objects to full width. With `None`, there are none.
+    pub widening_interval: Option<Duration>,
+    /// Whether the added sets are the new pool of a reshape.
+    pub is_reshaping: bool,
     /// The feature level at which the deployment is formatted. From a lower level, it upgrades to
     /// the newest.
     pub first_level: FeatureLevel,
@@ -119,7 +123,12 @@ impl Machine {
     pub fn founded(&self) -> Self {
         let sets = self.places.len() - self.growth.sets;
         let growth = Growth::default();
-        Self { places: Rc::new(self.places[..sets].to_vec()), growth, ..self.clone() }
+        Self {
+            places: Rc::new(self.places[..sets].to_vec()),
+            growth,
+            is_reshaping: false,
+            ..self.clone()
+        }
     }
 
     /// The sets on the command line.
@@ -307,6 +316,10 @@ impl Node {
                 silences,
             ));
         }
+        if machine.is_reshaping {
+            node.cores[0]
+                .spawn(super::reshape::follow(node.stores[0].for_records(), machine.growth.after));
+        }
         if machine.syncs_records {
             node.start_record_sync(machine, nodes, reach);
         }
@@ -393,6 +406,9 @@ impl Node {
             }
             if machine.mends {
                 core.spawn(workers.comparison(machine.compare_interval));
+            }
+            if let Some(interval) = machine.widening_interval {
+                core.spawn(workers.widening(interval));
             }
             if let Some(pause) = machine.purge_pause {
                 let (reach, level) =

@@ -43,6 +43,9 @@ pub struct Options {
     /// See [`super::processes::Spread::split`].
     pub split: Option<(SetIndex, usize)>,
     pub decommission: Option<Scenario>,
+    pub reshape: Option<super::reshape::Scenario>,
+    /// See [`super::node::Machine::widening_interval`].
+    pub widening_interval: Option<Duration>,
     pub full_sets: Option<Rc<FullSets>>,
     /// Whether operators declare the drive of every empty location as permanently lost.
     pub hasty_operators: bool,
@@ -90,6 +93,8 @@ impl Options {
             growth: Growth::default(),
             split: None,
             decommission: None,
+            reshape: None,
+            widening_interval: None,
             full_sets: None,
             hasty_operators: false,
             eviction: Limits::default(),

@@ -27,7 +27,7 @@ use super::nemesis::{Fault, Nemesis};
 use super::node::{Growth, Machine};
 use super::node_failure::await_work;
 use super::scripted::{BUCKET, run_on};
-use super::{LINKS_STAND, Options, REST_MAX, Ran, client, decommission, processes};
+use super::{LINKS_STAND, Options, REST_MAX, Ran, client, decommission, processes, reshape};
 use steady::SteadyClients;
 
 const POOL_NODES: usize = 4;
@@ -57,6 +57,15 @@ pub fn run(seed: u64) -> Ran {
 
 pub fn run_besieged(seed: u64) -> Ran {
     run_operator(seed, &FAULTS, Operator::script)
+}
+
+/// Runs one seed in which the added pool is that of a reshape. No request may fail in every second run.
+pub fn run_reshape(seed: u64) -> Ran {
+    run_operator(
+        seed,
+        if (seed / 2).is_multiple_of(2) { &[] } else { &FAULTS },
+        Operator::reshape_script,
+    )
 }
 
 /// Runs one seed in which no client makes the nodes read a cluster record after the decommission.
@@ -118,14 +127,40 @@ impl Operator {
 
         let shrunk = self.start_decommission(&founded).await;
         self.await_decommission().await;
-        let load = self.start_load();
-        for node in self.stop_dropped_nodes(&shrunk).await {
-            self.restart_in_turn(node, &shrunk).await;
+        self.drop_pool_and_check(&shrunk).await;
+    }
+
+    async fn reshape_script(mut self) {
+        let founded = self.start_first_pool().await;
+        super::make_buckets(&self.shared).await;
+        if !self.has_faults() {
+            self.steady.start(&self.world, &self.shared, &mut self.prng).await;
         }
-        self.end(load, &shrunk).await;
+        reshape::begin(&self.world, &self.shared, &self.grown).await;
+        self.grown.is_reshaping = true;
+
+        let load = self.start_load();
+        self.add_pool(&founded).await;
+        self.pause(LONG).await;
+        self.end(load, &self.grown.clone()).await;
+        let plan = reshape::await_end(&self.world, &self.shared, &self.grown).await;
+
+        let mut places = Vec::clone(&self.grown.places);
+        plan.removed_sets().for_each(|set| places[usize::from(set)].clear());
+        assert!(places[0].is_empty(), "{plan:?}");
+        let shrunk = Machine { places: Rc::new(places), is_reshaping: false, ..self.grown.clone() };
+        self.drop_pool_and_check(&shrunk).await;
+    }
+
+    async fn drop_pool_and_check(&mut self, shrunk: &Machine) {
+        let load = self.start_load();
+        for node in self.stop_dropped_nodes(shrunk).await {
+            self.restart_in_turn(node, shrunk).await;
+        }
+        self.end(load, shrunk).await;
 
         self.steady.stop(&self.world).await;
-        come_to_rest(&self.world, &self.shared, &shrunk).await;
+        come_to_rest(&self.world, &self.shared, shrunk).await;
         super::look(&self.shared).await;
         judge_buckets(&self.world, &self.shared).await;
         let reader = self.options.workload.clients;

@@ -154,6 +154,8 @@ pub fn tell<T: 'static>(
         admitted_bytes_max: setting.admitted_bytes_max,
         mends: setting.mends,
         compare_interval: basalt_cluster::workers::comparison::INTERVAL,
+        widening_interval: None,
+        is_reshaping: false,
         first_level: setting.first_level,
         purge_pause: setting.purge_pause,
         syncs_records: setting.syncs_records && setting.purge_pause.is_some(),

@@ -103,6 +103,8 @@ pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views
         machine.listed().map(|set| machine.wires.fleet.spread.of_set(set)).collect();
     let first_added = machine.places.len() - machine.growth.sets;
     let founded = machine.listed().filter(|set| usize::from(set.0) < first_added).count();
+    // Without peer connections, the new pool is formed as on a node without peers.
+    let reshape = (machine.is_reshaping && peers.is_some()).then_some(super::reshape::PLAN);
     Rounds {
         runtime: process.group.clone().into(),
         calls: Box::new(SimCalls { machine, here, process: process.clone(), peers }),
@@ -111,6 +113,7 @@ pub fn rounds(here: usize, process: &Rc<Process>, peers: Option<SimPeers>, views
         pool_sets: [founded, nodes.len() - founded].into_iter().filter(|sets| *sets > 0).collect(),
         nodes,
         answer_timeout: ANSWER_MAX,
+        reshape,
     }
 }
 

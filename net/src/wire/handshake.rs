@@ -151,11 +151,12 @@ impl Identity {
     /// The view that `hello` asks for, and this node's identity under it. Nodes with equal command
     /// lines use no view: each would wait for the other to change its command line.
     pub(crate) fn view_for(&self, hello: &[u8; HELLO_BYTES]) -> Option<(Arc<View>, Self)> {
-        let said = Hello::decode(hello).ok().filter(|said| {
-            said.version >= VERSION_POOL_CHANGES.into()
-                && said.fingerprint != self.views.fingerprint()
-        })?;
-        let view = self.views.valid().into_iter().find(|view| view.topology == said.topology)?;
+        let said =
+            Hello::decode(hello).ok().filter(|said| said.version >= VERSION_POOL_CHANGES.into())?;
+        let mut views = self.views.valid();
+        views.retain(|_| said.fingerprint != self.views.fingerprint());
+        views.extend(self.views.introductions().into_iter().filter(|_| said.deployment == 0));
+        let view = views.into_iter().find(|view| view.topology == said.topology)?;
         view.own_node(NodeIndex(said.from))?;
         self.under(&view).map(|identity| (view, identity))
     }
@@ -180,7 +181,8 @@ pub enum Refusal {
         match .is_older_release {
             true => "One of the two nodes runs an older release: finish the upgrade before you change the pools",
             false => "A pool that is in use must be on every command line. \
-                      If its decommission is complete, remove it on the node that still lists it, and restart that node",
+                      If its decommission is complete, remove it on the node that still lists it, and restart that node. \
+                      Only `basalt admin reshape` changes the drives of a pool",
         }
     )]
     Topology { theirs: String, ours: String, is_older_release: bool },

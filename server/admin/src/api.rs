@@ -50,6 +50,7 @@ use crate::bench::Probes;
 use crate::calls::streams::StreamView;
 use crate::calls::{self, providers};
 use crate::route::AdminRoute;
+use crate::status::reshape::ReshapeCall;
 use crate::status::takeover::TakeoverCall;
 use crate::status::usage_cache::UsageCache;
 use crate::status::{NodeQueries, StatusQuery, degraded, pools};
@@ -212,6 +213,13 @@ impl AdminApi {
                 let question = StatusQuery::Takeover(call);
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
+            }
+            AdminRoute::Reshape(operation) => {
+                asking.check(StatusQuery::Pools.actions())?;
+                let call =
+                    ReshapeCall::parse(method.as_str(), operation, &parameters(&target.query))?;
+                asking.check(StatusQuery::Reshape(call.clone()).actions())?;
+                Ok(response::json(Box::pin(self.reshape(call)).await?))
             }
             // A backup holds every object and secret, which no policy can grant.
             AdminRoute::Backup(_) if !asking.is_root || asking.is_bound => {

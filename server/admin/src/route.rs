@@ -34,6 +34,8 @@ pub enum AdminRoute<'a> {
     HealSequence,
     /// An operation of `basalt minio`.
     Takeover(&'a str),
+    /// An operation of `basalt admin reshape`.
+    Reshape(&'a str),
     /// An operation of `basalt backup`.
     Backup(&'a str),
     /// A probe of `basalt bench`.
@@ -117,6 +119,9 @@ impl<'a> AdminRoute<'a> {
             }
             _ if let Some(operation) = operation.strip_prefix("takeover/") => {
                 Self::Takeover(operation)
+            }
+            _ if let Some(operation) = operation.strip_prefix("reshape/") => {
+                Self::Reshape(operation)
             }
             ("POST", _) if let Some(operation) = operation.strip_prefix("backup/") => {
                 Self::Backup(operation)

@@ -10,6 +10,7 @@ mod info;
 pub mod offline_drives;
 pub mod pools;
 mod rebalance;
+pub mod reshape;
 mod scanner;
 pub mod sessions;
 pub(crate) mod storage;
@@ -25,6 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::health::Overview;
+use basalt_cluster::reshape::Reshaper;
 use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
 use basalt_cluster::takeover::router::Router;
 use basalt_engine::seam::Clock;
@@ -54,6 +56,7 @@ pub enum StatusQuery {
     /// A page of the versions that have less than full redundancy.
     Degraded(degraded::Query),
     Pools,
+    Reshape(reshape::ReshapeCall),
     Takeover(takeover::TakeoverCall),
     BeginBackup,
     /// The background workers of this node.
@@ -92,7 +95,10 @@ impl StatusQuery {
             Self::StorageInfo | Self::BeginBackup => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
-            Self::Pools => &[Action::ServerInfo, Action::Decommission],
+            Self::Pools | Self::Reshape(reshape::ReshapeCall::Status) => {
+                &[Action::ServerInfo, Action::Decommission]
+            }
+            Self::Reshape(_) => &[Action::Decommission],
             Self::Rebalance => &[Action::Rebalance],
             Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
             Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
@@ -110,6 +116,7 @@ pub type ReportFuture = LocalBoxFuture<'static, basalt_store::Result<String>>;
 pub struct ClusterStatus {
     store: Store,
     overview: Overview,
+    reshaper: Reshaper,
     deployment: DeploymentId,
     region: Option<String>,
     ending: ShutdownHandle,
@@ -123,7 +130,7 @@ pub struct ClusterStatus {
 impl ClusterStatus {
     pub fn new(
         store: Store,
-        overview: Overview,
+        reshaper: Reshaper,
         deployment: DeploymentId,
         region: Option<String>,
         ending: ShutdownHandle,
@@ -132,7 +139,8 @@ impl ClusterStatus {
     ) -> Self {
         Self {
             store,
-            overview,
+            overview: reshaper.overview.clone(),
+            reshaper,
             deployment,
             region,
             ending,
@@ -194,17 +202,8 @@ impl ClusterStatus {
             StatusQuery::Degraded(query) => {
                 Ok(degraded::page(&self.store, places, query).await?.to_string())
             }
-            StatusQuery::Pools => {
-                let now = self.store.runtime().wall();
-                let moves = match self.store.sets().may_rebalance() {
-                    true => Some(rebalance::RebalanceInputs::read(&self.store).await?),
-                    false => None,
-                };
-                Ok(self
-                    .overview
-                    .look(|sets| pools::message(places, sets, moves.as_ref(), now))
-                    .to_string())
-            }
+            StatusQuery::Pools => Ok(self.pools().await?.to_string()),
+            StatusQuery::Reshape(call) => Ok(self.reshape(call).await?.to_string()),
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::BeginBackup => self.begin_backup().await,
             StatusQuery::Workers => {
@@ -250,6 +249,18 @@ impl ClusterStatus {
 }
 
 impl ClusterStatus {
+    async fn pools(&self) -> basalt_store::Result<serde_json::Value> {
+        let (now, places) = (self.store.runtime().wall(), &*self.overview.places);
+        let moves = match self.store.sets().may_rebalance() {
+            true => Some(rebalance::RebalanceInputs::read(&self.store).await?),
+            false => None,
+        };
+        let mut pools =
+            self.overview.look(|sets| pools::message(places, sets, moves.as_ref(), now));
+        self.mark_reshaped(&mut pools);
+        Ok(pools)
+    }
+
     /// That of the environment, or else the one that is set.
     async fn region(&self) -> Option<String> {
         if self.region.is_some() {

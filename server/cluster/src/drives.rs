@@ -18,6 +18,7 @@ pub mod location;
 mod marker;
 mod mounts;
 mod notice;
+pub(crate) mod previous;
 pub mod unmounted;
 mod volume;
 
@@ -32,7 +33,7 @@ use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::drive::announced_bytes;
 use basalt_engine::runtime::file_system::{Space, sync_directory};
-use basalt_engine::runtime::files::{capacity_bytes, further_files};
+use basalt_engine::runtime::files::{PREVIOUS_FOLDER, capacity_bytes, held_bytes};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use rustix::fs::Access;
 
@@ -43,6 +44,7 @@ pub use label::Label;
 pub use marker::Loss;
 pub use mounts::is_mounted;
 pub(crate) use notice::FILE as NOTICE_FILE;
+pub use previous::is_previous;
 pub use volume::Volume;
 
 /// The first data file of a drive, in its directory.
@@ -53,6 +55,10 @@ pub const REPLACE_MARKER_FILE: &str = "basalt.replace";
 pub const ROOT_CREDENTIALS_FILE: &str = ".basalt-root";
 /// [`ROOT_CREDENTIALS_FILE`] while it is being written.
 pub const NEW_ROOT_CREDENTIALS_FILE: &str = ".basalt-root.new";
+/// A node's copy of the plan of a reshape.
+pub const RESHAPE_FILE: &str = "basalt.reshape";
+/// [`RESHAPE_FILE`] while it is being written.
+pub(crate) const NEW_RESHAPE_FILE: &str = "basalt.reshape.new";
 /// The least that `BASALT_FILE_SIZE_MAX` may say.
 const FILE_BYTES_MIN: u64 = 16 << 20;
 
@@ -117,6 +123,8 @@ pub struct DriveRequirements {
     pub accepts_minio: bool,
     /// Empty [`folders`] stand for buckets, because this is the deployment's only drive.
     pub accepts_folders: bool,
+    /// It is one of the two drives of a directory during a reshape.
+    pub is_shared: bool,
 }
 
 impl DriveRequirements {
@@ -125,6 +133,7 @@ impl DriveRequirements {
         may_be_on_root: true,
         accepts_minio: false,
         accepts_folders: false,
+        is_shared: false,
     };
 }
 
@@ -235,7 +244,9 @@ pub fn examine_with(
     let first_start = is_first_start(paths);
     let open = |path: &Path| match device::is_device_path(path) {
         true => Device::open(path).map(Place::Device),
-        false if first_start => Directory::open_or_make(path).map(Place::Directory),
+        false if first_start && !is_previous(path) => {
+            Directory::open_or_make(path).map(Place::Directory)
+        }
         false => Directory::open(path).map(Place::Directory),
     };
     let there: Vec<bool> = paths.iter().map(|path| hung::is_hung(path) || path.exists()).collect();
@@ -250,6 +261,8 @@ pub fn examine_with(
     let mut locks = Vec::new();
     let mut warnings = Vec::new();
     for ((path, place), there) in paths.iter().zip(opened).zip(there) {
+        let is_shared = is_previous(path) || paths.contains(&path.join(PREVIOUS_FOLDER));
+        let terms = DriveRequirements { is_shared, ..terms };
         let mut drive = Drive::new(path, State::Blank, 0, terms);
         drive.made = !there && matches!(place, Ok(Place::Directory(_)));
         let examined = place.and_then(|place| match place {
@@ -264,7 +277,8 @@ pub fn examine_with(
                 let volume = Volume::of(path).map_err(|error| unreadable(path, &error))?;
                 let contents = Contents::of(path)?.on_terms(terms);
                 (drive.state, drive.device) = (contents.state()?, directory.device);
-                warnings.extend(volume.warning(path).into_iter().chain(contents.warning()));
+                let of_volume = volume.warning(path).filter(|_| !is_previous(path));
+                warnings.extend(of_volume.into_iter().chain(contents.warning()));
                 Ok(Some(directory))
             }
         });
@@ -291,8 +305,14 @@ pub fn is_first_start(paths: &[PathBuf]) -> bool {
 fn holds_drive(path: &Path) -> bool {
     match device::is_device_path(path) {
         true => Device::open(path).and_then(|device| device.contents()) == Ok(State::Ours),
-        false => path.join(DATA_FILE).exists(),
+        false => path.join(DATA_FILE).exists() || previous::holds_drive(path),
     }
+}
+
+/// Locks a directory against other processes, until the file is dropped. `None` if it cannot be locked.
+pub(crate) fn lock(path: &Path) -> Result<Option<File>, CommandError> {
+    let Ok(directory) = Directory::open(path) else { return Ok(None) };
+    Ok(directory.lock()?.then_some(directory.file))
 }
 
 /// The data file or block device of the drive at `path`.
@@ -517,7 +537,7 @@ fn check_first_start(drives: &[Drive]) -> Result<(), CommandError> {
         return Ok(());
     }
     let mut refused = drives.iter().filter_map(|drive| match &drive.state {
-        State::Refused(fault) => Some((drive, fault)),
+        State::Refused(fault) if !is_previous(&drive.path) => Some((drive, fault)),
         _ => None,
     });
     let Some((drive, fault)) = refused.next() else { return Ok(()) };
@@ -530,23 +550,18 @@ fn check_first_start(drives: &[Drive]) -> Result<(), CommandError> {
 
 fn share_space(drives: &mut [Drive]) {
     let mut sharing: BTreeMap<u64, usize> = BTreeMap::new();
-    for drive in drives.iter().filter(|drive| drive.is_usable()) {
+    // The two drives of a directory have one share.
+    for drive in drives.iter().filter(|drive| drive.is_usable() && !is_previous(&drive.path)) {
         *sharing.entry(drive.device).or_default() += 1;
     }
     for drive in drives.iter_mut().filter(|drive| drive.is_usable()) {
-        drive.sharing = sharing[&drive.device];
+        drive.sharing = sharing.get(&drive.device).copied().unwrap_or(1);
         if device::is_device_path(&drive.path) {
             continue;
         }
-        let first = drive.path.join(DATA_FILE);
-        let further = further_files(&first).into_iter().flatten().map(|(_, path)| path);
-        let held = further
-            .chain([first])
-            .flat_map(fs::metadata)
-            .map(|file| file.len().min(file.blocks() * 512))
-            .sum();
+        let held = held_bytes(&drive.path.join(DATA_FILE)).unwrap_or(0);
         let space = File::open(&drive.path).and_then(|directory| Space::of(&directory));
-        let free = space.map_or(0, |space| space.free_bytes);
+        let free = space.ok().filter(|_| !is_previous(&drive.path)).map_or(0, |it| it.free_bytes);
         drive.space_bytes = announced_bytes(capacity_bytes(held, free, drive.sharing));
     }
 }
@@ -555,6 +570,7 @@ fn root_warning(drives: &[Drive], root_device: u64) -> Option<String> {
     let on_root: Vec<String> = drives
         .iter()
         .filter(|drive| drive.is_usable() && drive.device == root_device)
+        .filter(|drive| !is_previous(&drive.path))
         .map(|drive| drive.path.display().to_string())
         .collect();
     (!on_root.is_empty()).then(|| {

@@ -344,7 +344,8 @@ fn too_few(found: &[Vec<LocationContents>], nodes: &[Vec<NodeIndex>]) -> Option<
     let removed = command_line::known_sets(found).removed;
     for ((drives, nodes), set) in found.iter().zip(nodes).zip(0u16..) {
         let set = SetIndex(set);
-        if removed.contains(set) {
+        // The drives of a new pool do not know yet that a set without paths is removed.
+        if removed.contains(set) || drives.is_empty() {
             continue;
         }
         let is_in_position = |(drive, position): &(&LocationContents, u8)| match drive {

@@ -33,7 +33,7 @@ use crate::layout::DeploymentInventory;
 use crate::peers::nodes::Nodes;
 use crate::takeover::router::Router;
 use backlog::Backlog;
-use capacity::LastReported;
+use capacity::{LastReported, SharedSpace};
 use maintenance::MaintenanceBlocker;
 use minio_files::MinioFiles;
 use progress::SetProgress;
@@ -154,6 +154,7 @@ pub async fn poll_forever(
 ) {
     let runtime = store.runtime();
     let minio_files = MinioFiles::watch(&store, takeover).await;
+    let shared_space = SharedSpace::of(&places);
     let mut redundancy = Redundancy::new(places.clone());
     let mut readiness = Readiness::new(connectivity);
     let mut backlogs: Vec<Backlog> = (0..store.sets().count()).map(|_| Backlog::new()).collect();
@@ -170,6 +171,7 @@ pub async fn poll_forever(
         let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
         for set in &mut fresh {
             minio_files.add_to(set);
+            shared_space.divide(set, |other| store.sets().is_in_use(other));
             let works = &mut works[usize::from(set.set.0)];
             *works = progress::update_progress(std::mem::take(works), set, elapsed, runtime.wall());
             set.works.clone_from(works);

@@ -3,7 +3,7 @@
 //! [`drives`] examines paths and devices, and [`mod@format`] decides which to format. A [`supervisor`]
 //! keeps each drive open and in its erasure set. [`workers`] maintain the sets, scheduled by the
 //! [`runner`]. [`peers`] connects to the other nodes, and [`health`] reports the state of all sets.
-//! [`pool_change`] adds and drops pools while the node serves.
+//! [`pool_change`] adds and drops pools while the node serves, and [`reshape`] changes the drives of one.
 //! [`takeover`] fences, reads and returns the drives of a MinIO deployment.
 
 pub mod connectivity;
@@ -18,6 +18,7 @@ mod lost_set;
 pub mod peers;
 pub mod pool_change;
 pub mod positions;
+pub mod reshape;
 pub mod runner;
 pub mod shutdown;
 pub mod simulated;

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use basalt_engine::request::{Reply, Request};
@@ -18,6 +18,7 @@ use basalt_engine::seam::{Clock, Moment, Random, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, ReshapePhase};
 use basalt_net::node::NodeIndex;
 use basalt_net::view::{View, Views};
 use basalt_net::wire::message::PoolState;
@@ -27,7 +28,7 @@ use futures_util::future::join_all;
 
 use crate::format::command_line::{Planner, ShorterLine};
 use crate::format::round::Rounds;
-use crate::format::{Decision, Plan};
+use crate::format::{BootstrapWait, Decision, FormatReason, Plan};
 use crate::supervisor::{DriveLocation, DriveSupervisor};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +46,8 @@ pub struct PoolChange {
     formed: OnceLock<Plan>,
     /// The cores that have yet to open their pending drives.
     cores_left: AtomicU16,
+    /// Why the pending sets were not formatted in the last round.
+    obstacle: Mutex<Option<String>>,
 }
 
 impl PoolChange {
@@ -59,7 +62,8 @@ impl PoolChange {
         let (views, cores_left) = (Views::of(topology), AtomicU16::new(cores));
         let lines = plan.paths.shorter_lines(plan.set_count());
         lines.into_iter().for_each(|line| views.add(view(line)));
-        Arc::new(Self { views, start: plan.clone(), formed: OnceLock::new(), cores_left })
+        let (formed, obstacle) = Default::default();
+        Arc::new(Self { views, start: plan.clone(), formed, cores_left, obstacle })
     }
 
     pub fn state(&self) -> PoolState {
@@ -67,6 +71,11 @@ impl PoolChange {
             true => PoolState::Pending,
             false => PoolState::Settled,
         }
+    }
+
+    /// What the pending sets are waiting for.
+    pub fn obstacle(&self) -> Option<String> {
+        self.obstacle.lock().expect("no core panicked here").clone()
     }
 
     /// The sets that this node knows to be formed.
@@ -105,7 +114,10 @@ impl PoolChange {
                 rounds.guess_removals(known.formed);
             }
             if self.state() == PoolState::Pending {
-                match self.round(&rounds, &store, &mut planner).await {
+                let outcome = self.round(&rounds, &store, &mut planner).await;
+                *self.obstacle.lock().expect("no core panicked here") =
+                    outcome.as_ref().err().cloned();
+                match outcome {
                     Ok(plan) if plan.forms.is_some() => log_formatted(&plan),
                     Ok(plan) => {
                         if end_bootstrap().await {
@@ -147,6 +159,15 @@ impl PoolChange {
         store: &Store,
         planner: &mut Planner,
     ) -> Result<Plan, String> {
+        if let Some(id) = rounds.reshape {
+            let plan = store.rebalancer().reshape().await.map_err(text)?;
+            if plan.is_none_or(|plan| plan.id != id || plan.phase == ReshapePhase::Cancelled) {
+                return Err(
+                    "the reshape was cancelled; restart this node with its former command line"
+                        .into(),
+                );
+            }
+        }
         let states = rounds.pool_states().await;
         let missing = self.missing_nodes(rounds, store, &states);
         let may_be_formed = !store.sets().has_pending()
@@ -160,10 +181,21 @@ impl PoolChange {
         let paths = &self.start.paths;
         let decision =
             planner.decide_pending_sets(&reports, paths, rounds.this, runtime.now(), random);
-        match (decision.map_err(|mismatch| mismatch.to_string())?, missing) {
+        match (decision.map_err(text)?, missing) {
             (Decision::Start(plan), _) => Ok(plan),
             (_, Some(missing)) => Err(missing),
-            (Decision::Form(plan), None) => rounds.form(ticket, &plan).await.map(|()| plan),
+            (Decision::Form(plan), None) => {
+                let consent = async || match rounds.reshape {
+                    Some(id) => store.rebalancer().allow_reshaped_pool(id).await.map_err(text),
+                    None => Ok(()),
+                };
+                rounds.form_if(ticket, &plan, consent).await.map(|()| plan)
+            }
+            // No node reports its drives while it runs a command.
+            (
+                Decision::Wait(BootstrapWait::Nodes { occasion: FormatReason::FirstStart, .. }),
+                None,
+            ) => Err("its drives are being formatted".to_owned()),
             (Decision::Wait(waiting), None) => {
                 let names = waiting.nodes().into_iter().map(|node| rounds.calls.name(node));
                 Err(format!("{waiting} ({})", Vec::from_iter(names).join(", ")))
@@ -237,6 +269,10 @@ impl PoolChange {
         }
         sets.learn_set_count(count.into());
     }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
 }
 
 async fn is_writable(store: &Store, set: SetIndex) -> bool {

@@ -13,10 +13,12 @@ mod tests;
 
 use std::cell::RefCell;
 use std::error::Error;
+use std::ops::Range;
 use std::rc::Rc;
 
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::units::SetIndex;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
@@ -71,6 +73,7 @@ pub trait Worker: 'static {
 pub struct Runner {
     runtime: RuntimeHandle,
     workers: Rc<RefCell<Vec<Reporter>>>,
+    retired: Rc<RefCell<Vec<SetIndex>>>,
     connectivity: Connectivity,
 }
 
@@ -79,6 +82,7 @@ impl Runner {
         Self {
             runtime: runtime.into(),
             workers: Rc::default(),
+            retired: Rc::default(),
             connectivity: Connectivity::default(),
         }
     }
@@ -96,6 +100,13 @@ impl Runner {
         self.workers.borrow().iter().map(Reporter::status).collect()
     }
 
+    /// Ends the workers of removed sets at their next step.
+    pub fn retire(&self, sets: &Range<u16>) {
+        let mut workers = self.workers.borrow_mut();
+        workers.retain(|it| it.status().scope.set().is_none_or(|set| !sets.contains(&set.0)));
+        self.retired.borrow_mut().extend(sets.clone().map(SetIndex));
+    }
+
     /// Returns a task that creates a worker and runs it until the task is dropped.
     pub fn task<W: Worker>(
         &self,
@@ -104,7 +115,9 @@ impl Runner {
         create: impl FnOnce(&Reporter) -> W + 'static,
     ) -> WorkerTask {
         let context = self.register::<W>(scope, ownership);
-        async move { run(create(context.reporter()), context).await }.boxed_local()
+        let retired = Rc::clone(&self.retired);
+        let is_retired = move || scope.set().is_some_and(|set| retired.borrow().contains(&set));
+        async move { run(create(context.reporter()), context, &is_retired).await }.boxed_local()
     }
 
     /// Returns a context with which a test can run single steps of `worker`.
@@ -121,7 +134,7 @@ impl Runner {
     }
 }
 
-async fn run(mut worker: impl Worker, mut context: Context) {
+async fn run(mut worker: impl Worker, mut context: Context, is_retired: &dyn Fn() -> bool) {
     let reporter = context.reporter().clone();
     // The core outlives a task that panics.
     let _stopped = AbortGuard::new(|| reporter.enter(WorkerState::Stopped));
@@ -129,7 +142,7 @@ async fn run(mut worker: impl Worker, mut context: Context) {
         context.sleep(WorkerState::Sleeping, delay).await;
     }
     let mut continues = false;
-    loop {
+    while !is_retired() {
         let schedule = configure(&mut context, &worker);
         context.enter(WorkerState::Running);
         let result = if continues || worker.should_run(&context).await {

@@ -5,7 +5,7 @@
 //! leaves it empty, but returns later regardless of what was written there meanwhile.
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use basalt_engine::Error;
 use basalt_engine::seam::Random;
@@ -27,6 +27,8 @@ pub struct Place {
     contents: RefCell<Contents>,
     /// The disk that belongs here and is not mounted.
     unmounted: RefCell<Option<SimDisk>>,
+    /// The other drive in its directory, during a reshape.
+    twin: RefCell<Weak<Self>>,
     /// Unplugged: whatever it holds cannot be reached.
     unplugged: Cell<bool>,
     /// The disk was taken away once, with the files beside its data file.
@@ -58,6 +60,7 @@ impl Place {
             latency,
             contents: RefCell::new(Contents::Blank),
             unmounted: RefCell::default(),
+            twin: RefCell::default(),
             unplugged: Cell::new(false),
             has_lost_files: Cell::new(false),
             may_fail: Cell::new(false),
@@ -78,6 +81,27 @@ impl Place {
         match &*self.contents.borrow() {
             Contents::Disk(disk) => Some(disk.clone()),
             Contents::Blank | Contents::Foreign => None,
+        }
+    }
+
+    /// Makes the disks of both locations, present and future, files on one file system.
+    pub fn share_space_with(self: &Rc<Self>, other: &Rc<Self>) {
+        self.twin.replace(Rc::downgrade(other));
+        other.twin.replace(Rc::downgrade(self));
+        self.link_disks();
+    }
+
+    /// The other location's drive is deleted.
+    pub fn end_sharing(&self) {
+        self.twin.take();
+        self.disk().iter().for_each(SimDisk::end_sharing);
+    }
+
+    fn link_disks(&self) {
+        if let Some((disk, other)) =
+            self.disk().zip(self.twin.borrow().upgrade().and_then(|it| it.disk()))
+        {
+            disk.share_space_with(&other);
         }
     }
 
@@ -245,11 +269,12 @@ impl DriveLocation for SimDriveLocation {
         self.place.given_up.set(false);
         let seed = self.place.next_seed(&self.runtime);
         let disk = SimDisk::new(seed, self.place.length_max);
-        if seed.is_multiple_of(2) {
+        if seed.is_multiple_of(2) || self.place.twin.borrow().strong_count() > 0 {
             disk.make_sparse();
         }
         disk.set_latency(self.place.latency.clone());
         *self.place.contents.borrow_mut() = Contents::Disk(disk.clone());
+        self.place.link_disks();
         Ok(disk.open(&self.runtime))
     }
 }

@@ -49,6 +49,7 @@ pub use metrics::MeterSnapshot;
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const POLLS_KEPT: u32 = 240;
 const SILENT: &str = "it does not answer";
+const REMOVED: &str = "its pool is removed";
 
 /// A drive location: a directory, a block device, or a simulation of one.
 pub trait DriveLocation: 'static {
@@ -72,8 +73,9 @@ pub trait DriveLocation: 'static {
     /// Says that the deployment was taken over from MinIO, before the storage is opened.
     fn note_takeover(&self) {}
 
-    /// The size that the storage can reach once MinIO's files are gone, if the location has any.
-    fn bytes_without_minio(&self) -> impl Future<Output = Option<u64>> {
+    /// The size that the storage can reach once MinIO's files or a reshape's old drive are gone, if the
+    /// location has any.
+    fn eventual_bytes(&self) -> impl Future<Output = Option<u64>> {
         std::future::ready(None)
     }
 
@@ -118,6 +120,8 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     awaits_quorum: Cell<bool>,
     /// The opening of the drive, if the node has started without waiting for its end.
     late_open: Cell<Option<LocalBoxFuture<'static, ()>>>,
+    /// Its pool is removed, and its files are being deleted.
+    is_removed: Cell<bool>,
     /// A compare of this drive is under way.
     comparing: Cell<bool>,
     /// A drive was open here since the node started.
@@ -179,6 +183,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             state,
             awaits_quorum: Cell::new(false),
             late_open: Cell::default(),
+            is_removed: Cell::new(false),
             comparing: Cell::new(false),
             was_open: Cell::new(false),
             has_warned: Cell::new(false),
@@ -241,6 +246,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
         if let Some(map) = map {
             drive.rejoin(map).await?;
+        }
+        if let Err(error) = self.check_not_removed() {
+            drive.fence(error.clone());
+            return Err(error);
         }
         if drive.map().epoch == crate::lost_set::WAITING {
             self.awaits_quorum.set(true);
@@ -383,6 +392,20 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
+    /// Ends the supervision of a drive whose pool is removed. Nothing is opened or formatted here afterwards.
+    pub fn remove(&self) {
+        self.is_removed.set(true);
+        if let State::Open(drive) | State::Silent(drive) =
+            self.state.replace(State::Down(REMOVED.to_owned()))
+        {
+            drive.fence(Error::Unavailable { reason: REMOVED });
+        }
+    }
+
+    fn check_not_removed(&self) -> Result<(), Error> {
+        if self.is_removed.get() { Err(Error::Unavailable { reason: REMOVED }) } else { Ok(()) }
+    }
+
     /// The drive, while it is open and answers.
     pub fn drive(&self) -> Option<Rc<Drive<R, B::Storage>>> {
         match &*self.state.borrow() {
@@ -425,6 +448,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 Box::pin(self.await_quorum(&store, grace_period, &stalls)).await;
             }
             self.runtime.sleep(DRIVE_CHECK_INTERVAL).await;
+            if self.is_removed.get() {
+                return stalls.leave(self.set_position());
+            }
             self.fence_if_of_lost_set(&store).await;
             self.restore_records(&store);
             self.report_corrupt_shards(&store);
@@ -600,7 +626,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     /// Logs once why the drive stays offline.
     pub fn note_down(&self, reason: String) {
         let mut state = self.state.borrow_mut();
-        if matches!(&*state, State::Down(known) if *known == reason) {
+        if matches!(&*state, State::Down(known) if *known == reason) || self.is_removed.get() {
             return;
         }
         tracing::warn!(

@@ -14,6 +14,7 @@ mod relocation;
 pub mod revocations;
 pub mod upgrade;
 mod uploads;
+pub mod widening;
 
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ impl SetWorkers {
             self.orphan_sweep(),
             self.relocation_sweep(),
             self.comparison(comparison::INTERVAL),
+            self.widening(widening::INTERVAL),
             self.rebalance(),
             self.upload_sweep(upload_expiry),
         ]
@@ -111,6 +113,12 @@ impl SetWorkers {
     pub fn comparison(&self, period: Duration) -> WorkerTask {
         self.task(self.one_node(Need::AllDrives), move |store, set, _| {
             Comparison::new(store, set, period)
+        })
+    }
+
+    pub fn widening(&self, period: Duration) -> WorkerTask {
+        self.task(self.one_node(Need::AllDrives), move |store, set, _| {
+            widening::Widening::new(store, set, period)
         })
     }
 

@@ -9,9 +9,11 @@ pub mod ellipses;
 pub(crate) mod endpoint;
 pub mod node_address;
 pub mod pool_list;
+pub mod reshape;
 pub(crate) mod set_size;
 pub mod storage_class;
 pub mod this_node;
+pub mod tolerance;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -147,7 +149,8 @@ struct Group {
     leftmost: Option<usize>,
 }
 
-/// One group for each argument, if they are patterns; otherwise all of them are one group.
+/// One group for each argument, if they are patterns; otherwise all of them are one group. The first of
+/// several pools may be a single drive, which is how a deployment of one drive adds a pool.
 fn groups(arguments: &[String]) -> Result<Vec<Group>, CommandError> {
     if arguments.is_empty() {
         return Err(CommandError::usage(
@@ -161,8 +164,9 @@ fn groups(arguments: &[String]) -> Result<Vec<Group>, CommandError> {
         let expanded = arguments.to_vec();
         return Ok(vec![Group { argument: arguments.join(" "), expanded, leftmost: None }]);
     }
-    if patterns < arguments.len() {
-        let plain: Vec<&str> = arguments
+    let (first, others) = arguments.split_first().expect("there is an argument");
+    if !others.iter().all(|argument| ellipses::is_pattern(argument)) {
+        let plain: Vec<&str> = others
             .iter()
             .filter(|argument| !ellipses::is_pattern(argument))
             .map(String::as_str)
@@ -176,7 +180,15 @@ fn groups(arguments: &[String]) -> Result<Vec<Group>, CommandError> {
             "write every argument with an ellipsis, such as /mnt/drive{1...4}, or none",
         ));
     }
-    arguments.iter().map(|argument| group_of_pattern(argument)).collect()
+    let mut first = match ellipses::is_pattern(first) {
+        true => group_of_pattern(first)?,
+        false => Group { argument: first.clone(), expanded: vec![first.clone()], leftmost: None },
+    };
+    if first.expanded.len() == 1 && !others.is_empty() {
+        first.leftmost = None;
+    }
+    let others = others.iter().map(|argument| group_of_pattern(argument));
+    [Ok(first)].into_iter().chain(others).collect()
 }
 
 fn group_of_pattern(argument: &str) -> Result<Group, CommandError> {

@@ -93,6 +93,9 @@ pub enum Error {
     /// A backup cannot begin or continue.
     #[error("{reason}")]
     Backup { reason: String, is_temporary: bool },
+    /// A reshape is refused, or its plan cannot be decoded.
+    #[error("{0}")]
+    Reshape(String),
     /// The takeover from MinIO does not allow the request.
     #[error("{0}")]
     Takeover(String),

@@ -163,6 +163,26 @@ impl Stager {
         Ok(LayoutParams { set, drives, parity, width, first_drive: first_drive.0, nodes })
     }
 
+    /// The layout with `parity` on all drives of the set. Fails unless they all take writes promptly.
+    pub fn full_width_layout(
+        &self,
+        operation: OperationId,
+        place: KeyLocation,
+        parity: u8,
+        content: Content,
+    ) -> Result<Layout> {
+        let (set, states) = (place.set, self.sets().drive_states(place.set));
+        let all = DriveSet::all(self.sets().drive_count(set));
+        let impaired =
+            states.failed | states.slow | states.full | (all - self.sets().voting_drives(set));
+        if !impaired.is_empty() {
+            let short_by = impaired.len() as u32;
+            return Err(Error::Unavailable { set, action: "code objects again", short_by });
+        }
+        let spread = self.layout_params_for(place, parity, all, &states)?;
+        Ok(layout::choose(layout::payload_of(operation), content, spread))
+    }
+
     /// The layout of the payload of `operation`, given which drives just answered; `None` for an
     /// empty body.
     pub fn layout(

@@ -35,6 +35,8 @@ pub use rebalance::commands::PoolError;
 pub use rebalance::overflow::OverflowProgress;
 pub use rebalance::partitions::{LogMoveProgress, MoveStart};
 pub use rebalance::payloads::PayloadMoveProgress;
+pub use rebalance::recode::{Recode, WideningStep};
+pub use rebalance::reshape::{Reshape, ReshapePhase, ReshapeSide};
 pub use replication::Replication;
 pub use replication::backlog::PendingVersion;
 pub use replication::resync::{

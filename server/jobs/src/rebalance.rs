@@ -13,7 +13,12 @@ pub(crate) mod overflow;
 mod overflow_tests;
 pub(crate) mod partitions;
 pub(crate) mod payloads;
+pub(crate) mod recode;
+#[cfg(test)]
+mod recode_tests;
+pub(crate) mod reshape;
 mod rewrite;
+mod room;
 mod space;
 
 #[cfg(test)]

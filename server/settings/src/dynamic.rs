@@ -74,11 +74,7 @@ impl Compat {
 impl DynamicConfig {
     /// `set_drives` are the sizes of the sets.
     pub fn decide(set_drives: &[usize], environment: &Environment) -> Result<Self, CommandError> {
-        let classes = StorageClasses::parse(
-            environment.get("STORAGE_CLASS_STANDARD"),
-            environment.get("STORAGE_CLASS_RRS"),
-        )?;
-        let parity = set_drives.iter().map(|drives| classes.on_set(*drives));
+        let classes = StorageClasses::of(environment)?;
         // Read where people sign in; what cannot be used is refused here.
         Providers::decide(environment)?;
         let origins = environment.get("API_CORS_ALLOW_ORIGIN");
@@ -91,7 +87,7 @@ impl DynamicConfig {
             each.collect::<Result<Vec<_>, _>>().map(|targets| targets.concat())
         };
         Ok(Self {
-            parity: parity.collect::<Result<_, _>>()?,
+            parity: classes.on_sets(set_drives)?,
             upload_expiry: upload_expiry(environment)?,
             scrub: scrub::pace(environment)?,
             drive_workers: drive_workers

@@ -61,7 +61,7 @@ impl NodeLoss {
             }
             Self::LosesObjects { drives, .. } => Some(format!(
                 "Use more nodes, or run `mc admin config set ALIAS storage_class standard=EC:{drives}` \
-                 and upload existing objects again: they keep the parity that they were written with. \
+                 and then `basalt admin heal --recursive --update-parity ALIAS`, which applies it to existing objects. \
                  MINIO_STORAGE_CLASS_STANDARD overrides that setting, and all nodes must restart \
                  together when it changes."
             )),

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use basalt_cluster::drives::DATA_FILE;
 use basalt_config::error::CommandError;
 use basalt_config::topology::ellipses::{Pattern, is_pattern};
+use basalt_engine::runtime::files::PREVIOUS_FOLDER;
 
-/// Expands `words` to distinct paths. A URL stands for its path on this machine.
+/// Expands `words` to distinct paths. A URL stands for its path on this machine. During a reshape, a
+/// directory may hold two drives.
 pub(super) fn drives(
     words: &[String],
     working_directory: &Path,
@@ -31,7 +34,9 @@ pub(super) fn drives(
                 drive.split_once("://").and_then(|(_, rest)| Some(&rest[rest.find('/')?..]));
             let path: PathBuf =
                 working_directory.join(on_node.unwrap_or(drive)).components().collect();
-            paths.extend(seen.insert(path.clone()).then_some(path));
+            let previous = path.join(PREVIOUS_FOLDER);
+            let previous = previous.join(DATA_FILE).is_file().then_some(previous);
+            paths.extend([path].into_iter().chain(previous).filter(|it| seen.insert(it.clone())));
         }
     }
     if paths.is_empty() {

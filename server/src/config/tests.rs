@@ -1,4 +1,5 @@
 use basalt_cluster::drives::{Drive, DriveRequirements, State};
+use basalt_cluster::reshape::Layout;
 use basalt_config::topology::capacity;
 use basalt_net::node::NodeIndex;
 use basalt_wire::allowed_origins::Origins;
@@ -282,6 +283,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
                 may_be_on_root: false,
                 accepts_minio: false,
                 accepts_folders: false,
+                is_shared: false,
             },
         })
         .collect();
@@ -289,6 +291,10 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         public_url: PublicUrl::default(),
         console: None,
         sets: drive_slots(&settings.topology, this, drives),
+        reshape: NodeReshape::new(
+            Layout::given(settings.topology.clone(), this),
+            Default::default(),
+        ),
         cluster: None,
         topology: settings.topology,
         adjustable: settings.adjustable,

@@ -17,6 +17,7 @@ use basalt_cluster::format::initialize::BootstrapRound;
 use basalt_cluster::job_router::JobRouter;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::pool_change::PoolChange;
+use basalt_cluster::reshape::{self, Reshaper};
 use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
@@ -62,6 +63,7 @@ pub(super) struct RunningPeerService {
     pub(super) reporter: ActivityReporter,
     pub(super) minio: Option<LocalService>,
     pub(super) jobs: JobRouter,
+    pub(super) reshaper: Reshaper,
 }
 
 impl Service for RunningPeerService {
@@ -122,6 +124,12 @@ impl Service for RunningPeerService {
                     done.map_or_else(CallAnswer::Refused, |()| CallAnswer::Done)
                 };
                 freezing.map(answer).boxed_local()
+            }
+            Call::Report { name } if name.starts_with(reshape::REPORTS) => {
+                let report = self.reshaper.clone().report(name);
+                report
+                    .map(|it| it.map_or_else(CallAnswer::Refused, CallAnswer::Report))
+                    .boxed_local()
             }
             Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {

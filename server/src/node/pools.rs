@@ -4,14 +4,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_cluster::format::Plan;
+use basalt_cluster::health::Overview;
 use basalt_cluster::local_drives::{self, CoreSupervisors};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::pool_change::PoolChange;
+use basalt_cluster::reshape::Reshaper;
 use basalt_cluster::runner::Runner;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_http::server::Server;
 use basalt_settings::dynamic::LiveSettings;
+use basalt_store::Store;
 
 use super::bootstrap::distributed;
 use super::bootstrap::new_drives::{Bootstrap, NewDrives};
@@ -32,6 +35,7 @@ impl NodePools {
         let cluster = listed.cluster.as_ref()?;
         let view = |line| cluster.view(line);
         let change = PoolChange::new(plan, &cluster.topology_hash, view, listed.cores);
+        distributed::add_introductions(listed, cluster, &change.views);
         Some(Self { change, bootstrap: Arc::default(), listed: listed.clone() })
     }
 
@@ -42,6 +46,15 @@ impl NodePools {
         slots.iter_mut().for_each(|(set, _, _)| *set = shared.plan.paths.listed_number(*set));
         (shared.plan.pending_sets > 0)
             .then(|| NewDrives::new(runtime, &self.listed, Arc::clone(&self.bootstrap), slots))
+    }
+}
+
+pub(super) fn reshaper(shared: &Shared, store: &Store, overview: &Overview) -> Reshaper {
+    Reshaper {
+        node: Arc::clone(&shared.config.reshape),
+        store: store.for_records(),
+        overview: overview.clone(),
+        pools: shared.pools.as_ref().map(|pools| Arc::clone(&pools.change)),
     }
 }
 

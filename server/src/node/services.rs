@@ -12,12 +12,13 @@ use basalt_admin::status::activity::ActivityReporter;
 use basalt_admin::status::{ClusterStatus, sessions};
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_bench::probe;
-use basalt_cluster::drives::DATA_FILE;
+use basalt_cluster::drives::{DATA_FILE, is_previous};
 use basalt_cluster::health::{self, Overview};
 use basalt_cluster::job_router::JobRouter;
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::reshape::Reshaper;
 use basalt_cluster::shutdown::ExitAction;
 use basalt_cluster::takeover::router::Router;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
@@ -66,7 +67,7 @@ pub(super) fn for_peers(
     store: &Store,
     nodes: &Nodes,
     (witness, freeze, reporter): (&ActivityFeed, &FreezeControl, ActivityReporter),
-    (minio, jobs): (&Option<Rc<Router>>, JobRouter),
+    (minio, jobs, reshaper): (&Option<Rc<Router>>, JobRouter, Reshaper),
 ) -> Option<PeerEndpoint> {
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
@@ -92,6 +93,7 @@ pub(super) fn for_peers(
             reporter,
             minio: minio.as_ref().map(|router| router.local.clone()),
             jobs,
+            reshaper,
         }),
     })
 }
@@ -100,6 +102,7 @@ pub(super) fn for_peers(
 pub(super) fn probes(config: &NodeConfig) -> Probes {
     let addresses = layout::of(config).nodes.into_iter().map(|node| node.endpoint).collect();
     let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
+    let drives = drives.filter(|drive| !is_previous(&drive.path));
     let drives = drives.map(|drive| probe::Drive::new(drive.path.clone(), DATA_FILE)).collect();
     let node = probe::Node::new(addresses, config.this().0.into(), config.cores.into(), drives);
     let is_secure = config.certificates.is_some();
@@ -131,7 +134,7 @@ pub(super) fn serve_s3(
     let gate = minio.as_ref().map(|router| Arc::clone(&router.local.node.gate));
     let admin = ClusterStatus::new(
         store.clone(),
-        overview.clone(),
+        super::pools::reshaper(shared, &store, &overview),
         shared.plan.deployment,
         config.settings.region.clone(),
         shared.ending.clone(),

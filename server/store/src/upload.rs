@@ -115,7 +115,7 @@ impl UploadLocation {
 }
 
 /// When the upload began, in milliseconds since 1970.
-pub(crate) fn begun_ms(id: u128) -> u64 {
+pub fn begun_ms(id: u128) -> u64 {
     (id >> ID_CHANCE_BITS) as u64
 }
 
@@ -123,9 +123,12 @@ pub fn new_id(wall_ms: u64, chance: u128) -> u128 {
     u128::from(wall_ms) << ID_CHANCE_BITS | chance & ((1 << ID_CHANCE_BITS) - 1)
 }
 
+/// The time in the id of an upload that codes a version again on its own set. That of a move is 0.
+pub const RECODING_MS: u64 = 1;
+
 /// Whether the upload is the store's own: its id says that it began in 1970 ([`crate::rebalance::rewrite`]).
 pub fn is_of_store(id: u128) -> bool {
-    begun_ms(id) == 0
+    begun_ms(id) <= RECODING_MS
 }
 
 pub(crate) fn id_text(id: u128) -> String {

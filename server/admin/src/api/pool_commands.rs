@@ -1,14 +1,17 @@
-//! `mc admin decommission start` and `cancel`, and `mc admin rebalance`.
+//! `mc admin decommission start` and `cancel`, `mc admin rebalance`, and `basalt admin reshape`.
 
+use basalt_config::topology::storage_class::StorageClasses;
 use basalt_engine::units::SetIndex;
 use basalt_iam::policy::Action;
 use basalt_jobs::{Jobs, PoolError};
 use basalt_s3::error::S3Error;
+use basalt_store::Error;
 use basalt_wire::admin::call::Parameters;
 use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::AdminApi;
 use crate::route::PoolCall;
+use crate::status::reshape::ReshapeCall;
 use crate::status::{StatusQuery, pools};
 
 impl PoolCall {
@@ -26,12 +29,29 @@ impl AdminApi {
         call: PoolCall,
         parameters: &Parameters,
     ) -> Result<String, S3Error> {
+        if call != PoolCall::RebalanceStatus
+            && self.store.sets().may_rebalance()
+            && self.store.rebalancer().reshape().await?.is_some_and(|it| !it.phase.is_finished())
+        {
+            return Err(refusal(Reason::DecommissionRefused, PoolError::Reshaping));
+        }
         match call {
             PoolCall::Decommission | PoolCall::Cancel => {
                 self.decommission(call, parameters).await.map(|()| String::new())
             }
             _ => self.rebalance(call).await,
         }
+    }
+
+    pub(super) async fn reshape(&self, mut call: ReshapeCall) -> Result<String, S3Error> {
+        if let ReshapeCall::Plan(request) | ReshapeCall::Start(request) = &mut call {
+            let stored =
+                self.settings.stored().await.map_err(crate::calls::settings::Error::from)?;
+            let environment = self.settings.environment().over(stored.as_variables());
+            let classes = StorageClasses::of(&environment);
+            request.classes = classes.map_err(|error| Error::Reshape(error.one_line()))?;
+        }
+        Ok((self.admin)(StatusQuery::Reshape(call)).await?)
     }
 
     async fn decommission(&self, call: PoolCall, parameters: &Parameters) -> Result<(), S3Error> {

@@ -73,6 +73,33 @@ impl Options {
         ExamineOptions { reads: self.scan_mode == EVERY_BYTE, mends: !self.dry_run }
     }
 
+    /// Heals a version before it changes its parity, which needs all its drives. Also returns whether it did that.
+    async fn apply(
+        &self,
+        store: &Store,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+    ) -> Result<(ExamineReport, bool)> {
+        let inspector = store.inspector();
+        let report = inspector.examine(bucket, key, Some(name), self.care()).await?;
+        if !self.update_parity || self.dry_run {
+            return Ok((report, false));
+        }
+        match inspector.update_parity(bucket, key, Some(name)).await {
+            Ok(true) => {}
+            Ok(false) => return Ok((report, false)),
+            Err(Error::Unavailable { .. }) => {
+                let cause =
+                    "its parity changes only while all drives of its erasure set take writes";
+                return Err(Error::Reshape(cause.to_owned()));
+            }
+            Err(error) => return Err(error),
+        }
+        let options = ExamineOptions { reads: false, mends: true };
+        Ok((inspector.examine(bucket, key, Some(name), options).await?, true))
+    }
+
     fn take_in(&self, (pool, set): (usize, usize)) -> bool {
         self.pool.is_none_or(|meant| meant == pool) && self.set.is_none_or(|meant| meant == set)
     }
@@ -216,9 +243,7 @@ impl HealSequences<'_> {
             // A marker has no bytes.
             let found = match is_marker || !is_meant {
                 true => None,
-                false => {
-                    Some(store.inspector().examine(of, &key, Some(name), options.care()).await)
-                }
+                false => Some(options.apply(store, of, &key, name).await),
             };
             (key, name, found)
         };
@@ -232,7 +257,13 @@ impl HealSequences<'_> {
                     walk.items_reported += 1;
                     let version = (name != VersionName::Null).then(|| name.to_string());
                     let named = (&*bucket, &*key, version.unwrap_or_default());
-                    items.push(item(self.places, walk.items_reported, named, found));
+                    let is_recoded = matches!(found, Ok((_, true)));
+                    let mut item =
+                        item(self.places, walk.items_reported, named, found.map(|it| it.0));
+                    if options.update_parity {
+                        item["recoded"] = is_recoded.into();
+                    }
+                    items.push(item);
                 }
             }
             walk.at = Some((bucket.clone(), Some((key, name.to_string()))));

@@ -6,6 +6,7 @@ mod heal;
 mod info;
 mod policies;
 mod pools;
+mod reshape;
 mod service;
 mod trace;
 mod users;
@@ -45,6 +46,9 @@ pub(crate) enum Command {
     /// Follow, pause or resume the move of data to a new pool
     #[command(subcommand)]
     Rebalance(pools::Rebalance),
+    /// Change the drives or nodes of a pool
+    #[command(subcommand)]
+    Reshape(reshape::Command),
     /// Print the requests of all nodes as they end
     Trace(trace::Trace),
 }
@@ -62,6 +66,7 @@ impl Command {
             Self::Service(command) => command.run(session),
             Self::Decommission(command) => command.run(session),
             Self::Rebalance(command) => command.run(session),
+            Self::Reshape(command) => command.run(session),
             Self::Trace(command) => command.run(session),
         }
     }

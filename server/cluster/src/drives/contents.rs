@@ -8,15 +8,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use basalt_config::shell::quoted;
-use basalt_engine::runtime::files::further_file_start;
+use basalt_engine::runtime::files::{PREVIOUS_FOLDER, further_file_start};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
 use super::folders::{is_empty_folder, is_placeholder};
 use super::{
-    DATA_FILE, DriveRequirements, Fault, NEW_ROOT_CREDENTIALS_FILE, REPLACE_MARKER_FILE,
-    ROOT_CREDENTIALS_FILE, State, backup, mounts, notice, unreadable,
+    DATA_FILE, DriveRequirements, Fault, NEW_RESHAPE_FILE, NEW_ROOT_CREDENTIALS_FILE,
+    REPLACE_MARKER_FILE, RESHAPE_FILE, ROOT_CREDENTIALS_FILE, State, backup, mounts, notice,
+    previous, unreadable,
 };
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
@@ -28,6 +29,9 @@ pub(super) struct Contents<'a> {
     directory: &'a Path,
     has_data: bool,
     is_backup: bool,
+    /// It has the old drive of a reshape in a folder.
+    has_previous: bool,
+    is_shared: bool,
     /// MinIO's files, if there are any, are or will be taken over.
     accepts_minio: bool,
     /// The name of one of its further data files.
@@ -45,6 +49,8 @@ impl<'a> Contents<'a> {
             directory,
             has_data: false,
             is_backup: false,
+            has_previous: false,
+            is_shared: false,
             accepts_minio: false,
             further: None,
             strays: Vec::new(),
@@ -61,6 +67,10 @@ impl<'a> Contents<'a> {
                 NEW_MARKER_FILE if kind.is_file() => {}
                 backup::FILE if kind.is_file() => contents.is_backup = true,
                 LOST_AND_FOUND => {}
+                RESHAPE_FILE | NEW_RESHAPE_FILE if kind.is_file() => {}
+                PREVIOUS_FOLDER if previous::holds_drive(directory) => contents.has_previous = true,
+                // Beside MinIO's files, it is a bucket.
+                PREVIOUS_FOLDER if kind.is_dir() && !directory.join(MINIO_DIRECTORY).exists() => {}
                 ROOT_CREDENTIALS_FILE | NEW_ROOT_CREDENTIALS_FILE if kind.is_file() => {}
                 _ if kind.is_file() && name.starts_with(SET_ASIDE_PREFIX) => {}
                 _ if kind.is_file() && is_placeholder(&name) => {}
@@ -76,6 +86,7 @@ impl<'a> Contents<'a> {
 
     pub(super) fn on_terms(mut self, terms: DriveRequirements) -> Self {
         self.accepts_minio |= terms.accepts_minio;
+        self.is_shared = terms.is_shared;
         if terms.accepts_folders {
             let is_folder = |name: &mut String| is_empty_stray(self.directory, name);
             self.folders = self.strays.extract_if(.., is_folder).collect();
@@ -109,7 +120,17 @@ impl<'a> Contents<'a> {
                 ),
             ));
         }
-        if let Some(fault) = self.foreign() {
+        if self.has_previous && !self.is_shared {
+            return Err(Fault::new(
+                format!(
+                    "a reshape has moved its drive into {PREVIOUS_FOLDER}, and this node lacks the plan"
+                ),
+                format!(
+                    "put {RESHAPE_FILE} back from any other drive of the deployment, and restart this node"
+                ),
+            ));
+        }
+        if let Some(fault) = self.foreign().filter(|_| !self.has_previous) {
             return Err(fault);
         }
         if let Some(missing) = mounts::missing(self.directory) {
@@ -211,6 +232,7 @@ fn is_empty_stray(directory: &Path, name: &str) -> bool {
 fn is_reserved(name: &str) -> bool {
     [DATA_FILE, REPLACE_MARKER_FILE, notice::FILE, backup::FILE, MARKER_FILE, NEW_MARKER_FILE]
         .contains(&name)
+        || [PREVIOUS_FOLDER, RESHAPE_FILE, NEW_RESHAPE_FILE].contains(&name)
         || further_file_start(DATA_FILE, name).is_some()
 }
 

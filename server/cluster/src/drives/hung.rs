@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use super::{Drive, DriveRequirements, Fault, State, current_state, label};
+use super::{Drive, DriveRequirements, Fault, State, current_state, is_previous, label};
 use crate::takeover::marker::Marker;
 
 /// How long a start waits for a drive after the others have responded.
@@ -24,7 +24,9 @@ fn probing() -> MutexGuard<'static, BTreeSet<PathBuf>> {
 }
 
 pub fn is_hung(path: &Path) -> bool {
-    probing().contains(path)
+    let probing = probing();
+    probing.contains(path)
+        || is_previous(path) && path.parent().is_some_and(|it| probing.contains(it))
 }
 
 pub(super) fn fault() -> Fault {

@@ -19,7 +19,9 @@ use futures_util::future::join_all;
 
 use super::device::{self, Device};
 use super::volume::{Volume, probably_unmounted};
-use super::{DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice};
+use super::{
+    DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice, previous,
+};
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
 use crate::takeover::fence::SYSTEM_DIRECTORY;
@@ -163,6 +165,7 @@ impl LocalDriveLocation {
             sharing: self.place.sharing,
             file_max: self.place.file_max,
             is_takeover: self.is_takeover.get(),
+            may_have_twin: self.place.terms.is_shared,
         }
     }
 
@@ -290,10 +293,10 @@ impl DriveLocation for LocalDriveLocation {
         self.is_takeover.set(true);
     }
 
-    async fn bytes_without_minio(&self) -> Option<u64> {
-        let sharing = self.place.sharing;
+    async fn eventual_bytes(&self) -> Option<u64> {
+        let (sharing, is_shared) = (self.place.sharing, self.place.terms.is_shared);
         let measure = move |path: &Path| {
-            let has_files = path.join(SYSTEM_DIRECTORY).exists();
+            let has_files = is_shared || path.join(SYSTEM_DIRECTORY).exists();
             Ok(FileSystemShare::of(path, sharing).ok().filter(|_| has_files))
         };
         Some(self.ask(measure).await.ok()??.total_bytes)
@@ -378,6 +381,10 @@ impl DriveLocation for LocalDriveLocation {
         } else {
             self.take_lock().await?;
         }
+        // The old drive of a replaced disk has no other way to tell it from one that is not mounted.
+        if self.place.terms.is_shared && !drives::is_previous(&self.place.path) {
+            self.ask(create_previous).await?;
+        }
         DriveStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), self.growth()).await
     }
 }
@@ -401,6 +408,16 @@ fn note_use(path: &Path) {
     if let Err(error) = mounts::remember(path) {
         tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");
     }
+}
+
+fn create_previous(path: &Path) -> Result<(), Error> {
+    previous::create(path).map_err(|error| {
+        refused(
+            path,
+            format!("the folder for its old drive cannot be created: {error}"),
+            "Check the drive",
+        )
+    })
 }
 
 fn lock_directory(path: &Path) -> Result<File, Error> {

@@ -72,6 +72,8 @@ pub enum BootstrapWait {
     },
     /// Every drive is there, and the first node has to form the sets.
     Founder(FormatReason),
+    /// Every drive is empty, although a reshape is in progress.
+    OldPool,
     /// Too few drives of the set are identified, and these nodes have not responded.
     Identities { set: SetIndex, shown: usize, needed: usize, nodes: Vec<NodeIndex> },
 }
@@ -83,6 +85,7 @@ impl BootstrapWait {
             Self::Nodes { nodes, .. } | Self::Identities { nodes, .. } => nodes.clone(),
             Self::Drive { node, .. } => vec![*node],
             Self::Founder(_) => vec![BOOTSTRAP_COORDINATOR],
+            Self::OldPool => Vec::new(),
         }
     }
 }
@@ -112,6 +115,9 @@ impl fmt::Display for BootstrapWait {
             }
             Self::Founder(FormatReason::NewPool) => {
                 f.write_str("the first node on the command line has to format the new pool")
+            }
+            Self::OldPool => {
+                f.write_str("a reshape is in progress, but no node has found its drives")
             }
             Self::Identities { set, shown, needed, nodes } => write!(
                 f,

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
+use basalt_engine::units::SetIndex;
 use basalt_net::cross_set::Members;
 
 use super::{BootstrapWait, Decision, LocationContents, Plan, count_sets, deployment, resume};
@@ -55,6 +56,10 @@ fn partial_plan(found: &[Vec<LocationContents>]) -> Option<Plan> {
     let sets = count_sets(found, deployment).ok()?;
     // Only a read quorum of every existing set proves that further sets are new.
     if usize::from(sets.formed) < found.len() {
+        return None;
+    }
+    let mut unlisted = (0..).map(SetIndex).zip(found).filter(|(_, drives)| drives.is_empty());
+    if unlisted.any(|(set, _)| !sets.removed.contains(set)) {
         return None;
     }
     let plan = resume(found, deployment, sets).ok()?;

@@ -45,6 +45,8 @@ pub struct Rounds {
     pub pool_sets: Vec<usize>,
     /// How long a node may take to answer. Formatting takes the longest.
     pub answer_timeout: Duration,
+    /// The reshape whose new pool ends the command line. Only a serving node forms that pool.
+    pub reshape: Option<u32>,
 }
 
 impl Rounds {
@@ -68,7 +70,11 @@ impl Rounds {
             };
             return Ok((Decision::Wait(BootstrapWait::Founder(occasion)), found));
         }
-        if reports.lists_new_sets() {
+        if reports.lists_new_sets() && self.reshape.is_some() {
+            let decision = planner.decide_without_new_sets(&reports, self.this, self.runtime.now());
+            let wait = Decision::Wait(BootstrapWait::Founder(FormatReason::NewPool));
+            return Ok((decision.unwrap_or(wait), found));
+        } else if reports.lists_new_sets() {
             let states = self.pool_states().await;
             let is_rolling = states.iter().any(|(_, state)| {
                 matches!(state, Some(PoolState::Pending | PoolState::OtherPools))
@@ -87,7 +93,11 @@ impl Rounds {
             }
         }
         let (reports, random) = (self.reports(&found, served), || self.runtime.random_u128());
-        Ok((planner.decide(&reports, self.this, self.runtime.now(), random)?, found))
+        let decision = match planner.decide(&reports, self.this, self.runtime.now(), random)? {
+            Decision::Form(_) if self.reshape.is_some() => Decision::Wait(BootstrapWait::OldPool),
+            decision => decision,
+        };
+        Ok((decision, found))
     }
 
     pub(crate) fn offer_views(&self, lines: Vec<ShorterLine>) {
@@ -179,6 +189,16 @@ impl Rounds {
 
     /// Has the new sets of `plan` formatted, and then marked as formed.
     pub async fn form(&self, ticket: BootstrapRound, plan: &Plan) -> Result<(), String> {
+        self.form_if(ticket, plan, async || Ok(())).await
+    }
+
+    /// As [`Self::form`]. The formatted drives are marked only if `consent` succeeds.
+    pub(crate) async fn form_if(
+        &self,
+        ticket: BootstrapRound,
+        plan: &Plan,
+        consent: impl AsyncFn() -> Result<(), String>,
+    ) -> Result<(), String> {
         let (deployment, founded_sets) = (plan.deployment, plan.founded_sets);
         let first = plan.forms.expect("a plan to form sets");
         let maps =
@@ -186,6 +206,9 @@ impl Rounds {
         let format = Call::Format { ticket, deployment, founded_sets, first, maps };
         let first = plan.paths.listed_number(first);
         for command in [format, Call::Mark { ticket, deployment, first }] {
+            if matches!(command, Call::Mark { .. }) {
+                consent().await?;
+            }
             for (node, answer) in self.call_from(first, &command).await {
                 let name = self.calls.name(node);
                 match answer {

@@ -286,3 +286,21 @@ mod command_line;
 mod missing_sets;
 mod pools;
 mod rounds;
+
+#[test]
+fn a_node_waits_if_only_a_pool_that_was_added_after_a_removal_has_reported() {
+    let added = |position| match ours(position, false) {
+        LocationContents::Ours(drive) => LocationContents::Ours(Identity {
+            set: SetIndex(2),
+            sets: SetCount::new(1, 3),
+            ..drive
+        }),
+        other => other,
+    };
+    let found = [Vec::new(), vec![LocationContents::Unreached; 4], (0..4).map(added).collect()];
+    let nodes = [Vec::new(), vec![NodeIndex(0); 4], vec![NodeIndex(1); 4]];
+    let wait = decide(&found, &nodes, NodeIndex(0), counter()).expect("the layout fits");
+    assert!(matches!(wait, Decision::Wait(BootstrapWait::Identities { set: SetIndex(1), .. })));
+    let now = basalt_engine::seam::Moment(0);
+    assert_eq!(grace::GracePeriod::default().apply(wait.clone(), &found, now), wait);
+}

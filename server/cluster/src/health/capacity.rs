@@ -4,9 +4,15 @@
 //! drive that has not reported since this node started counts as the mean of the others, because
 //! the drives of a set fill evenly.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use basalt_engine::units::{DriveIndex, SetIndex};
 use serde::Serialize;
 
 use super::SetState;
+use crate::drives::is_previous;
+use crate::layout::DeploymentInventory;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -23,6 +29,36 @@ pub struct Capacity {
 struct DriveSpace {
     total_bytes: u64,
     used_bytes: u64,
+}
+
+/// For each drive that shares its directory during a reshape, the set of the other drive.
+pub(super) struct SharedSpace(BTreeMap<(SetIndex, DriveIndex), SetIndex>);
+
+impl SharedSpace {
+    pub(super) fn of(places: &DeploymentInventory) -> Self {
+        let (mut seen, mut twins) = (BTreeMap::new(), BTreeMap::new());
+        for (set, drives) in (0..).map(SetIndex).zip(&places.drives) {
+            for (position, drive) in (0..).map(DriveIndex).zip(drives) {
+                let path = Path::new(&drive.path);
+                let directory = path.parent().filter(|_| is_previous(path)).unwrap_or(path);
+                if let Some(other) = seen.insert((drive.node, directory), (set, position)) {
+                    twins.extend([(other, set), ((set, position), other.0)]);
+                }
+            }
+        }
+        Self(twins)
+    }
+
+    /// Both drives report all free space of their directory. Each gets half, so that sums are right.
+    pub(super) fn divide(&self, state: &mut SetState, is_in_use: impl Fn(SetIndex) -> bool) {
+        for (position, status) in &mut state.drives {
+            if self.0.get(&(state.set, *position)).is_some_and(|other| is_in_use(*other)) {
+                let half = status.free_bytes / 2;
+                status.free_bytes -= half;
+                status.capacity_bytes = status.capacity_bytes.saturating_sub(half);
+            }
+        }
+    }
 }
 
 /// The last figures of each drive of one set, by position.

@@ -74,9 +74,18 @@ impl Nodes {
 
     /// Another node's status report in JSON, or the reason why there is none.
     pub async fn report(&self, node: NodeIndex, name: &str) -> Result<String, String> {
+        self.report_within(TIMEOUT, node, name).await
+    }
+
+    pub(crate) async fn report_within(
+        &self,
+        timeout: Duration,
+        node: NodeIndex,
+        name: &str,
+    ) -> Result<String, String> {
         let peers = self.peers.as_ref().ok_or("there is no other node")?;
         let call = Call::Report { name: name.to_owned() };
-        match self.runtime.timeout(TIMEOUT, peers.call(node, &call)).await {
+        match self.runtime.timeout(timeout, peers.call(node, &call)).await {
             Some(Some(CallAnswer::Report(json))) => Ok(json),
             Some(Some(CallAnswer::Refused(reason))) => Err(reason),
             Some(_) => Err("it is not connected".to_owned()),

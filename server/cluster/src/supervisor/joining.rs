@@ -215,9 +215,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         level: FeatureLevel,
         map: SetMap,
     ) -> Result<(), Error> {
+        self.check_not_removed()?;
         let storage = self.location.create().await?;
         let now = basalt_engine::seam::Storage::geometry(&storage).length_max.bytes();
-        let later = self.location.bytes_without_minio().await;
+        let later = self.location.eventual_bytes().await;
         let grown = later.map(|later| basalt_store::minio::space::segment_length(now, later));
         let is_capped =
             later.is_none() && now > MEMORY_LAYOUT_BYTES && self.location.is_in_memory().await;

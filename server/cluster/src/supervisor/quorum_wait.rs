@@ -32,7 +32,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             let has_quorum = self.finds_read_quorum(store).await;
             self.fence_if_of_lost_set(store).await;
             self.take_first_map(store).await;
-            if has_quorum {
+            if has_quorum || self.is_removed.get() {
                 break;
             }
             if let Some(drive) = self.drive() {

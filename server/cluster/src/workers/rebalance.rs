@@ -155,7 +155,12 @@ impl SetRebalancer {
             rebalancer.begin_moves().await?;
         }
         self.open_moves(is_first).await?;
-        if is_first && rebalancer.finish_decommission().await? {
+        // A reshape logs its own end.
+        let is_of_reshape = async || {
+            let plan = rebalancer.reshape().await.ok().flatten();
+            plan.is_some_and(|plan| !plan.phase.is_finished())
+        };
+        if is_first && rebalancer.finish_decommission().await? && !is_of_reshape().await {
             tracing::info!(
                 "decommission complete: remove the pool from the command line of all nodes"
             );
@@ -226,6 +231,15 @@ impl SetRebalancer {
             MoveStart::NothingLeft => {}
             MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),
             MoveStart::Again => return Ok(Activity::Busy),
+            MoveStart::AwaitsRoom(_) if followed.ended > 0 => return Ok(Activity::Busy),
+            MoveStart::AwaitsRoom(to) => {
+                tracing::info!(
+                    from = set.0,
+                    to = to.0,
+                    "the reshape is waiting for free space; if that lasts, bring offline drives back or delete objects"
+                );
+                return Ok(Activity::Stalled);
+            }
             MoveStart::AwaitsPurge(to) => {
                 tracing::info!(
                     from = set.0,

@@ -57,8 +57,8 @@ impl Topology {
         let (mut endpoints, mut shapes) = (Vec::new(), Vec::new());
         for list in lists {
             let drives = interleave(hosts(list, &mut parse)?)?;
-            let size = match (drives.len(), lists.len()) {
-                (1, 1) => 1,
+            let size = match (drives.len(), shapes.len()) {
+                (1, 0) => 1,
                 (drives, _) => {
                     size(drives, set_drives.or(list.set_drives)).map_err(at(list.line))?
                 }

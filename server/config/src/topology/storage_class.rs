@@ -6,7 +6,7 @@
 use basalt_engine::units::SET_DRIVES_MAX;
 use basalt_net::layout::ClassParity;
 
-use crate::environment::Variable;
+use crate::environment::{Environment, Variable};
 use crate::error::CommandError;
 
 /// Default parity of REDUCED_REDUNDANCY, where STANDARD leaves room for it.
@@ -20,6 +20,10 @@ pub struct StorageClasses {
 }
 
 impl StorageClasses {
+    pub fn of(environment: &Environment) -> Result<Self, CommandError> {
+        Self::parse(environment.get("STORAGE_CLASS_STANDARD"), environment.get("STORAGE_CLASS_RRS"))
+    }
+
     pub fn parse(
         standard: Option<Variable<'_>>,
         reduced: Option<Variable<'_>>,
@@ -28,6 +32,15 @@ impl StorageClasses {
             standard: standard.map(|class| parse(&class)).transpose()?,
             reduced_redundancy: reduced.map(|class| parse(&class)).transpose()?,
         })
+    }
+
+    /// The parity on sets of these sizes. The classes do not apply to a single drive beside other sets.
+    pub fn on_sets(&self, set_drives: &[usize]) -> Result<Vec<ClassParity>, CommandError> {
+        let on_set = |&drives: &usize| match drives == 1 && set_drives.len() > 1 {
+            true => Self::default().on_set(drives),
+            false => self.on_set(drives),
+        };
+        set_drives.iter().map(on_set).collect()
     }
 
     /// The parity of both classes on a set of `drives`.

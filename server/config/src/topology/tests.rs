@@ -24,6 +24,8 @@ fn pools_and_sets() {
     assert_eq!(sizes(&["/data{1...16}/export{1...52}"]), (vec![16], 52));
     assert_eq!(sizes(&["/a{1...4}", "/b{1...8}", "/c{1...2}"]), (vec![4, 8, 2], 3));
     assert_eq!(sizes(&["/a", "/b", "/c"]), (vec![3], 1));
+    assert_eq!(sizes(&["/a", "/b{1...4}"]), (vec![1, 4], 2));
+    assert_eq!(sizes(&["/a{1...1}", "/b{1...4}"]), (vec![1, 4], 2));
     let single_set_of_eighteen: Vec<String> = (0..18).map(|n| format!("/d{n}")).collect();
     let arguments: Vec<&str> = single_set_of_eighteen.iter().map(String::as_str).collect();
     assert_eq!(sizes(&arguments), (vec![9], 2));

@@ -62,6 +62,8 @@ impl Feature {
     pub const KEY_SERVICES: Self = Self::new(Compression, "a key service");
 
     pub const KEY_REPLACEMENT: Self = Self::new(KeyReplacement, "replacing a lost key");
+    pub const RECODING: Self = Self::new(KeyReplacement, "changing the parity of existing objects");
+    pub const RESHAPE: Self = Self::new(KeyReplacement, "reshaping");
 
     const fn new(level: FeatureLevel, name: &'static str) -> Self {
         Self { level, name, needs_all_sets: false }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Inspector;
-use crate::Jobs;
+use crate::{Jobs, Recode};
 
 /// How long drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -87,6 +87,20 @@ impl Inspector {
                 before,
                 after,
             })
+        })
+    }
+
+    /// Codes a version again if it lacks the current parity of its storage class, or data shards. Returns
+    /// whether it did.
+    pub fn update_parity<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a Bytes,
+        version: Option<VersionName>,
+    ) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let object = self.store.objects().object(bucket, key, version, false).await?;
+            self.store.for_records().rebalancer().recode(&object.key, Recode::UpdateParity).await
         })
     }
 

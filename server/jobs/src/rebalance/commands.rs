@@ -18,7 +18,7 @@ use super::space::{FILL_PERCENT_MAX, share, shares, shortage};
 use crate::Jobs;
 
 /// How often a command is retried because a worker has changed the assignment.
-const ATTEMPTS: usize = 32;
+pub(super) const ATTEMPTS: usize = 32;
 
 /// Why a command was not carried out.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -50,6 +50,20 @@ pub enum PoolError {
         "the pool has multipart uploads that began in MinIO and cannot be moved; they expire in {hours} h. Try again then, or discard them by deleting .minio.sys/multipart/* on the pool's drives"
     )]
     MinioUploads { hours: u64 },
+    #[error("a reshape is in progress; see `basalt admin reshape status`")]
+    Reshaping,
+    #[error("no reshape is in progress")]
+    NotReshaping,
+    #[error(
+        "MinIO's files are still in use; finish `basalt minio convert`, and resolve its kept keys"
+    )]
+    Unconverted,
+    #[error("the data does not fit: an erasure set would receive {} MiB, but can take only {} MiB before it is {percent} % full; add drives or delete objects", needed.div_ceil(1 << 20), available >> 20)]
+    NoSpaceToReshape { needed: u64, available: u64, percent: u64 },
+    #[error(
+        "the drives are more than {percent} % full, which leaves no room for the move; delete objects, or add a pool instead"
+    )]
+    NoRoomToReshape { percent: u64 },
     #[error(transparent)]
     Store(#[from] Error),
 }
@@ -200,13 +214,13 @@ impl Rebalancer {
         Ok(())
     }
 
-    async fn require(&self, feature: Feature) -> Result<(), Error> {
+    pub(super) async fn require(&self, feature: Feature) -> Result<(), Error> {
         self.store.registers().cluster_records().refresh_members().await?;
         self.store.sets().require(feature).await
     }
 
     /// `decide` returns the next assignment, or `None` if there is nothing to do.
-    async fn command(
+    pub(super) async fn command(
         &self,
         decide: &dyn Fn(&Assignment) -> Result<Option<Assignment>, PoolError>,
     ) -> Result<(), PoolError> {

@@ -16,6 +16,7 @@ use basalt_store::register::routing::assignment_key;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Rebalancer;
+use super::room::Room;
 use super::space::shares;
 use crate::Jobs;
 
@@ -48,6 +49,8 @@ pub enum MoveStart {
     Again,
     /// This set had the partitions before, and has not purged their keys yet.
     AwaitsPurge(SetIndex),
+    /// This set shares its drives with the source, and has too little free space for more data.
+    AwaitsRoom(SetIndex),
 }
 
 /// Some of the keys that drives of a set know.
@@ -92,6 +95,10 @@ impl Rebalancer {
     pub(super) async fn enter_added_sets(&self) -> Result<bool> {
         let there = usize::from(self.store.sets().formed_count());
         if self.store.registers().current_assignment().await?.sets() >= there {
+            return Ok(false);
+        }
+        // The sets of a reshape enter when the old pool starts to leave.
+        if self.reshape().await?.is_some_and(|it| !it.phase.is_finished()) {
             return Ok(false);
         }
         let shares = shares(&self.spaces().await?);
@@ -214,6 +221,9 @@ impl Rebalancer {
             let most =
                 self.space(from).await?.partitions_per_move(seen.counts()[usize::from(from.0)]);
             let Some(one) = seen.next_move(from, most) else { return Ok(MoveStart::Again) };
+            if !Room::for_source(self, from).await?.take(self, one.to, 0).await {
+                return Ok(MoveStart::AwaitsRoom(one.to));
+            }
             for set in [from, one.to] {
                 self.store.membership().count_quorum(set).await;
             }

@@ -40,6 +40,8 @@ use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
 use super::open_uploads::MovedParts;
+use super::rewrite::Purpose;
+use super::room::Room;
 use crate::{Jobs, core_state};
 
 pub(super) const JOB: &str = "rebalance";
@@ -116,6 +118,7 @@ struct ForwardedKeys {
 /// The state of a scan over a set's forwarding records.
 struct Pass {
     budget: Rc<Budget>,
+    room: Rc<Room>,
     /// Whether the next seals may belong to the object of the previous ones.
     is_within_object: bool,
     /// When the assignment was last read.
@@ -147,8 +150,10 @@ impl Rebalancer {
     ) -> Result<PayloadMoveProgress> {
         let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
         let budget = self.store.payload_io().budget_for_set(set);
+        let room = Rc::new(Room::for_source(self, set).await?);
         let checked_at = self.store.runtime().now();
-        let mut pass = Pass { budget, is_within_object: false, checked_at, interruption: None };
+        let mut pass =
+            Pass { budget, room, is_within_object: false, checked_at, interruption: None };
         for space in SPACES {
             for incarnation in self.store.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
@@ -182,6 +187,7 @@ impl Rebalancer {
         pass: &mut Pass,
         mut report: impl FnMut(&[ForwardedKey], Vec<SealOutcome>),
     ) {
+        let room = &Rc::clone(&pass.room);
         let objects = stream::unfold((keys, pass), |(mut keys, pass)| async move {
             let next = self.next_unless_paused(set, &mut keys, pass).await;
             let seals = next.unwrap_or_else(|error| {
@@ -198,9 +204,9 @@ impl Rebalancer {
             let bytes = bytes_of(&seals).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX).max(of_seals);
             Some(((seals, pass.budget.admit(bytes).await), (keys, pass)))
         });
-        let followed = objects.map(|(seals, room)| async move {
-            let _room = room;
-            let outcomes = match self.delete_forwarding_records(set, &seals).await {
+        let followed = objects.map(|(seals, admitted)| async move {
+            let _admitted = admitted;
+            let outcomes = match self.delete_forwarding_records(set, &seals, room).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => {
                     self.store.registers().report_skipped_key(JOB, &seals[0].0, &error).await;
@@ -291,6 +297,7 @@ impl Rebalancer {
         &self,
         set: SetIndex,
         seals: &[ForwardedKey],
+        room: &Room,
     ) -> Result<Vec<SealOutcome>> {
         let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
         let (mut at_home, mut listed, mut parts) =
@@ -303,8 +310,18 @@ impl Rebalancer {
                 return all_kept();
             }
             let (from, set) = (set, assignment.set(partition));
+            // Without room, what is copied already is still released.
+            let may_copy = room.take(self, set, bytes_of(seals)).await;
+            if !may_copy && room.is_large(bytes_of(seals)) {
+                let cause = "the drives have no room for a second copy of it and its versions; delete objects if this lasts";
+                self.store
+                    .registers()
+                    .report_skipped_key(JOB, &seals[0].0, &Error::Reshape(cause.into()))
+                    .await;
+            }
             if let Some(object) = object_of(&seals[0].0)
                 && bytes_of(seals) > LARGE_BYTES
+                && may_copy
             {
                 self.store.payload_io().delegate_move([from, set], &object, bytes_of(seals)).await;
                 if self.store.registers().assignment_cache().known().is_paused() {
@@ -316,7 +333,7 @@ impl Rebalancer {
                 self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
             if moving.is_some() {
                 // Listings need the seals until the move ends, but the data can be copied now.
-                if seals[0].0.space() == Keyspace::Objects {
+                if seals[0].0.space() == Keyspace::Objects && may_copy {
                     Box::pin(routed.move_payloads(set, &seals[0].0)).await?;
                 }
                 return all_kept();
@@ -326,7 +343,9 @@ impl Rebalancer {
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
             may_be_lost = Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await?;
-            parts = Box::pin(routed.move_open_parts(set, seals)).await;
+            if may_copy {
+                parts = Box::pin(routed.move_open_parts(set, seals)).await;
+            }
             if let Some(object) = &object_of(&seals[0].0) {
                 let has_parts = |(key, seal): &ForwardedKey| {
                     key.space() != Keyspace::Objects
@@ -340,7 +359,7 @@ impl Rebalancer {
                     true => routed.rewritings(set, object, seals).await?,
                     false => Vec::new(),
                 };
-                if !routed.move_payloads(set, object).await? {
+                if !routed.move_payloads_if(may_copy, set, object).await? {
                     return all_kept();
                 }
                 for names in &rewritings {
@@ -491,6 +510,10 @@ impl Rebalancer {
     /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
     /// whether all of its versions are whole there. An error is returned only after all were tried.
     pub(super) async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
+        self.move_payloads_if(true, home, object).await
+    }
+
+    async fn move_payloads_if(&self, may_copy: bool, home: SetIndex, object: &Key) -> Result<bool> {
         let read = self.store.registers().read_key(home, object).await?;
         let Some((slot, record)) = read.head() else { return Ok(true) };
         let mut are_whole: Result<bool> = Ok(true);
@@ -502,19 +525,21 @@ impl Rebalancer {
                 let archived = self.store.registers().read_key(home, &archive).await?;
                 let which = archived_in(&archive).map(|(_, which)| which);
                 if let (Some(which), Some((_, record))) = (which, archived.head()) {
-                    let brought = self.move_payload(home, &archive, record, which, &archived).await;
+                    let brought =
+                        self.move_payload(may_copy, home, &archive, record, which, &archived).await;
                     are_whole = are_whole.and_then(|others| Ok(brought? && others));
                 }
             }
         }
         let which = VersionSelector::of(*slot, record);
-        let is_whole = self.move_payload(home, object, record, which, &read).await?;
+        let is_whole = self.move_payload(may_copy, home, object, record, which, &read).await?;
         Ok(are_whole? && is_whole)
     }
 
     /// As [`Self::move_payloads`], of one version, whose record stands in `key`.
     async fn move_payload(
         &self,
+        may_copy: bool,
         home: SetIndex,
         key: &Key,
         record: &Record,
@@ -528,7 +553,22 @@ impl Rebalancer {
         if !self.store.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
             return self.is_safe_on(home, key).await;
         }
-        let (fields, copy) = self.rewritten(home, key, record, before).await?;
+        if may_copy {
+            self.rewrite_version(Purpose::Move, (home, key), record, which, before).await?;
+        }
+        Ok(false)
+    }
+
+    /// Writes a version's payloads again, and then its record. Returns false if the version has changed.
+    pub(super) async fn rewrite_version(
+        &self,
+        purpose: Purpose,
+        (home, key): (SetIndex, &Key),
+        record: &Record,
+        which: VersionSelector,
+        before: &KeyRead,
+    ) -> Result<bool> {
+        let (fields, copy) = self.rewritten_for(purpose, home, key, record, before).await?;
         let lineage = record.lineage().map(|lineage| which.after_update(lineage));
         let fields = Fields { lineage, ..fields };
         let condition = Condition::Record(record.operation());
@@ -536,7 +576,7 @@ impl Rebalancer {
         match self.store.registers().write_key(home, write).await {
             // It was overwritten or updated, or is an archive by now.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
-            written => written.map(|()| false),
+            written => written.map(|()| true),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Rewrites a version's payloads on the erasure set that its key has moved to.
+//! Rewrites a version's payloads on the erasure set that its key has moved to, or in place with another
+//! number of shards ([`super::recode`]).
 //!
 //! A single payload is written like any object. Several can take hours, so each becomes a part of
 //! an internal multipart upload next to the object. The parts have decided records, so they are
@@ -7,7 +8,8 @@
 //!
 //! The upload id is derived from the version. Its timestamp is in 1970, which distinguishes it from
 //! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
-//! that retains the old payloads.
+//! that retains the old payloads. The id of an upload in place is derived from the record that it
+//! replaces, and it ends only once no version has that record.
 
 use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
@@ -25,15 +27,22 @@ use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
 use basalt_store::staging::restage::FromDrives;
 use basalt_store::staging::stage::{self, Staged};
-use basalt_store::upload::{UploadLocation, new_id};
+use basalt_store::upload::{RECODING_MS, UploadLocation, begun_ms, is_of_store, new_id};
 use basalt_store::version::archived_in;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;
 use super::payloads::{ForwardedKey, ReferencedPayloads};
+use super::recode::Recode;
 
 /// Parts that are written again at the same time.
 const PARTS_IN_FLIGHT: usize = 4;
+
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    Move,
+    Recode(Recode),
+}
 
 impl Rebalancer {
     /// What the record of `key` says once all of its payloads are on the set `home`, and the copy that travels
@@ -45,11 +54,23 @@ impl Rebalancer {
         record: &Record,
         before: &KeyRead,
     ) -> Result<(Fields, Option<SmallShard>)> {
+        self.rewritten_for(Purpose::Move, home, key, record, before).await
+    }
+
+    pub(super) async fn rewritten_for(
+        &self,
+        purpose: Purpose,
+        home: SetIndex,
+        key: &Key,
+        record: &Record,
+        before: &KeyRead,
+    ) -> Result<(Fields, Option<SmallShard>)> {
         let drives = self.store.sets().drive_count(home) as u64;
         let first_drive = DriveIndex((self.store.runtime().random_u64() % drives) as u8);
         let place = KeyLocation { set: home, first_drive };
         let operation = OperationId(self.store.runtime().random_u128());
-        let rewriting = PayloadRewrite { rebalancer: self, place, key, record, before, operation };
+        let rewriting =
+            PayloadRewrite { rebalancer: self, purpose, place, key, record, before, operation };
         let (operation, payloads, copy) = rewriting.payloads().await?;
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
     }
@@ -62,13 +83,14 @@ impl Rebalancer {
         seals: &[ForwardedKey],
     ) -> Result<Vec<UploadLocation>> {
         let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
-        // The separator, and the time in the id.
+        // The separator, and the time in the id without its last byte.
         let prefix =
-            Key::new(Keyspace::Uploads, object.bucket(), &[object.name(), &[0; 7]].concat());
+            Key::new(Keyspace::Uploads, object.bucket(), &[object.name(), &[0; 6]].concat());
         let (mut range, mut found) = (Range::all(home, prefix), Vec::new());
         while let Some((key, _)) = range.next(&self.store.registers()).await? {
             found.extend(
                 names_in(key.name())
+                    .filter(|(name, id)| *name == object.name() && is_of_store(*id))
                     .map(|(name, id)| UploadLocation::new(place, key.bucket(), name, id)),
             );
         }
@@ -93,7 +115,12 @@ impl Rebalancer {
         if before.live().is_none() {
             return Ok(());
         }
-        self.end_parts_of(names, listed).await?;
+        match names_in(names.upload.name()).filter(|(_, id)| begun_ms(*id) == RECODING_MS) {
+            None => self.end_parts_of(names, listed).await?,
+            Some((_, id)) if self.recoded_key(names, id).await?.is_some() => return Ok(()),
+            // The record that lists the parts may be newer than `listed`.
+            Some(_) => self.end_parts_of(names, &mut None).await?,
+        }
         self.store.uploads().end_upload(names, &before).await
     }
 
@@ -117,8 +144,14 @@ fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLoca
     UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
 }
 
+/// The id of the upload by which a record's payloads are coded again.
+pub(super) fn recoding_id(record: &Record) -> u128 {
+    new_id(RECODING_MS, record.operation().0)
+}
+
 struct PayloadRewrite<'a> {
     rebalancer: &'a Rebalancer,
+    purpose: Purpose,
     place: KeyLocation,
     key: &'a Key,
     record: &'a Record,
@@ -138,15 +171,17 @@ impl PayloadRewrite<'_> {
             let bytes = manifest::encode(&parts, &manifest.parts);
             let content = Content::uncompressed(bytes.len() as u64, 0);
             let mut body = stage::BytesSource::new(bytes);
-            let staged = self.stage(self.key, self.operation, content, &mut body).await?;
+            let staged =
+                self.stage(self.key, self.operation, (content, &own[0]), &mut body).await?;
             return Ok((staged.operation, staged.layout.into_iter().collect(), None));
         }
         let is_restored = restore_of(&self.record.extension()).is_some();
         match &own[..] {
             [only] if self.record.etag().parts == 0 || is_restored => {
                 let mut body = self.body(only);
-                let staged =
-                    self.stage(self.key, self.operation, Content::of(only), &mut body).await?;
+                let staged = self
+                    .stage(self.key, self.operation, (Content::of(only), only), &mut body)
+                    .await?;
                 Ok((staged.operation, staged.layout.into_iter().collect(), staged.copy))
             }
             _ => Ok((self.operation, self.parts(own).await?, None)),
@@ -155,7 +190,13 @@ impl PayloadRewrite<'_> {
 
     async fn parts(&self, layouts: Vec<Layout>) -> Result<Vec<Layout>> {
         let object = archived_in(self.key).map_or_else(|| self.key.clone(), |(object, _)| object);
-        let names = upload_of(self.place, &object, self.record.version());
+        let names = match self.purpose {
+            Purpose::Move => upload_of(self.place, &object, self.record.version()),
+            Purpose::Recode(_) => {
+                let id = recoding_id(self.record);
+                UploadLocation::new(self.place, object.bucket(), object.name(), id)
+            }
+        };
         self.rebalancer
             .store
             .uploads()
@@ -171,7 +212,11 @@ impl PayloadRewrite<'_> {
     /// One payload of several, as the part of that number. It may be there from an earlier time.
     async fn part(&self, names: &UploadLocation, number: u32, layout: &Layout) -> Result<Layout> {
         let set = self.place.set;
-        if layout.set == set.0 {
+        let stays = match self.purpose {
+            Purpose::Move => layout.set == set.0,
+            Purpose::Recode(goal) => !goal.changes(self.rebalancer, self.record, layout),
+        };
+        if stays {
             return Ok(layout.clone());
         }
         let key = names.part(number);
@@ -185,7 +230,7 @@ impl PayloadRewrite<'_> {
         }
         let operation = OperationId(self.rebalancer.store.runtime().random_u128());
         let mut body = self.body(layout);
-        let staged = self.stage(&key, operation, Content::of(layout), &mut body).await?;
+        let staged = self.stage(&key, operation, (Content::of(layout), layout), &mut body).await?;
         let class = StorageClass::from_stored(self.record.class());
         let record = self.rebalancer.store.uploads().internal_part(names, version, class, &staged);
         let moved = record.payload(0);
@@ -198,19 +243,21 @@ impl PayloadRewrite<'_> {
         &self,
         key: &Key,
         operation: OperationId,
-        content: Content,
+        (content, former): (Content, &Layout),
         body: &mut impl Source,
     ) -> Result<Staged> {
+        let stager = self.rebalancer.store.stager();
         let class = StorageClass::from_stored(self.record.class());
-        let layout = self.rebalancer.store.stager().layout(
-            operation,
-            self.place,
-            class,
-            content,
-            self.before,
-        )?;
-        let layout = layout.expect("a payload is not empty");
-        stage::stage(&self.rebalancer.store.stager(), key, operation, layout, body).await
+        let layout = match self.purpose {
+            Purpose::Move => stager
+                .layout(operation, self.place, class, content, self.before)?
+                .expect("a payload is not empty"),
+            Purpose::Recode(goal) => {
+                let parity = goal.parity(self.rebalancer, self.record, former);
+                stager.full_width_layout(operation, self.place, parity, content)?
+            }
+        };
+        stage::stage(&stager, key, operation, layout, body).await
     }
 
     fn body(&self, layout: &Layout) -> FromDrives {

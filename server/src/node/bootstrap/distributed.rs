@@ -6,6 +6,7 @@
 //! Meanwhile the node answers peers and returns 503 to clients.
 
 use std::io::IoSlice;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,8 @@ use basalt_cluster::format::round::{Calls, Rounds};
 use basalt_cluster::format::{self, Decision, LocationContents, Plan, Step};
 use basalt_cluster::peers::config::Cluster;
 use basalt_cluster::peers::connection::{self, Caller, NodeDial, NodePeers, PeerStream};
+use basalt_cluster::reshape::{NodeReshape, STATE_REPORT};
+use basalt_cluster::shutdown::ExitAction;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::Error;
 use basalt_engine::request::Reply;
@@ -35,7 +38,7 @@ use basalt_net::wire::handshake::{ChannelKind, Identity};
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, RequestBatch};
 use basalt_transport::tls::Acceptor;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::new_drives::NewDrives;
 use super::takeover;
@@ -56,16 +59,19 @@ const NOT_INITIALIZED_RESPONSE: &[u8] =
     <Error><Code>XMinioServerNotInitialized</Code>\
     <Message>Server not initialized yet, please try again.</Message></Error>";
 
-/// The plan by which the node opens its drives. Returns once the nodes agree on it.
+/// The plan by which the node opens its drives. Returns once the nodes agree on it, or once this node has
+/// learned of a reshape and has to start again.
 pub(crate) async fn agree(
     runtime: &CoreRuntime,
     config: &NodeConfig,
     cluster: &Cluster,
-) -> Result<Plan, StartFailure> {
+) -> Result<ControlFlow<ExitAction, Plan>, StartFailure> {
     let drives = NewDrives::new(runtime, config, Arc::default(), local_drive_slots(config));
     let minio = takeover::service(runtime, config);
-    let here = LocalBootstrap { runtime: runtime.clone(), drives, minio };
+    let reshape = Arc::clone(&config.reshape);
+    let here = LocalBootstrap { runtime: runtime.clone(), drives, minio, reshape };
     let views = Views::of(&cluster.topology_hash);
+    add_introductions(config, cluster, &views);
     let identity = Identity { views: views.clone(), ..connection::identity(cluster, None) };
     let listening = here.listen(config, cluster, identity.clone())?;
     let dial = NodeDial::new(runtime, Rc::new(cluster.clone()), config.certificates.clone());
@@ -80,14 +86,20 @@ pub(crate) async fn agree(
             tracing::warn!(%error, "the start-up listener did not close cleanly; a connection may get no response");
         }
     }
-    let mut plan = agreed?;
+    let Some(mut plan) = agreed? else { return Ok(ControlFlow::Break(ExitAction::ToStart)) };
     for (set, position, drive) in local_drive_slots(&super::drive_paths::by_position(config, &plan))
         .iter()
         .filter(|(_, _, drive)| drive.made)
     {
         leave_missing(drive, &mut plan.steps[usize::from(set.0)][usize::from(position.0)]);
     }
-    Ok(plan)
+    Ok(ControlFlow::Continue(plan))
+}
+
+/// Lets starting nodes connect that lack the plan of the reshape in progress.
+pub(crate) fn add_introductions(config: &NodeConfig, cluster: &Cluster, views: &Views) {
+    let lines = config.reshape.layout.introductions();
+    lines.into_iter().for_each(|line| views.add_introduction(cluster.view(line)));
 }
 
 /// A node that finds none of its drives makes their directories, because they may be new. Where it turns out
@@ -141,6 +153,7 @@ pub(crate) fn rounds(
         nodes: nodes(config, cluster.this),
         pool_sets: config.pool_sets.clone(),
         answer_timeout: ANSWER_MAX,
+        reshape: config.reshape.layout.reshape().map(|plan| plan.id),
         calls: Box::new(NodeCalls { cluster, peers, local }),
     }
 }
@@ -189,6 +202,7 @@ struct LocalBootstrap {
     runtime: CoreRuntime,
     drives: NewDrives,
     minio: LocalService,
+    reshape: Arc<NodeReshape>,
 }
 
 /// The bootstrap service offered to peers.
@@ -206,7 +220,8 @@ async fn turn_away(stream: &impl Stream) {
 }
 
 impl ClusterBootstrap {
-    async fn agree(self, config: &NodeConfig) -> Result<Plan, StartFailure> {
+    /// `None` if the node has to start again.
+    async fn agree(self, config: &NodeConfig) -> Result<Option<Plan>, StartFailure> {
         let runtime = &self.here.runtime;
         let mut last_logged = None;
         let mut planner = Planner::default();
@@ -218,7 +233,7 @@ impl ClusterBootstrap {
                 Decision::Start(plan) => {
                     if self.here.drives.close().await {
                         log_misplaced(config, &found, &plan);
-                        return Ok(plan);
+                        return Ok(Some(plan));
                     }
                 }
                 Decision::Form(mut plan) => match self.form(config, ticket, &mut plan).await {
@@ -234,6 +249,7 @@ impl ClusterBootstrap {
                         );
                     }
                 },
+                Decision::Wait(_) if self.adopt_reshape(config).await? => return Ok(None),
                 Decision::Wait(waiting) => {
                     let lacks_drives = matches!(waiting, format::BootstrapWait::Identities { .. });
                     let waiting = self.describe(&waiting);
@@ -254,6 +270,23 @@ impl ClusterBootstrap {
             }
             runtime.sleep(ASK_INTERVAL).await;
         }
+    }
+
+    /// Stores a peer's plan of a reshape if it changes this node's layout, and returns whether it did.
+    async fn adopt_reshape(&self, config: &NodeConfig) -> Result<bool, StartFailure> {
+        let (runtime, call) = (&self.here.runtime, Call::Report { name: STATE_REPORT.to_owned() });
+        let ask = |node| runtime.timeout(ASK_INTERVAL, self.peers.call(node, &call));
+        let drives = config.sets.iter().flatten().filter_map(DriveSlot::here);
+        let created = Vec::from_iter(drives.filter(|it| it.made).map(|it| it.path.clone()));
+        for answer in join_all(self.peers.others().map(ask)).await {
+            if let Some(Some(CallAnswer::Report(state))) = answer
+                && self.here.reshape.adopt(&state, &created)?
+            {
+                tracing::info!("a peer has reported a reshape; starting again with its layout");
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// With the names and the troubles of the nodes that are waited for.
@@ -362,6 +395,9 @@ impl LocalBootstrap {
                 self.drives.identify(asker, ticket).await.map(CallAnswer::PositionReports)
             }
             Call::Format { .. } | Call::Mark { .. } => Ok(self.drives.obey(call).await),
+            Call::Report { name } if name == STATE_REPORT => {
+                Ok(CallAnswer::Report(self.reshape.state_report()))
+            }
             Call::Describe
             | Call::End { .. }
             | Call::Tell { .. }

@@ -75,7 +75,9 @@ pub(crate) fn log_plan(config: &NodeConfig, plan: &Plan) {
             moved.join("; ")
         );
     }
-    if plan.paths.unlisted().count() < plan.removed.set_count() {
+    if plan.paths.unlisted().count() < plan.removed.set_count()
+        && config.reshape.layout.reshape().is_none()
+    {
         tracing::warn!(
             "a decommissioned pool is still on the command line and is not used; remove it, and restart one node at a time. If it is a new pool, make its drives available first"
         );

@@ -29,6 +29,9 @@ pub(crate) struct Heal {
     /// Only report what is missing or corrupt
     #[arg(long, short = 'n')]
     dry_run: bool,
+    /// Code objects again that lack the current parity of their storage class. Implies --recursive
+    #[arg(long, conflicts_with = "dry_run")]
+    update_parity: bool,
     /// This client asks for no confirmation, and always names the drives.
     #[arg(long, short = 'v', hide = true, aliases = ["force", "all-drives"], action = clap::ArgAction::Count)]
     verbose: u8,
@@ -41,11 +44,14 @@ struct Totals {
     objects: u64,
     objects_healed: u64,
     objects_degraded: u64,
+    objects_recoded: u64,
+    objects_failed: u64,
     bytes: u64,
 }
 
 impl Heal {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(mut self, session: &Session) -> Result<()> {
+        self.recursive |= self.update_parity;
         let path = session.remote_path(&self.target)?;
         match path.bucket().is_empty() && !self.recursive {
             true => show_drives(session, &path.remote),
@@ -57,8 +63,10 @@ impl Heal {
     fn heal_objects(&self, session: &Session, path: &RemotePath) -> Result<()> {
         let (call, began) = (admin::call("POST", &format!("heal/{}", path.path())), Instant::now());
         let scan_mode = if self.scan == "deep" { 2 } else { 1 };
-        let options =
-            json!({ "recursive": self.recursive, "dryRun": self.dry_run, "scanMode": scan_mode });
+        let options = json!({
+            "recursive": self.recursive, "dryRun": self.dry_run, "scanMode": scan_mode,
+            "updateParity": self.update_parity,
+        });
         let started = path.remote.json(&call.clone().body(options.to_string()))?;
         let (call, mut totals) =
             (call.query("clientToken", started["clientToken"].text()), Totals::default());
@@ -75,19 +83,36 @@ impl Heal {
             }
         }
         let (
-            Totals { items, items_healed, objects, objects_healed, objects_degraded, bytes },
+            Totals {
+                items,
+                items_healed,
+                objects,
+                objects_healed,
+                objects_degraded,
+                objects_recoded,
+                objects_failed,
+                bytes,
+            },
             seconds,
         ) = (totals, began.elapsed().as_secs());
-        let fields = json!({
+        let mut fields = json!({
             "type": "summary", "objects_scanned": objects, "objects_healed": objects_healed,
             "items_scanned": items, "items_healed": items_healed, "size": bytes, "duration": seconds,
         });
-        let text = format!(
+        let mut text = format!(
             "Healed:\t{objects_healed}/{objects} objects; {} in {}",
             size(bytes),
             readable_duration(seconds)
         );
+        if self.update_parity {
+            fields["objects_recoded"] = objects_recoded.into();
+            text += &format!("\nNew parity:\t{objects_recoded}/{objects} objects");
+        }
         session.output.success(fields, text);
+        if self.update_parity && objects_failed > 0 {
+            let cause = format!("{objects_failed} of {objects} objects keep their parity");
+            return Err(Error::new(cause, "bring all drives online, and run the command again"));
+        }
         if objects_degraded > 0 && !self.dry_run {
             let cause = format!("{objects_degraded} of {objects} objects still lack shards");
             session.output.warn(&Error::new(cause, "`admin info` shows which drives are offline"));
@@ -105,6 +130,8 @@ impl Totals {
             (self.objects, self.objects_healed) =
                 (self.objects + 1, self.objects_healed + is_healed);
             self.objects_degraded += u64::from(after["color"] != "green");
+            self.objects_recoded += u64::from(item["recoded"] == true);
+            self.objects_failed += u64::from(!item["detail"].text().is_empty());
             self.bytes += item["objectSize"].number();
         }
         let (name, detail) =
@@ -129,6 +156,8 @@ fn health(item: &Value, drives: &Value) -> Value {
     let needed =
         if item["type"] == "object" { item["dataBlocks"].number() } else { all.div_ceil(2) };
     let color = match online {
+        // An empty object has no shards.
+        0 if all == 0 && item["detail"].text().is_empty() => "green",
         _ if online < needed.max(1) => "grey",
         _ if online == all => "green",
         _ if online > needed => "yellow",

@@ -66,12 +66,19 @@ impl Decommission {
 }
 
 fn decommission_row(pool: &Value) -> [String; 4] {
+    let (used, all) = (used_bytes(pool), pool["decommissionInfo"]["totalSize"].number());
+    let (number, name) = ((pool["id"].number() + 1).to_string(), pool["cmdline"].text().to_owned());
+    [number, name, format!("{} of {}", size(used), size(all)), decommission_status(pool)]
+}
+
+fn used_bytes(pool: &Value) -> u64 {
     let info = &pool["decommissionInfo"];
     // `currentSize` is the free space.
-    let (all, used) = (
-        info["totalSize"].number(),
-        info["totalSize"].number().saturating_sub(info["currentSize"].number()),
-    );
+    info["totalSize"].number().saturating_sub(info["currentSize"].number())
+}
+
+pub(super) fn decommission_status(pool: &Value) -> String {
+    let info = &pool["decommissionInfo"];
     let began_ms = date::parse_iso(info["startTime"].text()).filter(|ms| *ms > 0);
     let mut status = match began_ms {
         _ if info["complete"] == true => "Complete".to_owned(),
@@ -82,15 +89,14 @@ fn decommission_row(pool: &Value) -> [String; 4] {
             let seconds =
                 date::parse_iso(pool["lastUpdate"].text()).unwrap_or(0).saturating_sub(began_ms)
                     / 1000;
-            let left = info["bytesLeft"].as_u64().unwrap_or(used);
+            let left = info["bytesLeft"].as_u64().unwrap_or(used_bytes(pool));
             format!("Draining: {}", progress(info["bytesDecommissioned"].number(), left, seconds))
         }
     };
     if let failed @ 1.. = info["objectsDecommissionedFailed"].number() {
         status += &format!("; {} failed, see the server's log", count(failed, "object"));
     }
-    let number = (pool["id"].number() + 1).to_string();
-    [number, pool["cmdline"].text().to_owned(), format!("{} of {}", size(used), size(all)), status]
+    status
 }
 
 /// The bytes so far, their rate, and the time that the rest needs at that rate.

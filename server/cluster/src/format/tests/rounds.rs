@@ -61,6 +61,7 @@ fn decide_after(first: [LocationContents; 4]) -> Decision {
         nodes: vec![(0..4).map(NodeIndex).collect()],
         pool_sets: vec![1],
         answer_timeout: Duration::from_secs(1),
+        reshape: None,
     };
     simulation.block_on(&runtime, async move {
         rounds.decide_start(&mut Planner::default(), 1).await.expect("the layout fits").0

@@ -17,6 +17,8 @@ interface Pool {
   id: number;
   cmdline: string;
   sets: { start: number; end: number };
+  /** Set for the two pools of a reshape. */
+  reshape?: "old" | "new";
   decommissionInfo: {
     /** In the year 1 if there was no decommission. */
     startTime: string;
@@ -84,13 +86,15 @@ function PoolList({
         {(series) => {
           const pools = latest(series);
           const states = pools.map(stateOf).filter((state) => state !== "Decommissioned");
+          const isReshaping =
+            pools.filter((it) => it.reshape && !it.decommissionInfo.complete).length > 1;
           return pools.map(({ id }) => (
             <PoolSection
               key={id}
               series={part(series, (all) => all[id])}
               members={sets?.filter(({ drives }) => drives[0].pool_index === id)}
               activity={activity}
-              canLeave={states.length > 1 && !states.includes("Decommissioning")}
+              canLeave={states.length > 1 && !states.includes("Decommissioning") && !isReshaping}
             />
           ));
         }}
@@ -120,14 +124,17 @@ function PoolSection({
     `mc admin decommission ${verb} ALIAS ${shellQuoted(pool.cmdline)}`;
   return (
     <Subsection
-      title={`Pool ${pool.id + 1}`}
+      title={`Pool ${pool.id + 1}${pool.reshape ? ` (${pool.reshape} layout of a reshape)` : ""}`}
       about={<span class="mono">{pool.cmdline}</span>}
       actions={<Badge tone={TONES[state]}>{state}</Badge>}
     >
       {info.complete ? (
         <p>
           {count(info.objectsDecommissioned, "key")} and {bytes(info.bytesDecommissioned)} have
-          moved. Remove the pool from the command line of all nodes, and restart them one at a time.
+          moved.{" "}
+          {pool.reshape
+            ? "The command basalt admin reshape status shows whether a node needs anything more."
+            : "Remove the pool from the command line of all nodes, and restart them one at a time."}
         </p>
       ) : (
         <>
@@ -151,7 +158,11 @@ function PoolSection({
               ({ set }) => set! >= sets.start && set! < sets.end,
             )}
           />
-          <Command purpose="To cancel">{command("cancel")}</Command>
+          {pool.reshape !== "new" && (
+            <Command purpose="To cancel">
+              {pool.reshape ? "basalt admin reshape cancel ALIAS" : command("cancel")}
+            </Command>
+          )}
         </>
       )}
     </Subsection>

@@ -21,6 +21,7 @@ import { Notices } from "./notices";
 
 const PURPOSES: Record<string, string> = {
   comparison: "Finds keys that differ between drives",
+  widening: "Returns objects with fewer data shards to full width",
   conversion: "Converts MinIO's files",
   events: "Delivers queued bucket events",
   healing: "Rebuilds missing and corrupt shards",

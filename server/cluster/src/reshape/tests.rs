@@ -1,0 +1,65 @@
+use std::path::Path;
+
+use basalt_config::topology::Topology;
+use basalt_config::topology::reshape::LayoutChange;
+use basalt_jobs::ReshapePhase::{self, Cancelled, Complete, Planned, Reverted, Reverting, Started};
+use basalt_jobs::{Reshape, ReshapeSide};
+use basalt_net::node::NodeIndex;
+
+use super::choice::{Choice, CommandLine, choose};
+use super::copies;
+
+/// Node 1 leaves, and node 5 is new.
+const OLD: &str = "http://n{1...4}/d{1...2}";
+const NEW: &str = "http://n{2...5}/d{1...3}";
+
+fn topology(argument: &str) -> Topology {
+    Topology::parse(&[argument.to_owned()], None, Path::new("/"), 9000).unwrap()
+}
+
+fn plan(phase: ReshapePhase, revision: u32) -> Reshape {
+    let change =
+        LayoutChange::parse(topology(OLD).pool_drives(), 0, vec![NEW.into()], (None, 9000));
+    let [old, new] = [0..1, 1..2].map(|sets| ReshapeSide { sets, drive_bytes: 1 << 30 });
+    Reshape { revision, id: 1, phase, deployment: "one".into(), old, new, change: change.unwrap() }
+}
+
+/// The choice of the node with this number on the command line; `None` if it refuses to start.
+fn choice(
+    phase: ReshapePhase,
+    (argument, node): (&str, u16),
+    has_new_drive: bool,
+) -> Option<Choice> {
+    let (plan, given) =
+        (plan(phase, 1), CommandLine { topology: topology(argument), this: NodeIndex(node) });
+    choose(&plan, &plan.change.layouts().unwrap(), &given, has_new_drive).ok()
+}
+
+#[test]
+fn a_node_has_both_pools_whenever_the_new_one_may_hold_data() {
+    use Choice::{Combined, Final, Given};
+    let nodes = [(OLD, 0), (OLD, 1), (NEW, 0), (NEW, 3), ("http://n{1...4}/d{1...4}", 1)];
+    let unfinished = [Some(Combined), Some(Combined), Some(Combined), Some(Combined), None];
+    for (phase, expected) in [
+        (Planned, [Some(Combined), Some(Given), Some(Combined), Some(Combined), None]),
+        (Started, unfinished),
+        (Reverting, unfinished),
+        (Complete, [Given, Final, Given, Given, Given].map(Some)),
+        (Reverted, [Given, Given, Final, Given, Given].map(Some)),
+        (Cancelled, [Given, Given, Final, Given, Given].map(Some)),
+    ] {
+        assert_eq!(nodes.map(|node| choice(phase, node, false)), expected, "{phase:?}");
+    }
+    assert_eq!(choice(Planned, (OLD, 1), true), Some(Combined));
+}
+
+#[test]
+fn a_damaged_copy_is_ignored_and_none_is_replaced_by_an_older_one() {
+    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let paths = folders.each_ref().map(|folder| folder.path().to_owned());
+    copies::write(&paths[0], &plan(Planned, 1)).unwrap();
+    copies::write(&paths[1], &plan(Started, 2)).unwrap();
+    copies::write(&paths[1], &plan(Planned, 1)).unwrap();
+    std::fs::write(paths[2].join(crate::drives::RESHAPE_FILE), "{\"revision\": 3,").unwrap();
+    assert_eq!(copies::read_all(&paths), [plan(Planned, 1), plan(Started, 2)]);
+}

@@ -1,0 +1,113 @@
+//! The daily pass that returns the versions of a set to full width, if an outage or a slow drive left
+//! them with fewer data shards. Of several nodes, the set's owner runs it.
+//!
+//! Its position is a cluster record, so restarts neither postpone a pass nor send it back to its beginning.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Clock, Moment, WallMs};
+use basalt_engine::units::{Key, SetIndex};
+use basalt_jobs::Jobs;
+use basalt_store::minio::to_json;
+use basalt_store::{Feature, Result, Store};
+use serde::{Deserialize, Serialize};
+
+use crate::runner::{Context, Next, Reporter, Schedule, StepResult, Worker};
+
+pub const INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Between two checks whether a pass is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The worker sleeps this many times as long as a step took that found nothing to do.
+const REST_FACTOR: u32 = 4;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Position {
+    finished_ms: Option<u64>,
+    resume_after: Option<Vec<u8>>,
+}
+
+pub(super) struct Widening {
+    store: Store,
+    set: SetIndex,
+    period: Duration,
+    /// The position of the pass that this node is in, and when it was stored.
+    in_progress: Option<(Position, Moment)>,
+}
+
+impl Worker for Widening {
+    const NAME: &'static str = "widening";
+    const UNIT: &'static str = "versions";
+
+    fn schedule(&self) -> Schedule {
+        let checks = Schedule::every(CHECK_INTERVAL.min(self.period));
+        Schedule { pass_period: Some(self.period), is_durable: true, ..checks }
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        Ok(self.widen_if_due(context.reporter()).await?)
+    }
+
+    async fn skip(&mut self) -> Next {
+        self.in_progress = None;
+        Next::Interval
+    }
+}
+
+impl Widening {
+    pub(super) fn new(store: Store, set: SetIndex, period: Duration) -> Self {
+        Self { store, set, period, in_progress: None }
+    }
+
+    async fn widen_if_due(&mut self, reporter: &Reporter) -> Result<Next> {
+        let (store, set, clock) = (&self.store, self.set, self.store.runtime());
+        let (name, began) = (format!("widening/{}", set.0), clock.now());
+        if !store.sets().supports(Feature::RECODING)
+            || store.sets().removed().contains(set)
+            || store.sets().drive_count(set) == 1
+        {
+            return Ok(Next::Interval);
+        }
+        let (mut position, mut saved_at) = match self.in_progress.take() {
+            Some(known) => known,
+            None => {
+                let stored = store.values().get(&name).await?;
+                (stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default(), began)
+            }
+        };
+        reporter.restore_last_pass(position.finished_ms.map(WallMs));
+        let is_recent = |ms: u64| u128::from(clock.wall().0.abs_diff(ms)) < self.period.as_millis();
+        if position.resume_after.is_none() && position.finished_ms.is_some_and(is_recent)
+            || !store.rebalancer().has_all_drives(set).await
+        {
+            return Ok(Next::Interval);
+        }
+        let after = position.resume_after.take().and_then(|it| Key::from_stored(it.into()));
+        let step = store.rebalancer().widen_some(set, after).await?;
+        reporter.add_processed(step.versions);
+        if step.versions > 0 {
+            let versions = step.versions;
+            tracing::info!(
+                set = set.0,
+                versions,
+                "objects with fewer data shards have full width again"
+            );
+        }
+        position.resume_after = step.resume_after.map(|key| key.as_bytes().to_vec());
+        let is_over = position.resume_after.is_none();
+        position.finished_ms = is_over.then(|| clock.wall().0).or(position.finished_ms);
+        if is_over || clock.now().since(saved_at) >= SAVE_INTERVAL {
+            let before = store.values().get_for_update(&name).await?;
+            store.values().update(before, Some(to_json(&position))).await?;
+            saved_at = clock.now();
+        }
+        if is_over {
+            reporter.finish_pass();
+            return Ok(Next::Interval);
+        }
+        let rest = clock.now().since(began) * if step.versions == 0 { REST_FACTOR } else { 1 };
+        self.in_progress = Some((position, saved_at));
+        Ok(Next::After(rest.min(CHECK_INTERVAL)))
+    }
+}

@@ -1,0 +1,220 @@
+//! Codes the versions on an erasure set again: with the current parity of their storage class, or with
+//! all data shards if an outage left them with fewer. [`super::rewrite`] does the copying.
+//!
+//! A version is coded again only while every drive of its set takes writes. It keeps its old shards
+//! until the new record is decided, as in any overwrite.
+
+use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, Record};
+use basalt_engine::request::ListAfter;
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
+use basalt_store::Feature;
+use basalt_store::api::StorageClass;
+use basalt_store::error::Result;
+use basalt_store::format::upload::names_in;
+use basalt_store::handle::KeyScope;
+use basalt_store::placement::KeyLocation;
+use basalt_store::register::range::Range;
+use basalt_store::register::skipped::SkippedItems;
+use basalt_store::upload::{RECODING_MS, UploadLocation, begun_ms};
+use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_archives};
+use futures_util::future::LocalBoxFuture;
+
+use super::Rebalancer;
+use super::payloads::object_of;
+use super::rewrite::{Purpose, recoding_id};
+use crate::Jobs;
+
+const JOB: &str = "widening";
+/// The keys that one step of a pass reads.
+const STEP_KEYS: usize = 1024;
+/// Uploads come first, so that an interrupted change of parity is finished with that parity.
+const SPACES: [Keyspace; 3] = [Keyspace::Uploads, Keyspace::Objects, Keyspace::Versions];
+
+/// What a payload is to be like.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Recode {
+    /// On all drives, with the parity that it has.
+    Widen,
+    /// On all drives, with the parity that a new object of its storage class gets.
+    UpdateParity,
+}
+
+/// The result of one step of a pass over a set.
+#[derive(Default, Debug)]
+pub struct WideningStep {
+    pub versions: u64,
+    /// `None` at the end of the pass.
+    pub resume_after: Option<Key>,
+}
+
+impl Recode {
+    pub(super) fn parity(self, rebalancer: &Rebalancer, record: &Record, layout: &Layout) -> u8 {
+        let class = StorageClass::from_stored(record.class());
+        match self {
+            Self::Widen => layout.parity_shards,
+            Self::UpdateParity => rebalancer.store.sets().parity(SetIndex(layout.set), class),
+        }
+    }
+
+    pub(super) fn changes(self, rebalancer: &Rebalancer, record: &Record, layout: &Layout) -> bool {
+        let drives = rebalancer.store.sets().drive_count(SetIndex(layout.set));
+        let is_copied = layout.bytes <= COPY_BYTES_MAX && layout.original_bytes == 0;
+        layout.parity_shards != self.parity(rebalancer, record, layout)
+            || !is_copied && layout.shards() < drives
+    }
+}
+
+impl Rebalancer {
+    /// Codes the version in `key` again if it differs from `goal`, and returns whether it did. A version
+    /// that is moving is left alone, because the move codes it.
+    pub fn recode<'a>(&'a self, key: &'a Key, goal: Recode) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            self.store.sets().require(Feature::RECODING).await?;
+            let Some((home, routed)) = self.settled_home(key).await? else { return Ok(false) };
+            let read = routed.store.registers().read_key(home, key).await?;
+            let Some((slot, record)) = read.head() else { return Ok(false) };
+            if !routed.is_due(home, key, record, goal).await? {
+                return Ok(false);
+            }
+            let which = archived_in(key).map_or(VersionSelector::of(*slot, record), |(_, it)| it);
+            let purpose = Purpose::Recode(goal);
+            let is_done =
+                routed.rewrite_version(purpose, (home, key), record, which, &read).await?;
+            let (object, id) = (object_of(key).expect("it is a version"), recoding_id(record));
+            routed.end_rewriting(&upload_at(home, &object, id), &mut None).await?;
+            Ok(is_done)
+        })
+    }
+
+    /// Widens the versions of `set` that follow the key `after`, and finishes interrupted copies.
+    pub fn widen_some(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+    ) -> LocalBoxFuture<'_, Result<WideningStep>> {
+        Box::pin(async move {
+            let (registers, skipped) = (self.store.registers(), SkippedItems::new(JOB));
+            let (mut step, mut keys) = (WideningStep::default(), 0);
+            for mut range in self.ranges_after(set, after).await? {
+                range = range.skipping_failures(Some(&skipped));
+                while let Some((key, record)) = range.next(&registers).await? {
+                    match self.widen(set, &key, &record).await {
+                        Ok(is_widened) => step.versions += u64::from(is_widened),
+                        Err(error) => skipped.add(&registers, &key, &error).await,
+                    }
+                    keys += 1;
+                    if keys == STEP_KEYS {
+                        return Ok(WideningStep { resume_after: Some(key), ..step });
+                    }
+                }
+            }
+            Ok(step)
+        })
+    }
+
+    /// Whether every drive of the set responds and votes.
+    pub async fn has_all_drives(&self, set: SetIndex) -> bool {
+        let drives = self.store.sets().drive_count(set);
+        self.statuses(set).await.len() == drives
+            && self.store.sets().voting_drives(set).len() == drives
+    }
+
+    async fn ranges_after(&self, set: SetIndex, after: Option<Key>) -> Result<Vec<Range>> {
+        let place = |space: Keyspace, bucket: Incarnation| {
+            (SPACES.iter().position(|other| *other == space), bucket)
+        };
+        let (start, mut ranges) =
+            (after.as_ref().map(|it| place(it.space(), it.bucket())), Vec::new());
+        for space in SPACES {
+            for bucket in self.store.sets().incarnations(set, &[space]).await? {
+                let (here, prefix) = (Some(place(space, bucket)), Key::new(space, bucket, b""));
+                let after = after.clone().filter(|_| here == start).map(ListAfter::Key);
+                ranges.extend((here >= start).then(|| Range::from(set, prefix, after)));
+            }
+        }
+        Ok(ranges)
+    }
+
+    async fn widen(&self, set: SetIndex, key: &Key, record: &Record) -> Result<bool> {
+        if key.space() != Keyspace::Uploads {
+            let is_due = self.is_due(set, key, record, Recode::Widen).await?;
+            return Ok(is_due && self.recode(key, Recode::Widen).await?);
+        }
+        let id = names_in(key.name()).map(|(_, id)| id).filter(|id| begun_ms(*id) == RECODING_MS);
+        let Some((id, object)) = id.zip(object_of(key)) else { return Ok(false) };
+        let Some((home, routed)) = self.settled_home(key).await? else { return Ok(false) };
+        let names = upload_at(home, &object, id);
+        let Some(version) = routed.recoded_key(&names, id).await? else {
+            return routed.end_rewriting(&names, &mut None).await.map(|()| false);
+        };
+        // Only a new record ends the upload, so one is written even if the version is as it should be by now.
+        let read = routed.store.registers().read_key(home, &version).await?;
+        let Some((slot, record)) = read.head().filter(|(_, it)| recoding_id(it) == id) else {
+            return Ok(false);
+        };
+        let payloads = routed.store.payload_io().payloads_of(&version, record).await?;
+        if payloads.iter().any(|layout| layout.set != home.0) {
+            return Ok(false);
+        }
+        let which = archived_in(&version).map_or(VersionSelector::of(*slot, record), |(_, it)| it);
+        let purpose = Purpose::Recode(Recode::UpdateParity);
+        let is_done =
+            routed.rewrite_version(purpose, (home, &version), record, which, &read).await?;
+        routed.end_rewriting(&names, &mut None).await.map(|()| is_done)
+    }
+
+    async fn is_due(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        goal: Recode,
+    ) -> Result<bool> {
+        if record.kind() != Kind::Data {
+            return Ok(false);
+        }
+        let payloads = self.store.payload_io().payloads_of(key, record).await?;
+        Ok(payloads.iter().all(|layout| layout.set == set.0)
+            && payloads.iter().any(|layout| goal.changes(self, record, layout)))
+    }
+
+    /// The set of a key that is not moving, and a handle whose steps fail once it does.
+    async fn settled_home(&self, key: &Key) -> Result<Option<(SetIndex, Self)>> {
+        let registers = self.store.registers();
+        let Some(partition) = registers.partition_of_key(key).await? else { return Ok(None) };
+        let assignment = registers.assignment().await?;
+        let home = assignment.set(partition);
+        let stays = assignment.move_of(partition).is_none() && !assignment.is_leaving(home);
+        let routed = self.store.with_scope(KeyScope::Request { partition, home }).rebalancer();
+        Ok(stays.then_some((home, routed)))
+    }
+
+    /// The key of the record that the upload `id` is to replace, if a version still has that record.
+    /// The head comes first, because versions only go from there to their archives.
+    pub(super) async fn recoded_key(
+        &self,
+        names: &UploadLocation,
+        id: u128,
+    ) -> Result<Option<Key>> {
+        let (registers, set) = (self.store.registers(), names.place.set);
+        let head = registers.decide_head(set, &names.object).await?;
+        if head.as_ref().is_some_and(|(_, record)| recoding_id(record) == id) {
+            return Ok(Some(names.object.clone()));
+        }
+        if may_have_archives(head.as_ref()) {
+            registers.take_over_all(set, &archives_of(&names.object)).await?;
+            let mut archives = Range::all(set, archives_of(&names.object));
+            while let Some((archive, record)) = archives.next(&registers).await? {
+                if recoding_id(&record) == id {
+                    return Ok(Some(archive));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn upload_at(set: SetIndex, object: &Key, id: u128) -> UploadLocation {
+    let place = KeyLocation { set, first_drive: DriveIndex(0) };
+    UploadLocation::new(place, object.bucket(), object.name(), id)
+}

@@ -1,0 +1,55 @@
+//! Ordinary runs with frequent outages, in which a worker returns the objects that were written meanwhile to
+//! full width.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::level::FeatureLevel;
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::SimRuntime;
+use basalt_jobs::Jobs;
+use basalt_net::quorum::Quorums;
+
+use super::clients::Shared;
+use super::convergence::{ask, come_to_rest};
+use super::nemesis::Fault;
+use super::node::{Machine, SimStore};
+use super::{Options, Ran};
+
+const INTERVAL: Duration = Duration::from_secs(3);
+/// A drive counts as slow for some time after its faults.
+const FULL_WIDTH_WITHIN: Duration = Duration::from_secs(90);
+
+pub fn run(seed: u64) -> Ran {
+    let shape = |options: &mut Options| {
+        (options.drives, options.parity) = [(4, 1), (5, 2), (6, 2), (8, 3)][seed as usize / 2 % 4];
+        (options.widening_interval, options.first_level) = (Some(INTERVAL), FeatureLevel::NEWEST);
+        options.purge_pause.get_or_insert(Duration::from_secs(2));
+        options.faults.extend([Fault::Unplug; 4]);
+        (options.strikes, options.strike_interval) = (6, Duration::from_secs(4));
+        (options.workload.operations, options.workload.pause) = (30, Duration::from_secs(1));
+        options.workload.bytes_max = options.workload.bytes_max.clamp(70_000, 700_000);
+        options.workload.weights.multipart += 2;
+    };
+    match seed.is_multiple_of(2) {
+        true => super::run_with(seed, None, Quorums::of, shape),
+        false => super::run_cluster_with(seed, None, Quorums::of, shape),
+    }
+}
+
+/// Checks that the workers leave nothing for another pass, if they run.
+pub(super) async fn await_full_width(runtime: &SimRuntime, shared: &Rc<Shared>, machine: &Machine) {
+    if machine.widening_interval.is_none() {
+        return;
+    }
+    runtime.sleep(FULL_WIDTH_WITHIN).await;
+    ask(runtime, shared, async |store: SimStore| {
+        for set in store.sets().indexes() {
+            let step =
+                store.for_records().rebalancer().widen_some(set, None).await.expect("all is well");
+            assert_eq!(step.versions, 0, "versions of {set:?} still had fewer data shards");
+        }
+    })
+    .await;
+    come_to_rest(runtime, shared, machine).await;
+}
