@@ -233,8 +233,11 @@ impl<R: Runtime> Space<R> {
         while drive.storage.is_sparse() && drive.check_writable().is_ok() {
             let next = {
                 let mut state = drive.state.borrow_mut();
-                let kept = state.reserve_segments() + state.growth_segments();
-                state.segments.begin_provision(if unneeded > kept { kept } else { usize::MAX })
+                let reserve = state.reserve_segments();
+                let kept = reserve + state.growth_segments();
+                state
+                    .segments
+                    .begin_provision(if unneeded > kept { kept } else { usize::MAX }, reserve)
             };
             let Some(next) = next else { break };
             let began = drive.runtime.now();
@@ -464,7 +467,10 @@ impl State {
     fn growth_segments(&self) -> usize {
         let used = (self.segments.capacity().0 - self.segments.free().0)
             / self.segments.segment_length().0;
-        (used as usize / 8).clamp(GROWTH_SEGMENTS.0, GROWTH_SEGMENTS.1)
+        // What a drive keeps in stock is lost to its twin.
+        let limit =
+            if self.segments.is_shared() { self.segments.empty_count() } else { usize::MAX };
+        (limit.min(used as usize) / 8).clamp(GROWTH_SEGMENTS.0, GROWTH_SEGMENTS.1)
     }
 
     /// The blocks that a new object must leave free: the checkpoint reserve, plus space for deletes

@@ -7,6 +7,8 @@
 //!
 //! Invariant: only an empty segment is discarded, and it is not allocated from meanwhile.
 
+use std::cmp::Ordering;
+
 use super::{STREAMS, Segments};
 use crate::format::Extent;
 use crate::units::BlockIndex;
@@ -54,16 +56,30 @@ impl Segments {
         self.returned.first().map(|index| self.whole(*index))
     }
 
-    /// The next change, for a drive that keeps at most `empty_max` empty segments.
-    pub(crate) fn begin_provision(&mut self, empty_max: usize) -> Option<Provision> {
+    /// The next change, for a drive that keeps at most `empty_max` empty segments, and needs `reserve`.
+    pub(crate) fn begin_provision(
+        &mut self,
+        empty_max: usize,
+        reserve: usize,
+    ) -> Option<Provision> {
         self.is_thin = self.should_be_thin();
         if self.empty.len() > empty_max {
             return Some(Provision::Return(self.withdraw_empty(*self.empty.last()?)));
         }
         if self.is_shared() {
             // Reserving a segment with data would take back the space that it has given to the twin.
-            let index = *self.empty.iter().find(|index| self.table[**index].unreserved)?;
-            return Some(Provision::Return(self.withdraw_empty(index)));
+            // Without its reserve, the drive could neither compact nor write a checkpoint once the twin is full.
+            let punched = self.empty.iter().copied().find(|index| self.table[*index].unreserved);
+            return match (punched, self.empty.len().cmp(&reserve)) {
+                (Some(index), Ordering::Greater) => {
+                    Some(Provision::Return(self.withdraw_empty(index)))
+                }
+                (Some(index), _) => Some(Provision::Reserve(self.whole(index))),
+                (None, Ordering::Less) if self.can_grow() => {
+                    self.next_returned().map(Provision::Reserve)
+                }
+                (None, _) => None,
+            };
         }
         if self.is_thin {
             let index = *self

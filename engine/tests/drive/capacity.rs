@@ -353,11 +353,9 @@ fn the_shards_of_a_full_drive_move_to_its_twin() {
                     let mut waited = 0;
                     while !write(&target, *shard).await {
                         waited += 1;
-                        assert!(
-                            waited < 30,
-                            "no space in eighth {eighth}: {:?}",
-                            status(&target).await
-                        );
+                        let (held, taken) =
+                            (status(&source).await.payload_bytes, filled.taken().bytes());
+                        assert!(waited < 30, "{kib:?}: {held} bytes of shards still take {taken}");
                         runtime.sleep(Duration::from_secs(1)).await;
                         for drive in [&source, &target] {
                             drive.probe().await.expect("the disk is well");

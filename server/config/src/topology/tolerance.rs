@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn a_worse_layout_has_a_nearest_good_one() {
         let (before, after) = (of("http://n{1...4}/d{1...4}"), of("http://n{1...4}/d{1...5}"));
-        assert!(after.tolerates_less_than(before) && after.gains_nothing_over(before));
+        assert!(after.tolerates_less_than(before) && after.data_drives() < before.data_drives());
         let good = after.nearest_good(before, StorageClasses::default()).unwrap();
         assert_eq!((good.nodes, good.drives, good.set_drives), (4, 24, 12));
         assert!(!of("/d{1...2}").gains_nothing_over(of("/d1")));

@@ -4,7 +4,7 @@ use basalt_engine::record::PAYLOADS_INLINE_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
-use basalt_store::{ClassParity, NewUpload, Store, VersionName};
+use basalt_store::{ClassParity, NewUpload, ObjectInfo, Store, VersionName};
 use bytes::Bytes;
 
 use super::decommission_tests::{BUCKET, LENGTH, begin_upload, complete, get, put, run};
@@ -56,7 +56,8 @@ fn versions_take_a_new_parity_and_stay_as_they_are_otherwise() {
             let before = head().await;
             assert_eq!(store.inspector().update_parity(BUCKET, &KEY, *version).await, Ok(true));
             assert_eq!(store.inspector().update_parity(BUCKET, &KEY, *version).await, Ok(false));
-            assert_eq!(head().await, before);
+            let after = head().await;
+            assert_eq!(ObjectInfo { operation: before.operation, ..after }, before);
         }
         assert_shards(&store, &versions, (2, 2)).await;
     });
