@@ -2,7 +2,7 @@
 //! reshape has given up. All calls block, and may be repeated after a crash.
 //!
 //! Invariant: a drive is deleted only if its superblock names the plan's deployment, and either a set that the
-//! plan has removed or a new set that was never formed.
+//! plan has removed or a new set that was never formed. A data file that an interrupted format left blank goes too.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,7 +1,7 @@
 //! Follows the plan while the node serves: takes its steps, keeps the node's copies current, and deletes the
 //! drives of the pool that it removes.
 //!
-//! Invariant: those drives are closed only after every core of every connected node has stopped using their
+//! Invariant: those drives are closed only after every core of every node that answers has stopped using their
 //! pool, and no download can still need them.
 
 use std::sync::atomic::Ordering::SeqCst;
@@ -139,14 +139,14 @@ impl Reshaper {
         let delete = async |directory: std::path::PathBuf| {
             let (plan, path) = (plan.clone(), directory.clone());
             let deleted = runtime.spawn_blocking(move || directories::delete_removed(&plan, &path));
-            deleted
-                .await
-                .flatten()
-                .unwrap_or_else(|error| directories::log_failure(&directory, &error));
+            deleted.await.flatten().inspect_err(|error| directories::log_failure(&directory, error))
         };
-        join_all(layout.topology.directories_of(layout.this).into_iter().map(delete)).await;
+        let paths = layout.topology.directories_of(layout.this);
+        let outcomes = join_all(paths.into_iter().map(delete)).await;
         self.node.update(|it| it.has_deleted_drives = true);
-        tracing::info!("the reshape has deleted this node's drives of the removed pool");
+        if outcomes.iter().all(Result::is_ok) {
+            tracing::info!("the reshape has deleted this node's drives of the removed pool");
+        }
     }
 }
 
