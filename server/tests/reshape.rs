@@ -31,9 +31,9 @@ fn directories(cluster: &Cluster, numbers: impl IntoIterator<Item = usize>) -> V
     paths.iter().map(|path| path.display().to_string()).collect()
 }
 
-/// Creates two directories on each of `nodes`, and returns their URLs.
-fn urls(cluster: &Cluster, nodes: std::ops::Range<usize>) -> Vec<String> {
-    let drives = (1..=2)
+/// Creates so many directories on each of `nodes`, and returns their URLs.
+fn urls(cluster: &Cluster, nodes: std::ops::Range<usize>, drives: usize) -> Vec<String> {
+    let drives = (1..=drives)
         .flat_map(|drive| nodes.clone().map(move |node| (node, format!("n{node}/d{drive}"))));
     let create = |(node, name): (usize, String)| {
         fs::create_dir_all(cluster.path(&name)).unwrap();
@@ -49,7 +49,17 @@ fn admin(
     arguments: &[&str],
     drives: &[String],
 ) -> Result<String, String> {
-    let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[node]);
+    admin_as(USER, cluster, node, arguments, drives)
+}
+
+fn admin_as(
+    user: &str,
+    cluster: &Cluster,
+    node: usize,
+    arguments: &[&str],
+    drives: &[String],
+) -> Result<String, String> {
+    let alias = format!("http://{user}:{SECRET}@{}", cluster.addresses[node]);
     let arguments = Vec::from_iter(
         ["admin"].iter().chain(arguments).copied().chain(drives.iter().map(String::as_str)),
     );
@@ -180,7 +190,7 @@ fn a_single_drive_becomes_four_across_a_crash() {
 }
 
 #[test]
-fn a_layout_that_is_impossible_or_worse_is_refused_with_a_better_one() {
+fn a_layout_that_is_impossible_or_worse_is_refused_with_a_good_one() {
     let mut cluster = cluster(1);
     let all = directories(&cluster, 1..=17);
     restart_alone(&mut cluster, &all[..4]);
@@ -289,26 +299,136 @@ fn existing_objects_take_a_new_parity() {
 }
 
 #[test]
-fn drives_that_are_85_percent_full_are_reshaped() {
-    let mut cluster = cluster(1);
-    let five = directories(&cluster, 1..=5);
-    let _mounts =
-        AbortGuard::new(|| drop(Command::new("umount").arg("--lazy").args(&five).output()));
+fn a_start_finishes_moving_the_files_of_a_drive() {
+    let mut cluster = cluster(1).with(&[("BASALT_FILE_SIZE_MAX", "16MiB")]);
+    let two = directories(&cluster, 1..=2);
+    restart_alone(&mut cluster, &two[..1]);
+    let kept = Kept::write(&cluster.client(0));
+    reshape(&cluster, "start", &two).unwrap();
+    cluster.stop(0);
+    // A crash has left one of the drive's further files in the old drive's folder.
+    let names = fs::read_dir(&two[0]).unwrap().map(|entry| entry.unwrap().file_name());
+    let moved = names.filter(|name| name.to_string_lossy().contains("from-block")).min().unwrap();
+    let (drive, folder) = (cluster.path("n0/d1"), cluster.path("n0/d1/basalt.previous"));
+    for drives in [&two[..1], &two] {
+        fs::create_dir(&folder).unwrap();
+        fs::rename(drive.join(&moved), folder.join(&moved)).unwrap();
+        restart_alone(&mut cluster, drives);
+        kept.check(&cluster.client(0));
+        cluster.stop(0);
+    }
+    assert!(!cluster.logs().contains("shorter than it was"));
+}
+
+#[test]
+fn an_operator_reshapes_one_of_two_pools_with_locks_encryption_and_tables() {
+    const KEY: &str = "key:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+    const TABLE: &[u8] = br#"{"name": "t", "schema": {"type": "struct", "fields": []}}"#;
+    let mut cluster = cluster(1).with(&[("MINIO_KMS_SECRET_KEY", KEY)]);
+    directories(&cluster, 1..=9);
+    let [first, second, wider] = ["d{1...3}", "d{7...9}", "d{1...6}"]
+        .map(|it| cluster.path(&format!("n0/{it}")).display().to_string());
+    restart_alone(&mut cluster, &[first.clone(), second.clone()]);
+    let (client, kept) = (cluster.client(0), Kept::write(&cluster.client(0)));
+    expect_ok(client.ask("PUT", "/lake", &[("x-amz-bucket-object-lock-enabled", "true")], b""));
+    let mut targets = Vec::new();
+    for number in 0..8 {
+        let namespace = format!(r#"{{"namespace": ["n{number}"]}}"#);
+        client.call("POST", "/_iceberg/v1/lake/namespaces", namespace.as_bytes());
+        client.call("POST", &format!("/_iceberg/v1/lake/namespaces/n{number}/tables"), TABLE);
+        let headers =
+            [("x-amz-server-side-encryption", "AES256"), ("x-amz-object-lock-legal-hold", "ON")];
+        expect_ok(client.ask("PUT", &format!("/lake/{number}"), &headers, &content(number)));
+        targets.extend([
+            format!("/_iceberg/v1/lake/namespaces/n{number}/tables/t"),
+            format!("/lake/{number}"),
+            format!("/lake/{number}?legal-hold="),
+        ]);
+    }
+    let read = || Vec::from_iter(targets.iter().map(|target| client.get(target)));
+    let before = read();
+
+    let policy = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "admin:Decommission"}]}"#;
+    fs::write(cluster.path("policy.json"), policy).unwrap();
+    admin(&cluster, 0, &["user", "add", "lake", "alice", SECRET], &[]).unwrap();
+    let start = || {
+        let arguments =
+            ["reshape", "start", "--force", "--set-drive-count=3", "--pool", &first, "lake"];
+        admin_as("alice", &cluster, 0, &arguments, std::slice::from_ref(&wider))
+    };
+    assert_says(&start().unwrap_err(), &["Access Denied"]);
+    let file = cluster.path("policy.json").display().to_string();
+    admin(&cluster, 0, &["policy", "create", "lake", "reshape", &file], &[]).unwrap();
+    admin(&cluster, 0, &["policy", "attach", "lake", "reshape", "--user", "alice"], &[])
+        .unwrap();
+    assert_says(&start().unwrap(), &["2 of 3 drives", "MINIO_ERASURE_SET_DRIVE_COUNT=3"]);
+    cluster.set("MINIO_ERASURE_SET_DRIVE_COUNT", "3");
+    restart_alone(&mut cluster, &[second, wider]);
+    await_phase(&cluster, "complete");
+    kept.check(&client);
+    assert!(read() == before, "an object or a table has changed");
+    assert_eq!(
+        client.ask("HEAD", "/lake/1", &[], b"").header("x-amz-server-side-encryption"),
+        Some("AES256")
+    );
+}
+
+/// Gives each directory a file system of 512 MiB while the result lives. Without root the test is skipped.
+fn mount_small(paths: &[String]) -> Option<impl Sized> {
+    let mounts =
+        AbortGuard::new(move || drop(Command::new("umount").arg("--lazy").args(paths).output()));
     let mount = |path: &String| {
         Command::new("mount").args(["-t", "tmpfs", "-o", "size=512m", "none", path]).output()
     };
-    if !five.iter().all(|path| mount(path).is_ok_and(|output| output.status.success())) {
+    if !paths.iter().all(|path| mount(path).is_ok_and(|output| output.status.success())) {
         // This bypasses the capture of a passing test's output.
-        return writeln!(std::io::stdout(), "SKIPPED: it needs root, to mount a tmpfs").unwrap();
+        writeln!(std::io::stdout(), "SKIPPED: it needs root, to mount a tmpfs").unwrap();
+        return None;
     }
+    Some(mounts)
+}
+
+fn capacity(client: &Client) -> u64 {
+    let pools: Value = serde_json::from_slice(&client.get("/minio/admin/v3/pools/list")).unwrap();
+    pools[0]["decommissionInfo"]["totalSize"].as_u64().unwrap()
+}
+
+#[test]
+fn the_versions_of_one_key_may_exceed_the_free_space() {
+    // Each turn waits about a minute for the space of the one before.
+    let mut cluster = cluster(1).polling(Duration::from_millis(200), 4500);
+    let four = directories(&cluster, 1..=4);
+    let Some(_mounts) = mount_small(&four) else { return };
+    restart_alone(&mut cluster, &four[..1]);
+    let (client, version) = (cluster.client(0), |number: u64| number.to_le_bytes().repeat(1 << 20));
+    client.put("/full", b"");
+    client.put("/full?versioning=", VERSIONING);
+    let count = capacity(&client) / 100 * 85 / version(0).len() as u64;
+    (0..count).for_each(|number| client.put("/full/backup", &version(number)));
+    let listing = client.get("/full?prefix=backup&versions=");
+
+    reshape(&cluster, "start", &four).unwrap();
+    restart_alone(&mut cluster, &four);
+    cluster.wait_until("the end of the reshape", || {
+        expect_ok(client.exchange("PUT", "/full/other", &[], &content(1)));
+        status(&cluster)["phase"] == "complete"
+    });
+    for (id, number) in text_of(&listing, "VersionId").iter().zip((0..count).rev()) {
+        assert!(client.get(&format!("/full/backup?versionId={id}")) == version(number));
+    }
+    cluster.stop(0);
+}
+
+#[test]
+fn drives_that_are_85_percent_full_are_reshaped() {
+    let mut cluster = cluster(1);
+    let five = directories(&cluster, 1..=5);
+    let Some(_mounts) = mount_small(&five) else { return };
     restart_alone(&mut cluster, &five[..4]);
     let client = cluster.client(0);
-    let info = || {
-        serde_json::from_slice::<Value>(&client.get("/minio/admin/v3/pools/list")).unwrap()[0]["decommissionInfo"].take()
-    };
     let object = |number: usize| number.to_le_bytes().repeat([1_500, 40_000, 300_000][number % 3]);
     client.put("/full", b"");
-    let (limit, mut count, mut bytes) = (info()["totalSize"].as_u64().unwrap() / 100 * 85, 0, 0);
+    let (limit, mut count, mut bytes) = (capacity(&client) / 100 * 85, 0, 0);
     while bytes < limit {
         client.put(&format!("/full/{count}"), &object(count));
         (count, bytes) = (count + 1, bytes + object(count).len() as u64);
@@ -400,11 +520,12 @@ fn roll(
     old.iter().filter(|node| !nodes.contains(node)).for_each(|node| remove(cluster, *node));
 }
 
-#[test]
-fn one_drive_grows_to_five_nodes_without_a_failed_request() {
+/// Starts on the first `drives` of one node, and reshapes to each of the `layouts` under load. A layout is its
+/// nodes and the drives of each.
+fn grow(drives: usize, layouts: &[(std::ops::Range<usize>, usize)]) -> (Cluster, Kept) {
     let mut cluster = cluster(5);
-    let five = directories(&cluster, 1..=5);
-    restart_alone(&mut cluster, &five[..1]);
+    let first = directories(&cluster, 1..=drives);
+    restart_alone(&mut cluster, &first);
     let kept = Kept::write(&cluster.client(0));
     cluster.client(0).put("/busy", b"");
     let (balancer, is_over) = (Balancer::new(vec![0]), AtomicBool::new(false));
@@ -412,19 +533,35 @@ fn one_drive_grows_to_five_nodes_without_a_failed_request() {
     std::thread::scope(|scope| {
         scope.spawn(|| work(&clients, &balancer, &is_over));
         let _stop = AbortGuard::new(|| is_over.store(true, Ordering::Relaxed));
-        for (nodes, drives) in [
-            (0..1, five[..4].to_vec()),
-            (0..1, five.clone()),
-            (0..4, urls(&cluster, 0..4)),
-            (0..5, urls(&cluster, 0..5)),
-            (1..5, urls(&cluster, 1..5)),
-        ] {
+        for (nodes, drives) in layouts {
+            let drives = match nodes.len() {
+                1 => directories(&cluster, 1..=*drives),
+                _ => urls(&cluster, nodes.clone(), *drives),
+            };
             roll(&mut cluster, &balancer, nodes.clone(), drives);
             kept.check(&clients[nodes.end - 1]);
         }
     });
-    assert!(!cluster.logs().contains("drive fenced"), "deleting a drive is no failure");
+    // A new node reports its sets as offline until the others have opened them.
+    let is_expected =
+        |line: &str| ["is unavailable", "is read-only"].iter().any(|it| line.contains(it));
+    let logs = cluster.logs();
+    let errors = logs.lines().filter(|line| line.contains("ERROR") && !is_expected(line));
+    assert_eq!(Vec::from_iter(errors), [""; 0], "deleting a drive is no failure");
     cluster.stop_all();
+    (cluster, kept)
+}
+
+#[test]
+fn one_drive_grows_to_five_nodes_without_a_failed_request() {
+    let (mut cluster, kept) = grow(1, &[(0..1, 4), (0..1, 5), (0..4, 2), (0..5, 2), (1..5, 2)]);
     cluster.start_nodes(&[1, 2, 4], &[]);
-    kept.check(&clients[4]);
+    kept.check(&cluster.client(4));
+}
+
+#[test]
+fn one_node_becomes_three_that_each_get_another_drive() {
+    let (mut cluster, kept) = grow(2, &[(0..3, 2), (0..3, 3)]);
+    cluster.start_nodes(&[1, 2], &[]);
+    kept.check(&cluster.client(2));
 }

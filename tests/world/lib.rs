@@ -366,10 +366,8 @@ async fn script(
         )
     });
     let reshaping = options.reshape.map(|scenario| {
-        reshape::Operator::start(
-            scenario,
-            client(options.workload.clients, &runtime, &mut prng, &shared),
-        )
+        let client = || client(options.workload.clients, &runtime, &mut prng, &shared);
+        reshape::Operator::start(scenario, client)
     });
     let (ended, strikes) = (running.clone(), options.strikes);
     runtime.spawn(async move {

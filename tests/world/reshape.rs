@@ -10,11 +10,14 @@ use basalt_config::topology::reshape::{LayoutChange, PoolDrives};
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_jobs::{Jobs, PoolError, Reshape, ReshapePhase, ReshapeSide};
+use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, PoolError, RESHAPE_RECORD, Reshape, ReshapePhase, ReshapeSide};
 use basalt_net::quorum::Quorums;
+use basalt_store::minio::to_json;
 use futures_channel::oneshot;
+use futures_util::future::{OptionFuture, join};
 
-use super::clients::{Client, Shared};
+use super::clients::{Answer, Client, Shared};
 use super::convergence::{ask, come_to_rest};
 use super::nemesis::Nemesis;
 use super::node::{Growth, Machine, SimStore};
@@ -24,11 +27,15 @@ use super::{Options, REST_MAX, Ran, decommission, processes};
 /// The id of a deployment's first plan.
 pub(super) const PLAN: u32 = 1;
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
+const TURNS_WITH_LITTLE_ROOM: u32 = 15;
+const ROOM_BYTES_MAX: u64 = 200_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// How long after the start of the reshape the operator cancels it.
     cancels_after: Option<Duration>,
+    /// The seed of [`limit_room`], if the copies have little room.
+    little_room: Option<u64>,
 }
 
 pub fn run(seed: u64) -> Ran {
@@ -40,8 +47,9 @@ pub fn run(seed: u64) -> Ran {
         (options.sets, options.growth) = (old_sets + new_sets, Growth { sets: new_sets, after });
         (options.decommission, options.first_level) = (None, FeatureLevel::NEWEST);
         let cancels_after = prng.duration(Duration::ZERO..Duration::from_secs(25));
-        options.reshape =
-            Some(Scenario { cancels_after: (prng.below(3) == 0).then_some(cancels_after) });
+        let cancels_after = (prng.below(3) == 0).then_some(cancels_after);
+        let little_room = (prng.below(2) == 0).then(|| prng.next_u64());
+        options.reshape = Some(Scenario { cancels_after, little_room });
     };
     match seed.is_multiple_of(3) {
         true => super::run_with(seed, None, Quorums::of, shape),
@@ -108,6 +116,52 @@ pub(super) async fn follow(store: SimStore, delay: Duration) {
     }
 }
 
+/// Has the copies wait as on nearly full drives, but without refusing clients. For a while it enlarges the drives
+/// in the plan, so that the margin takes all but a little of the free space.
+async fn limit_room(mut client: Client, seed: u64) {
+    let mut prng = Prng::new(seed);
+    let real_bytes = loop {
+        client.runtime.sleep(STEP_INTERVAL).await;
+        let read = async |store: SimStore| store.for_records().rebalancer().reshape().await;
+        match client.ask(read).await.1 {
+            Answer::Done(Ok(Some(plan))) if plan.phase != ReshapePhase::Planned => {
+                break plan.new.drive_bytes;
+            }
+            _ => {}
+        }
+    };
+    for turn in (0..TURNS_WITH_LITTLE_ROOM).rev() {
+        // The margin is 1/16 of a drive for one source, and 1/8 for the others.
+        let (room, factor) =
+            (prng.below(ROOM_BYTES_MAX) >> prng.below(8), [16, 16, 8][prng.index(3)]);
+        let size = move |free: u64| match turn {
+            0 => real_bytes,
+            _ => real_bytes.max(free.saturating_sub(room) * factor),
+        };
+        let resize = move |store| resize(store, size);
+        decommission::command(&mut client, Duration::ZERO, false, resize).await;
+        client.runtime.sleep(prng.duration(Duration::ZERO..Duration::from_secs(6))).await;
+    }
+}
+
+/// Changes the size of the drives in the plan. `size` gets the free bytes of the fullest drive that receives data.
+async fn resize(store: SimStore, size: impl FnOnce(u64) -> u64) -> Result<(), PoolError> {
+    let store = store.for_records();
+    let read = store.values().get_for_update(RESHAPE_RECORD).await?;
+    let mut plan: Reshape =
+        serde_json::from_slice(read.bytes.as_deref().expect("it was stored")).expect("a plan");
+    if plan.phase.is_finished() {
+        return Ok(());
+    }
+    let mut drives = Vec::new();
+    for set in plan.direction().1.sets.clone() {
+        drives.extend(store.rebalancer().statuses(SetIndex(set)).await);
+    }
+    let bytes = size(drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0));
+    (plan.old.drive_bytes, plan.new.drive_bytes, plan.revision) = (bytes, bytes, plan.revision + 1);
+    Ok(store.values().update(read, Some(to_json(&plan))).await?)
+}
+
 /// Waits for the end of the reshape, and deletes the drives that it has given up.
 pub(super) async fn await_end(
     runtime: &SimRuntime,
@@ -132,7 +186,9 @@ pub(super) async fn await_end(
 pub(super) struct Operator(oneshot::Receiver<()>);
 
 impl Operator {
-    pub(super) fn start(scenario: Scenario, mut client: Client) -> Self {
+    pub(super) fn start(scenario: Scenario, mut client: impl FnMut() -> Client) -> Self {
+        let (mut client, limiting) =
+            (client(), scenario.little_room.map(|seed| limit_room(client(), seed)));
         let (sender, done) = oneshot::channel();
         let cancel = async |store: SimStore| {
             let rebalancer = store.for_records().rebalancer();
@@ -150,9 +206,12 @@ impl Operator {
             }
         };
         client.runtime.clone().spawn(async move {
-            if let Some(delay) = scenario.cancels_after {
-                decommission::command(&mut client, delay, false, cancel).await;
-            }
+            let cancelling = async {
+                if let Some(delay) = scenario.cancels_after {
+                    decommission::command(&mut client, delay, false, cancel).await;
+                }
+            };
+            join(cancelling, OptionFuture::from(limiting)).await;
             sender.send(()).expect("the run waits for this");
         });
         Self(done)

@@ -178,7 +178,9 @@ struct Progress {
     obstacle: Option<String>,
     /// A core of the node may still use the pool that the plan gives up.
     uses_both_pools: bool,
+    /// It has tried to delete that pool's drives, and whether that failed for one of them.
     has_deleted_drives: bool,
+    deletion_failed: bool,
 }
 
 /// What a node tells its peers.

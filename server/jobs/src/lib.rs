@@ -36,7 +36,7 @@ pub use rebalance::overflow::OverflowProgress;
 pub use rebalance::partitions::{LogMoveProgress, MoveStart};
 pub use rebalance::payloads::PayloadMoveProgress;
 pub use rebalance::recode::{Recode, WideningStep};
-pub use rebalance::reshape::{Reshape, ReshapePhase, ReshapeSide};
+pub use rebalance::reshape::{RESHAPE_RECORD, Reshape, ReshapePhase, ReshapeSide};
 pub use replication::Replication;
 pub use replication::backlog::PendingVersion;
 pub use replication::resync::{

@@ -19,7 +19,10 @@ mod recode_tests;
 pub(crate) mod reshape;
 mod rewrite;
 mod room;
+#[cfg(test)]
+mod room_tests;
 mod space;
+mod versions;
 
 #[cfg(test)]
 mod tests;

@@ -143,8 +143,9 @@ impl Reshaper {
         };
         let paths = layout.topology.directories_of(layout.this);
         let outcomes = join_all(paths.into_iter().map(delete)).await;
-        self.node.update(|it| it.has_deleted_drives = true);
-        if outcomes.iter().all(Result::is_ok) {
+        let has_failed = outcomes.iter().any(Result::is_err);
+        self.node.update(|it| (it.has_deleted_drives, it.deletion_failed) = (true, has_failed));
+        if !has_failed {
             tracing::info!("the reshape has deleted this node's drives of the removed pool");
         }
     }

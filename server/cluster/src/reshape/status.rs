@@ -113,6 +113,9 @@ fn action(
         Planned | Started | Reverting => return None,
         _ if is_deleting => "wait until it has deleted the drives that are no longer in use",
         _ if !stays => "stop it",
+        _ if has_both_pools && state.progress.deletion_failed => {
+            "it could not delete a drive that is no longer in use; fix the cause in its log, and restart it"
+        }
         Reverted | Cancelled if has_both_pools => "restart it with the former command line",
         _ if state.plan.is_some() && !state.has_final_line => {
             "change its command line before the next restart"

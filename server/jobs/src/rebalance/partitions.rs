@@ -69,7 +69,8 @@ impl Rebalancer {
         statuses.iter().map(|status| status.keys).max().unwrap_or(0)
     }
 
-    pub(super) async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
+    /// Of the drives that answer.
+    pub async fn statuses(&self, set: SetIndex) -> Vec<DriveStatus> {
         let drives = self.store.sets().drive_count(set) as u8;
         let requests = (0..drives).map(|drive| (DriveIndex(drive), Request::Status)).collect();
         let mut replies = self.store.sets().mailbox().send(set, requests);

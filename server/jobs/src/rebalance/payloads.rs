@@ -18,11 +18,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
-use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::epoch;
 use basalt_store::format::forwarding::sealed;
@@ -30,18 +29,18 @@ use basalt_store::format::upload::object_key;
 use basalt_store::handle::KeyScope;
 use basalt_store::payload::admission::Admission;
 use basalt_store::payload::pacing::Budget;
-use basalt_store::register::head::KeyRead;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::register::write::Write;
 use basalt_store::repair::settle::{LARGE_BYTES, SettleOutcome};
-use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_archives};
+use basalt_store::version::{archived_in, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
 use super::open_uploads::MovedParts;
-use super::rewrite::Purpose;
+use super::rewrite::copies_any;
 use super::room::Room;
+use super::versions::WaitingVersions;
 use crate::{Jobs, core_state};
 
 pub(super) const JOB: &str = "rebalance";
@@ -302,7 +301,7 @@ impl Rebalancer {
         let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
         let (mut at_home, mut listed, mut parts) =
             (vec![None; seals.len()], None, MovedParts::default());
-        let (mut home, mut may_be_lost) = (None, false);
+        let (mut home, mut may_be_lost, mut waiting) = (None, false, WaitingVersions::default());
         if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
             let assignment = self.store.registers().assignment().await?;
             let moving = assignment.move_of(partition);
@@ -310,31 +309,25 @@ impl Rebalancer {
                 return all_kept();
             }
             let (from, set) = (set, assignment.set(partition));
+            // Every step on the new set fails if the partition moves on.
+            let routed =
+                self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
             // Without room, what is copied already is still released.
-            let may_copy = room.take(self, set, bytes_of(seals)).await;
-            if !may_copy && room.is_large(bytes_of(seals)) {
-                let cause = "the drives have no room for a second copy of it and its versions; delete objects if this lasts";
-                self.store
-                    .registers()
-                    .report_skipped_key(JOB, &seals[0].0, &Error::Reshape(cause.into()))
-                    .await;
-            }
+            let has_room = Box::pin(routed.take_room(room, set, seals)).await?;
+            let limit = (!has_room).then_some(room);
             if let Some(object) = object_of(&seals[0].0)
                 && bytes_of(seals) > LARGE_BYTES
-                && may_copy
+                && has_room
             {
                 self.store.payload_io().delegate_move([from, set], &object, bytes_of(seals)).await;
                 if self.store.registers().assignment_cache().known().is_paused() {
                     return all_kept();
                 }
             }
-            // Every step on the new set fails if the partition moves on.
-            let routed =
-                self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
             if moving.is_some() {
                 // Listings need the seals until the move ends, but the data can be copied now.
-                if seals[0].0.space() == Keyspace::Objects && may_copy {
-                    Box::pin(routed.move_payloads(set, &seals[0].0)).await?;
+                if seals[0].0.space() == Keyspace::Objects {
+                    Box::pin(routed.move_payloads_within(limit, set, &seals[0].0)).await?;
                 }
                 return all_kept();
             }
@@ -343,7 +336,7 @@ impl Rebalancer {
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
             may_be_lost = Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await?;
-            if may_copy {
+            if Box::pin(self.take_room_for_parts(room, set, seals)).await {
                 parts = Box::pin(routed.move_open_parts(set, seals)).await;
             }
             if let Some(object) = &object_of(&seals[0].0) {
@@ -359,10 +352,11 @@ impl Rebalancer {
                     true => routed.rewritings(set, object, seals).await?,
                     false => Vec::new(),
                 };
-                if !routed.move_payloads_if(may_copy, set, object).await? {
-                    return all_kept();
+                match routed.move_payloads_within(limit, set, object).await? {
+                    Some(versions) => waiting = versions,
+                    None => return all_kept(),
                 }
-                for names in &rewritings {
+                for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.versions)) {
                     routed.end_rewriting(names, &mut listed).await?;
                 }
             }
@@ -377,6 +371,7 @@ impl Rebalancer {
             }
             let ending = async {
                 match &home {
+                    _ if waiting.need(&seal.1) => Ok(false),
                     Some((routed, home))
                         if !parts.released.contains(&seal.0)
                             && routed
@@ -389,7 +384,13 @@ impl Rebalancer {
                 }
             };
             outcomes.push(match ending.await {
-                Ok(true) => SealOutcome::Ended,
+                Ok(true) => {
+                    if !waiting.versions.is_empty() {
+                        tracing::debug!(key = ?seal.0, "released while other versions wait for room");
+                    }
+                    SealOutcome::Ended
+                }
+                Ok(false) if waiting.has_failed => SealOutcome::Failed,
                 Ok(false) if parts.failed.contains(&seal.0) => SealOutcome::Failed,
                 Ok(false) => SealOutcome::Kept,
                 Err(error) => {
@@ -399,6 +400,29 @@ impl Rebalancer {
             });
         }
         Ok(outcomes)
+    }
+
+    /// Whether all versions of the seals' object may be copied to `home` now.
+    async fn take_room(&self, room: &Room, home: SetIndex, seals: &[ForwardedKey]) -> Result<bool> {
+        let Some(object) = object_of(&seals[0].0).filter(|_| room.limits(home)) else {
+            return Ok(true);
+        };
+        let bytes = self.bytes_to_move(home, &object).await?;
+        Ok(room.take_beside_margin(self, home, bytes).await)
+    }
+
+    async fn take_room_for_parts(
+        &self,
+        room: &Room,
+        home: SetIndex,
+        seals: &[ForwardedKey],
+    ) -> bool {
+        let (key, bytes) = (&seals[0].0, bytes_of(seals));
+        let fits = key.space() != Keyspace::Parts || room.take(self, home, bytes).await;
+        if !fits {
+            self.report_if_large(room, key, bytes).await;
+        }
+        fits
     }
 
     /// Whether `home` replaced a lost set and has no record of the object that `key` belongs to.
@@ -411,7 +435,7 @@ impl Rebalancer {
         Ok(self.store.registers().read_key(home, &object).await?.head().is_none())
     }
 
-    /// Whether a seal has to stay, though all versions of its object are whole at `home`. `at_home` is the operation of
+    /// Whether a seal has to stay, though the copied versions of its object are whole at `home`. `at_home` is the operation of
     /// its key's head there.
     async fn needs_forwarding_record(
         &self,
@@ -505,78 +529,5 @@ impl Rebalancer {
             .registers()
             .write_key(set, Write::end_forwarding(key.clone(), tombstone, &read))
             .await
-    }
-
-    /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
-    /// whether all of its versions are whole there. An error is returned only after all were tried.
-    pub(super) async fn move_payloads(&self, home: SetIndex, object: &Key) -> Result<bool> {
-        self.move_payloads_if(true, home, object).await
-    }
-
-    async fn move_payloads_if(&self, may_copy: bool, home: SetIndex, object: &Key) -> Result<bool> {
-        let read = self.store.registers().read_key(home, object).await?;
-        let Some((slot, record)) = read.head() else { return Ok(true) };
-        let mut are_whole: Result<bool> = Ok(true);
-        if record.lineage().is_some() {
-            self.store.registers().take_over_all(home, &archives_of(object)).await?;
-            let mut archives =
-                Range::all(home, archives_of(object)).with_markers().with_forwarded();
-            while let Some((archive, _)) = archives.next(&self.store.registers()).await? {
-                let archived = self.store.registers().read_key(home, &archive).await?;
-                let which = archived_in(&archive).map(|(_, which)| which);
-                if let (Some(which), Some((_, record))) = (which, archived.head()) {
-                    let brought =
-                        self.move_payload(may_copy, home, &archive, record, which, &archived).await;
-                    are_whole = are_whole.and_then(|others| Ok(brought? && others));
-                }
-            }
-        }
-        let which = VersionSelector::of(*slot, record);
-        let is_whole = self.move_payload(may_copy, home, object, record, which, &read).await?;
-        Ok(are_whole? && is_whole)
-    }
-
-    /// As [`Self::move_payloads`], of one version, whose record stands in `key`.
-    async fn move_payload(
-        &self,
-        may_copy: bool,
-        home: SetIndex,
-        key: &Key,
-        record: &Record,
-        which: VersionSelector,
-        before: &KeyRead,
-    ) -> Result<bool> {
-        if record.kind() != Kind::Data {
-            return Ok(true);
-        }
-        let is_elsewhere = |layout: &Layout| layout.set != home.0;
-        if !self.store.payload_io().payloads_of(key, record).await?.iter().any(is_elsewhere) {
-            return self.is_safe_on(home, key).await;
-        }
-        if may_copy {
-            self.rewrite_version(Purpose::Move, (home, key), record, which, before).await?;
-        }
-        Ok(false)
-    }
-
-    /// Writes a version's payloads again, and then its record. Returns false if the version has changed.
-    pub(super) async fn rewrite_version(
-        &self,
-        purpose: Purpose,
-        (home, key): (SetIndex, &Key),
-        record: &Record,
-        which: VersionSelector,
-        before: &KeyRead,
-    ) -> Result<bool> {
-        let (fields, copy) = self.rewritten_for(purpose, home, key, record, before).await?;
-        let lineage = record.lineage().map(|lineage| which.after_update(lineage));
-        let fields = Fields { lineage, ..fields };
-        let condition = Condition::Record(record.operation());
-        let write = Write::staged(key.clone(), Record::encode(&fields), condition, before, copy);
-        match self.store.registers().write_key(home, write).await {
-            // It was overwritten or updated, or is an archive by now.
-            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(false),
-            written => written.map(|()| true),
-        }
     }
 }

@@ -24,7 +24,8 @@ use super::Rebalancer;
 use super::commands::{ATTEMPTS, PoolError};
 use super::space::{FILL_PERCENT_MAX, Space, shares, shortage};
 
-const RECORD: &str = "reshape/plan";
+/// The cluster record that holds the plan.
+pub const RESHAPE_RECORD: &str = "reshape/plan";
 /// How full the old pool may be, and a plan may make the new one. Clients may add the rest to [`FILL_PERCENT_MAX`] before it starts.
 const PLAN_PERCENT_MAX: u64 = 90;
 
@@ -152,7 +153,7 @@ impl Rebalancer {
     /// The latest plan.
     pub fn reshape(&self) -> LocalBoxFuture<'_, Result<Option<Reshape>, Error>> {
         Box::pin(async move {
-            let bytes = self.store.values().get(RECORD).await?;
+            let bytes = self.store.values().get(RESHAPE_RECORD).await?;
             bytes.as_deref().map(decode).transpose()
         })
     }
@@ -357,7 +358,7 @@ impl Rebalancer {
     ) -> Result<Reshape, PoolError> {
         let values = self.store.values();
         for _ in 0..ATTEMPTS {
-            let read = values.get_for_update(RECORD).await?;
+            let read = values.get_for_update(RESHAPE_RECORD).await?;
             let before = read.bytes.as_deref().map(decode).transpose()?;
             let mut next = decide(before.as_ref())?;
             if before.as_ref() == Some(&next) {

@@ -11,6 +11,8 @@
 //! that retains the old payloads. The id of an upload in place is derived from the record that it
 //! replaces, and it ends only once no version has that record.
 
+use std::collections::BTreeSet;
+
 use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
@@ -105,6 +107,26 @@ impl Rebalancer {
         Ok(found)
     }
 
+    /// The bytes of the version in `key` that an interrupted move has copied already.
+    pub(super) async fn copied_bytes(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        record: &Record,
+    ) -> Result<u64> {
+        if record.payload_count() == 1 && record.form() != PayloadForm::Manifest {
+            return Ok(0);
+        }
+        let object = archived_in(key).map_or_else(|| key.clone(), |(object, _)| object);
+        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
+        let names = upload_of(place, &object, record.version());
+        let (mut parts, mut bytes) = (Range::all(home, names.parts), 0);
+        while let Some((_, part)) = parts.next(&self.store.registers()).await? {
+            bytes += part.payloads().filter(|it| it.set == home.0).map(|it| it.bytes).sum::<u64>();
+        }
+        Ok(bytes)
+    }
+
     /// Ends one of the [`Self::rewritings`], after its version has moved or was deleted.
     pub(super) async fn end_rewriting(
         &self,
@@ -142,6 +164,12 @@ impl Rebalancer {
 /// The names of the upload by which a version of an object moves.
 fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLocation {
     UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
+}
+
+/// Whether one of `versions` moves by the upload of these `names`.
+pub(super) fn copies_any(names: &UploadLocation, versions: &BTreeSet<VersionId>) -> bool {
+    let upload = |version: &VersionId| upload_of(names.place, &names.object, *version).upload;
+    versions.iter().any(|version| upload(version) == names.upload)
 }
 
 /// The id of the upload by which a record's payloads are coded again.

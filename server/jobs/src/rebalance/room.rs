@@ -57,11 +57,33 @@ impl Room {
         self.limit.as_ref().is_some_and(|(_, margin)| bytes > *margin)
     }
 
-    /// Whether objects of `bytes` may be copied to `set` now. One that is larger than the room may use
-    /// half of the margin.
+    pub(super) fn limits(&self, set: SetIndex) -> bool {
+        self.limit.as_ref().is_some_and(|(to, _)| to.sets.contains(&set.0))
+    }
+
+    /// Whether `bytes` that cannot be divided may be copied to `set` now. They may use half of the margin.
     pub(super) async fn take(&self, rebalancer: &Rebalancer, set: SetIndex, bytes: u64) -> bool {
-        let Some((_, margin)) = self.limit.as_ref().filter(|(to, _)| to.sets.contains(&set.0))
-        else {
+        self.take_leaving(rebalancer, set, bytes, |margin| margin / 2).await
+    }
+
+    /// The same, without using any of the margin.
+    pub(super) async fn take_beside_margin(
+        &self,
+        rebalancer: &Rebalancer,
+        set: SetIndex,
+        bytes: u64,
+    ) -> bool {
+        self.take_leaving(rebalancer, set, bytes, |margin| margin).await
+    }
+
+    async fn take_leaving(
+        &self,
+        rebalancer: &Rebalancer,
+        set: SetIndex,
+        bytes: u64,
+        left: fn(u64) -> u64,
+    ) -> bool {
+        let Some((_, margin)) = self.limit.as_ref().filter(|_| self.limits(set)) else {
             return true;
         };
         let (sets, now) = (rebalancer.store.sets(), rebalancer.store.runtime().now());
@@ -79,7 +101,7 @@ impl Room {
             sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard));
         let (mut all, shard) = (self.free.borrow_mut(), bytes.div_ceil(data));
         let (_, free) = all.get_mut(&set).expect("it was measured");
-        let fits = *free > *margin && *free - margin / 2 >= shard;
+        let fits = *free > *margin && *free - left(*margin) >= shard;
         *free -= if fits { shard } else { 0 };
         fits
     }

@@ -1,0 +1,125 @@
+//! Moves an object for a reshape whose destination has room for only some of its versions.
+
+use basalt_config::topology::reshape::{LayoutChange, PoolDrives};
+use basalt_engine::record::PAYLOADS_INLINE_MAX;
+use basalt_engine::seam::Clock;
+use basalt_engine::units::SetIndex;
+use basalt_store::testing::{free_orphans, settle_all};
+use basalt_store::{NewUpload, Store, VersionName};
+use bytes::Bytes;
+
+use super::decommission_tests::{BUCKET, LENGTH, begin_upload, complete, get, keys_on, put, run};
+use super::reshape::{Reshape, ReshapePhase, ReshapeSide};
+use crate::{Jobs, MoveStart};
+
+const OLD: SetIndex = SetIndex(0);
+const NEW: SetIndex = SetIndex(1);
+
+type Version = (Option<VersionName>, Bytes);
+
+/// Moves all keys of the old set, but none of their data.
+async fn move_keys(store: &Store) {
+    let rebalancer = store.for_records().rebalancer();
+    rebalancer.start_decommission(0..1).await.unwrap();
+    loop {
+        let seen = store.registers().current_assignment().await.unwrap();
+        match seen.moves().first() {
+            Some(one) if one.is_open => drop(rebalancer.move_logs(one, drop).await.unwrap()),
+            Some(one) => rebalancer.open_move(&seen, one).await.unwrap(),
+            None if rebalancer.begin_move_from(OLD).await.unwrap() == MoveStart::NothingLeft => {
+                return;
+            }
+            None => {}
+        }
+    }
+}
+
+/// Stores a plan whose margin leaves `bytes` of each new drive for copies.
+async fn leave_room(store: &Store, bytes: u64) {
+    let rebalancer = store.for_records().rebalancer();
+    if rebalancer.reshape().await.unwrap().is_some() {
+        rebalancer.cancel_reshape().await.unwrap();
+    }
+    let free = rebalancer.statuses(NEW).await.iter().map(|it| it.free_bytes).min().unwrap();
+    let side = |sets| ReshapeSide { sets, drive_bytes: 16 * (free - bytes) };
+    let pool = PoolDrives { argument: String::new(), set_drives: 0, drives: Vec::new() };
+    let change = LayoutChange { before: Vec::new(), pool: 0, new: pool, words: Vec::new() };
+    let (phase, deployment, old, new) =
+        (ReshapePhase::Planned, String::new(), side(0..1), side(1..2));
+    let plan = Reshape { revision: 0, id: 0, phase, deployment, old, new, change };
+    rebalancer.begin_reshape(plan).await.unwrap();
+}
+
+/// Runs passes until they change nothing. Returns the versions on the new set, and the seals that are left.
+async fn move_data(store: &Store, key: &Bytes, versions: &[Version]) -> (usize, u64) {
+    let mut seals = 0;
+    for _ in 0..5 {
+        let rebalancer = store.for_records().rebalancer();
+        seals = rebalancer.rebalance_payloads(OLD, drop).await.unwrap().seals;
+        store.runtime().sleep(std::time::Duration::from_secs(2)).await;
+    }
+    settle_all(store).await;
+    free_orphans(store).await;
+    let mut moved = 0;
+    for (version, bytes) in versions {
+        assert!(get(store, key, *version).await == *bytes);
+        let object = store.objects().object(BUCKET, key, *version, false).await.unwrap();
+        moved += usize::from(object.record.payloads().all(|layout| layout.set == NEW.0));
+    }
+    (moved, seals)
+}
+
+async fn bytes_on_old_set(store: &Store) -> u64 {
+    store.rebalancer().statuses(OLD).await.iter().map(|drive| drive.payload_bytes).sum()
+}
+
+#[test]
+fn versions_that_exceed_the_room_are_copied_and_released_in_turns() {
+    // The seal of a small head ends first, and those of its archives stay.
+    for has_small_head in [false, true] {
+        run(1, 2, LENGTH, async move |store, _| {
+            let key = keys_on(&store, OLD.0).next().unwrap();
+            let mut versions = Vec::new();
+            for number in 0..4 {
+                let upload =
+                    begin_upload(&store, &key, PAYLOADS_INLINE_MAX + 1, NewUpload::default());
+                versions.push(complete(&store, &upload.await).await);
+                let body = Bytes::from(vec![number; 2 << 20]);
+                versions.push((put(&store, &key, body.clone()).await, body));
+            }
+            if has_small_head {
+                put(&store, &key, Bytes::new()).await;
+            }
+            move_keys(&store).await;
+
+            leave_room(&store, 0).await;
+            let (moved, seals) = move_data(&store, &key, &versions).await;
+            let held = bytes_on_old_set(&store).await;
+            assert_eq!(moved, 0);
+
+            leave_room(&store, 3 << 19).await;
+            let (moved, left) = move_data(&store, &key, &versions).await;
+            assert!((1..versions.len()).contains(&moved), "{moved} versions were copied");
+            assert_eq!(seals - left, moved as u64, "the source releases each copied version");
+            assert!(bytes_on_old_set(&store).await <= held - (2 << 20));
+
+            leave_room(&store, 64 << 20).await;
+            assert_eq!(move_data(&store, &key, &versions).await, (versions.len(), 0));
+        });
+    }
+}
+
+#[test]
+fn the_parts_of_an_upload_that_is_completed_after_its_move_need_room() {
+    run(2, 2, LENGTH, async |store, _| {
+        let key = keys_on(&store, OLD.0).next().unwrap();
+        let upload =
+            begin_upload(&store, &key, PAYLOADS_INLINE_MAX + 1, NewUpload::default()).await;
+        move_keys(&store).await;
+        let (version, bytes) = complete(&store, &upload).await;
+        let object = store.objects().object(BUCKET, &key, version, false).await.unwrap();
+        assert_eq!(object.record.payload(0).set, NEW.0, "the manifest is on the new set");
+        let needed = store.for_records().rebalancer().bytes_to_move(NEW, &object.key).await;
+        assert_eq!(needed, Ok(bytes.len() as u64));
+    });
+}
