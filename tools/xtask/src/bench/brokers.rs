@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use basalt_harness::broker::{Broker, Kind};
 
-use super::Options;
 use super::compare::schedule;
 use super::deployment::{Deployment, LIMIT, metrics, plan};
 use super::load::send_once;
 use super::table::Table;
 use super::work::{BUCKET, LISTED_BUCKET};
+use super::{Options, page};
 use crate::chaos::sum_of;
 use crate::random;
 use crate::s3::Request;
@@ -47,7 +47,11 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         let row = format!("{kind:?}{}", if is_namespace { ", namespace" } else { "" });
         measure(options, &server, &row, &mut table).with_context(|| row.clone())?;
     }
-    println!("{}", table.text("4 KiB PUTs"));
+    page::publish_own(
+        options,
+        &table.text("4 KiB PUTs"),
+        &format!("Medians of {} turns.", schedule(options)?.0),
+    )?;
     Ok(Verdict::of(true))
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use basalt_harness::broker::{Broker, Kind, PASSWORD};
 
-use super::Options;
 use super::deployment::{Deployment, plan};
 use super::table::Table;
 use super::work::BUCKET;
+use super::{Options, page};
 use crate::server::Layout;
 use crate::verdict::Verdict;
 use crate::{clients, command};
@@ -43,6 +43,10 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         }
     })?;
     ensure!(status.success(), "the benchmark ended with {status}");
-    println!("{}", table.with_ratios().text("Operations a second"));
+    page::publish_own(
+        options,
+        &table.with_ratios().text("Operations a second"),
+        &format!("Medians of {} turns.", options.rounds()),
+    )?;
     Ok(Verdict::of(true))
 }

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use super::program::Program;
 use super::table::Table;
-use super::{MIB, Options, flush};
+use super::{MIB, Options, flush, page};
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
 use crate::{clients, proc};
@@ -41,7 +42,6 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         "http://{}:{}@{}",
         launch.credentials.access, launch.credentials.secret, launch.address
     );
-    println!("{}; medians of {} turns", proc::machine(), options.rounds());
 
     let mut table = Table::default();
     for round in 0..options.rounds() {
@@ -79,7 +79,13 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             }
         }
     }
-    println!("{}", table.with_ratios().text("`mirror`"));
+    let programs = [Program::own(options)?, Program::of(clients[1].1.clone())];
+    page::publish(
+        options,
+        &table.with_ratios().text("`mirror`"),
+        &format!("Medians of {} turns.", options.rounds()),
+        &programs,
+    )?;
     server.stop()?;
     Ok(Verdict::of(true))
 }

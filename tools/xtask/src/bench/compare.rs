@@ -24,8 +24,9 @@ use super::load::{Target, alongside};
 use super::profile::Recording;
 use super::program::{Kind, Program};
 use super::work::{Case, Setup, Verb, Work, Workload};
-use super::{Options, flush};
+use super::{Options, flush, page};
 use crate::chaos::{BandwidthLimit, run_apart};
+use crate::command;
 use crate::server::Layout;
 use crate::verdict::Verdict;
 use results::{Results, Turn};
@@ -84,10 +85,6 @@ pub(super) fn schedule(options: &Options) -> Result<(u32, Duration)> {
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let (rounds, window) = schedule(options)?;
-    if options.record {
-        // A missing marker should fail before the measurements.
-        results::pages()?;
-    }
     let programs = Program::all(options)?;
     ensure!(
         !options.record || 1 < programs.len(),
@@ -105,7 +102,6 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             "{name} is compared only by size: add --sizes"
         );
     }
-    let versions = programs.iter().map(Program::version).collect::<Result<Vec<_>>>()?;
     let names = programs.iter().map(|program| program.name.clone()).collect();
     let comparison = Comparison { options, folder, programs, rounds, window };
     let (mut turns, mut verdict) = (Vec::new(), Verdict::default());
@@ -114,13 +110,18 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         verdict.check(&title, comparison.run(cases, &mut turns).map(|()| String::new()));
     }
     let results = Results::new(names, options.connections, turns);
-    println!("{}", results.tables());
-    if options.record {
-        ensure!(verdict.is_success(), "a run with a failure is not recorded");
+    if verdict.is_success() {
         let schedule = format!("medians of {rounds} turns of {} s", window.as_secs_f64());
-        results.record(&schedule, &versions)?;
-    } else if options.is_by_size() && verdict.is_success() {
-        results.write_chart(&crate::command::target())?;
+        let (tables, method) =
+            results.for_page(options.drives.unwrap_or(Layout::SIXTEEN), &schedule);
+        page::publish(options, &tables, &method, &comparison.programs)?;
+        if options.is_by_size() {
+            // The chart is next to the performance page.
+            let beside_page = options.record.then(|| command::repository().join("docs/reference"));
+            results.write_chart(&beside_page.unwrap_or_else(command::target))?;
+        }
+    } else {
+        println!("{}", results.tables());
     }
     println!("{verdict}");
     Ok(verdict)

@@ -15,7 +15,7 @@ use super::profile::Recording;
 use super::program::Program;
 use super::table::Table;
 use super::work::BUCKET;
-use super::{MIB, Options, flush, space};
+use super::{MIB, Options, flush, page, space};
 use crate::s3::{Client, Request};
 use crate::server::Layout;
 use crate::verdict::Verdict;
@@ -52,7 +52,8 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             (format!("{} KiB of random bytes", bytes >> 10), random::bytes(1, bytes));
         compare(options, folder, &servers, (&name, &body), &[Verb::Put], &mut table)?;
     }
-    println!("{}", table.with_ratios().text("compression"));
+    let method = format!("Medians of {} turns.", schedule(options)?.0);
+    page::publish(options, &table.with_ratios().text("Compression"), &method, &programs)?;
     Ok(Verdict::of(true))
 }
 

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
+use super::Options;
 use super::load::{Target, send_once};
 use super::work::{BUCKET, LISTED_BUCKET};
 use crate::chaos::{Ground, sum_of};
@@ -14,6 +16,7 @@ use crate::s3::Request;
 use crate::server::{Launch, Layout};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(300);
+pub(super) const NODES: usize = 4;
 const ENVIRONMENT: [(&str, &str); 3] = [
     // Without this variable, MinIO refuses directories on the root volume.
     ("MINIO_CI_CD", "1"),
@@ -46,6 +49,16 @@ pub(super) fn plan(program: &Path, folder: &Path, nodes: usize, layout: Layout) 
 }
 
 impl Deployment {
+    /// Starts this server on four nodes of four drives, with TLS.
+    pub(super) fn cluster(options: &Options, folder: &Path) -> Result<Self> {
+        let mut fleet = plan(&options.program()?, folder, NODES, Layout::SIXTEEN)?;
+        fleet.secure()?;
+        for launch in &mut fleet.launches {
+            launch.environment.push(("BASALT_MEMORY", options.budget.clone()));
+        }
+        Self::start(fleet)
+    }
+
     /// Returns when all drives are online and the buckets of the workloads exist.
     pub(super) fn start(fleet: Fleet) -> Result<Self> {
         let first = fleet.launches[0].clone();
@@ -124,4 +137,18 @@ pub(super) fn metrics(launch: &Launch, scope: &str) -> Result<String> {
     let answer = answer.map_err(std::io::Error::from).context("requesting metrics")?;
     ensure!(answer.status == 200, "metrics: status {}", answer.status);
     Ok(String::from_utf8_lossy(&answer.body).into_owned())
+}
+
+/// Calls the admin API as root. An empty response is `null`.
+pub(super) fn admin(
+    launch: &Launch,
+    method: &'static str,
+    route: &str,
+    query: &[(&str, &str)],
+) -> Result<Value> {
+    let path = format!("admin/v3/{route}");
+    let answer = launch.client(LIMIT).call(&Request::new(method, "minio", &path).query(query));
+    let answer = answer.map_err(std::io::Error::from).with_context(|| path.clone())?;
+    ensure!(answer.status == 200, "{path}: {}", String::from_utf8_lossy(&answer.body));
+    Ok(if answer.body.is_empty() { Value::Null } else { serde_json::from_slice(&answer.body)? })
 }

@@ -1,163 +1,73 @@
-//! `cargo xtask bench --healing`: how long a cluster takes to heal what a node has missed, idle and under a
-//! saturating load, and what healing does to the latency of that load.
+//! `cargo xtask bench --healing`: how fast four nodes heal a replaced drive, and a node that has missed writes.
 //!
-//! Each round takes the three measurements by turns on one cluster, odd rounds in the opposite order.
+//! All drives share one volume. For each byte that is healed, twelve are read from it, so separate devices
+//! would be faster.
 
+use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result};
 
-use super::Options;
-use super::deployment::{Deployment, LIMIT, plan};
-use super::load::{Measured, Target, alongside, send_once};
+use super::deployment::{Deployment, LIMIT, NODES};
 use super::table::Table;
-use super::work::BUCKET;
+use super::work::{CONNECTIONS, Case, LARGE_BYTES, SMALL_BYTES, Verb, Workload};
+use super::{MIB, Options, flush, page};
 use crate::fleet::Fleet;
-use crate::random;
-use crate::s3::{Client, Request};
-use crate::server::Layout;
 use crate::verdict::Verdict;
 
-const NODES: usize = 4;
-/// The node that misses the objects. Clients use the first.
-const ABSENT: usize = NODES - 1;
-const SMALL_BYTES: usize = 4 << 10;
-const LARGE_BYTES: usize = 1 << 20;
-/// One of so many missed objects is large.
-const LARGE_EVERY: u64 = 50;
-/// Keys that each connection of the load overwrites and reads.
-const NAMES: usize = 2;
-const POLL: Duration = Duration::from_millis(200);
-const ALONE: &str = "alone";
-const TOGETHER: &str = "healing and load together";
-
-#[derive(Clone, Copy)]
-enum Turn {
-    HealIdle,
-    HealUnderLoad,
-    LoadAlone,
-}
+/// The node that misses the objects, and then loses a drive. Clients use the first.
+const FAULTY: usize = NODES - 1;
+const HEALING_LIMIT: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let objects = options.keys.unwrap_or(if options.short { 2_000 } else { 10_000 });
-    let (connections, rounds) = (options.connections, options.rounds());
-    let in_flight = NAMES * connections;
-    ensure!(
-        objects >= 10 * in_flight as u64,
-        "the end of healing cannot be told from the load's own writes: raise --keys"
-    );
-    let Deployment { mut fleet, mut target, .. } =
-        Deployment::start(plan(&options.program()?, folder, NODES, Layout::FOUR)?)?;
-    // Processes come and go under this load, and their CPU time is not reported.
-    target.pids.clear();
-    let load = Load { target, body: random::bytes(1, LARGE_BYTES), connections };
+    let (large, small) = if options.short { (20, 500) } else { (300, 10_000) };
     let mut table = Table::default();
-    // The first turn gives the table its first column, which is the numerator of the ratios.
-    let mut turns = [Turn::HealUnderLoad, Turn::LoadAlone, Turn::HealIdle];
-    for round in 1..=rounds {
-        println!("round {round} of {rounds}");
-        for turn in turns {
-            let (column, seconds, measured) = match turn {
-                Turn::HealIdle => {
-                    load.miss_objects(&mut fleet, objects)?;
-                    bring_back(&mut fleet)?;
-                    (ALONE, Some(time_to_heal(&fleet, in_flight)?), None)
-                }
-                Turn::HealUnderLoad => {
-                    load.miss_objects(&mut fleet, objects)?;
-                    load.during(|| bring_back(&mut fleet))?;
-                    let (measured, seconds) = load.during(|| time_to_heal(&fleet, in_flight))?;
-                    (TOGETHER, Some(seconds), Some(measured))
-                }
-                Turn::LoadAlone => {
-                    (ALONE, None, Some(load.during(|| scrape_for(&fleet, options.window()))?.0))
-                }
-            };
-            for (row, value) in [
-                ("time to heal, s", seconds),
-                ("clients' p99, ms", measured.as_ref().map(|it| it.percentile_ms(0.99))),
-                ("clients' requests/s", measured.as_ref().map(|it| it.load.per_second())),
+    for round in 1..=options.rounds() {
+        println!("round {round} of {}", options.rounds());
+        for (column, bytes, keys, amount) in [
+            ("Objects of 10 MiB, MiB/s", LARGE_BYTES, large, (large * LARGE_BYTES) as f64 / MIB),
+            ("Objects of 4 KiB, objects/s", SMALL_BYTES, small, small as f64),
+        ] {
+            let workload = Workload::new(Case::new(Verb::Put, bytes, keys, CONNECTIONS));
+            for (row, heal) in [
+                ("A replaced drive", replace_drive as fn(&mut Deployment, &Workload) -> _),
+                ("A node that missed the writes", miss_writes),
             ] {
-                let Some(value) = value else { continue };
-                println!("  {column}, {row}: {value:.1}");
-                table.add(row, column, value);
+                let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+                let took = heal(&mut Deployment::cluster(options, place.path())?, &workload)?;
+                table.add(row, column, amount / took.as_secs_f64());
             }
-            fleet.settle(LIMIT)?;
         }
-        turns.reverse();
     }
-    println!("{}", table.with_ratios().text(&format!("median of {rounds} rounds")));
-    let machine = crate::proc::machine();
-    println!("{}, {objects} missed objects, {connections} connections. {machine}", fleet.shape);
+    let method = format!(
+        "{large} objects of 10 MiB, or {small} of 4 KiB; medians of {} turns.",
+        options.rounds()
+    );
+    page::publish_own(options, &table.text("Objects healed"), &method)?;
     Ok(Verdict::of(true))
 }
 
-fn bring_back(fleet: &mut Fleet) -> Result<()> {
-    fleet.start([ABSENT])?;
-    fleet.await_ready(LIMIT).map(drop)
+fn replace_drive(nodes: &mut Deployment, workload: &Workload) -> Result<Duration> {
+    workload.fill(&nodes.target)?;
+    nodes.fleet.settle(LIMIT)?;
+    let (server, drive) = (nodes.fleet.server(FAULTY), nodes.fleet.drive(FAULTY, 0));
+    flush(&drive)?;
+    let mark = server.log_mark();
+    fs::remove_dir_all(&drive).context("losing a drive")?;
+    fs::create_dir(&drive).context("replacing it")?;
+    let started = server.await_line(mark, &["healing started"], LIMIT)?;
+    Ok(server.await_line(mark, &["drive healed"], HEALING_LIMIT)?.duration_since(started))
 }
 
-/// Seconds until no drive has more unsettled records than the load has keys.
-fn time_to_heal(fleet: &Fleet, in_flight: usize) -> Result<f64> {
-    let start = Instant::now();
-    while let Some(state) = fleet.view(0)?.unhealed(in_flight) {
-        ensure!(start.elapsed() < LIMIT, "not healed after {} s: {state}", LIMIT.as_secs());
-        thread::sleep(POLL);
-    }
-    Ok(start.elapsed().as_secs_f64())
-}
-
-/// Reads the metrics as often as [`time_to_heal`] does, so that both latencies include that cost.
-fn scrape_for(fleet: &Fleet, window: Duration) -> Result<()> {
-    let start = Instant::now();
-    while start.elapsed() < window {
-        fleet.view(0)?;
-        thread::sleep(POLL);
-    }
-    Ok(())
-}
-
-struct Load {
-    target: Target,
-    body: Vec<u8>,
-    connections: usize,
-}
-
-impl Load {
-    /// Stops the node and writes new objects.
-    fn miss_objects(&self, fleet: &mut Fleet, count: u64) -> Result<()> {
-        fleet.stop([ABSENT])?;
-        fleet.await_online(NODES - 1, LIMIT)?;
-        let first = self.target.written.fetch_add(count, Ordering::Relaxed);
-        let put = |client: &mut Client, number: u64| {
-            let length = if number.is_multiple_of(LARGE_EVERY) { LARGE_BYTES } else { SMALL_BYTES };
-            let key = format!("missed/{:08}", first + number);
-            send_once(client, &Request::new("PUT", BUCKET, &key).body(&self.body[..length]))
-                .map(|()| 1)
-        };
-        let written = self.target.for_each(0..count, self.connections, LIMIT, put)?.load.amount;
-        ensure!(written == count, "only {written} objects were written in time");
-        Ok(())
-    }
-
-    /// Runs `work` while every connection alternates a PUT and a GET of the same key.
-    fn during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(Measured, T)> {
-        let load = |is_over: &AtomicBool| {
-            self.target.run(self.connections, 2 * LIMIT, &|client, connection, count| {
-                if is_over.load(Ordering::Relaxed) {
-                    return Ok(None);
-                }
-                let key = format!("load/{connection}-{}", count / 2 % NAMES as u64);
-                let request = match count % 2 {
-                    0 => Request::new("PUT", BUCKET, &key).body(&self.body[..SMALL_BYTES]),
-                    _ => Request::new("GET", BUCKET, &key),
-                };
-                send_once(client, &request).map(|()| Some(1))
-            })
-        };
-        alongside(load, work)
-    }
+/// The time runs from when the node is ready.
+fn miss_writes(nodes: &mut Deployment, workload: &Workload) -> Result<Duration> {
+    let Fleet { shape, .. } = nodes.fleet;
+    nodes.fleet.stop([FAULTY])?;
+    nodes.target.pids.pop();
+    nodes.fleet.await_online((NODES - 1) * shape.drives, LIMIT)?;
+    workload.fill(&nodes.target)?;
+    flush(&nodes.fleet.drive(0, 0))?;
+    nodes.resume(LIMIT)?;
+    nodes.fleet.settle(HEALING_LIMIT)
 }

@@ -7,13 +7,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use super::Options;
+use super::program::Program;
 use crate::command::repository;
+use crate::proc;
 
-pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
-pub(super) const CLUSTER: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
-pub(super) const SIZES: &str = "<!-- tables: written by `cargo xtask bench --record --sizes` -->";
-pub(super) const SCENARIOS: &str =
-    "<!-- tables: written by `cargo xtask bench --record --scenarios` -->";
+const PERFORMANCE: &str = "docs/reference/performance.md";
 const END: &str = "<!-- end of tables -->";
 
 /// A page without its tables.
@@ -23,8 +22,38 @@ pub(super) struct Page {
     after: String,
 }
 
+/// Prints the tables of a successful run, with its method and programs. `--record` also writes them into the page.
+pub(super) fn publish(
+    options: &Options,
+    tables: &str,
+    method: &str,
+    programs: &[Program],
+) -> Result<()> {
+    let versions = programs.iter().map(Program::version).collect::<Result<Vec<_>>>()?.join("\n- ");
+    let text = format!("{}\n{}.\n{method}\n\n- {versions}\n", tables.trim_start(), proc::machine());
+    println!("\n{text}");
+    if options.record { Page::of(options.mode().1)?.write(&text) } else { Ok(()) }
+}
+
+/// The same for a measurement of this server alone.
+pub(super) fn publish_own(options: &Options, tables: &str, method: &str) -> Result<()> {
+    publish(options, tables, method, &[Program::own(options)?])
+}
+
+fn marker(flag: &str) -> String {
+    format!(
+        "<!-- tables: written by `{}` -->",
+        format!("cargo xtask bench --record {flag}").trim_end()
+    )
+}
+
 impl Page {
-    pub(super) fn open(name: &str, marker: &str) -> Result<Self> {
+    /// The place of the tables that the measurement with this flag writes.
+    pub(super) fn of(flag: &str) -> Result<Self> {
+        Self::open(PERFORMANCE, &marker(flag))
+    }
+
+    fn open(name: &str, marker: &str) -> Result<Self> {
         let path = repository().join(name);
         let page = fs::read_to_string(&path).with_context(|| format!("reading {name}"))?;
         let (before, rest) =
@@ -33,7 +62,7 @@ impl Page {
         Ok(Self { path, before: format!("{before}{marker}"), after: after.to_owned() })
     }
 
-    pub(super) fn write(self, tables: &str) -> Result<()> {
+    fn write(self, tables: &str) -> Result<()> {
         let Self { path, before, after } = self;
         fs::write(&path, format!("{before}\n\n{tables}\n{END}{after}"))
             .with_context(|| format!("writing {}", path.display()))
@@ -48,9 +77,17 @@ mod tests {
     fn only_what_stands_between_the_markers_is_written() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let name = file.path().to_str().unwrap();
-        assert!(Page::open(name, SIZES).is_err());
-        fs::write(name, format!("a\n{SIZES}old{END}\nb")).unwrap();
-        Page::open(name, SIZES).unwrap().write("new\n").unwrap();
-        assert_eq!(fs::read_to_string(name).unwrap(), format!("a\n{SIZES}\n\nnew\n\n{END}\nb"));
+        let marker = marker("--sizes");
+        assert!(Page::open(name, &marker).is_err());
+        fs::write(name, format!("a\n{marker}old{END}\nb")).unwrap();
+        Page::open(name, &marker).unwrap().write("new\n").unwrap();
+        assert_eq!(fs::read_to_string(name).unwrap(), format!("a\n{marker}\n\nnew\n\n{END}\nb"));
+    }
+
+    #[test]
+    fn the_page_has_a_place_for_each_measurement() {
+        let flags = " --epoll --sizes --scenarios --healing --reshape --patterns --start --compression \
+                     --brokers --catalog --client --space";
+        flags.split(' ').for_each(|flag| drop(Page::of(flag).unwrap()));
     }
 }

@@ -26,8 +26,7 @@ use super::load::Target;
 use super::profile::Recording;
 use super::program::{Kind, Program};
 use super::work::{BUCKET, Case, LARGE_BYTES, SMALL_BYTES, Setup, Workload, repeat};
-use super::{MIB, Options, flush};
-use crate::proc;
+use super::{MIB, Options, flush, page};
 use crate::s3::{Client, Request};
 use crate::server::Layout;
 use crate::verdict::Verdict;
@@ -88,12 +87,11 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let programs = Program::all(options)?;
     for program in &programs {
         ensure!(program.kind != Kind::Nginx, "{} is compared only by size", program.name);
-        println!("{}", program.version()?);
     }
     let limit = options.memory_limit.map_or_else(|| "none".to_owned(), size);
-    println!("{}; medians of {rounds} turns; memory limit: {limit}", proc::machine());
     let chosen = options.patterns.as_deref().filter(|parts| !parts.is_empty());
-    let (mut summary, mut verdict) = (Summary::default(), Verdict::default());
+    let (mut summary, mut verdict, mut tables) =
+        (Summary::default(), Verdict::default(), String::new());
     for &part in chosen.unwrap_or(Part::value_variants()) {
         let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
         let (title, unit) = part.title_and_unit();
@@ -107,8 +105,18 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         };
         let outcome = comparison.start(part, &programs).and_then(|()| comparison.run(part, window));
         let peaks = comparison.memory_peaks();
-        println!("{}{peaks}", comparison.figures.tables());
+        let [compared, reads] = comparison.figures.tables();
+        println!("{compared}{reads}{peaks}");
+        tables += &compared;
         verdict.check(title, outcome.map(|()| String::new()));
+    }
+    if verdict.is_success() {
+        page::publish(
+            options,
+            &tables,
+            &format!("Medians of {rounds} turns; memory limit: {limit}."),
+            &programs,
+        )?;
     }
     println!("{}", summary.table());
     Ok(verdict)

@@ -21,16 +21,31 @@ pub(super) struct Program {
     pub(super) path: PathBuf,
     pub(super) name: String,
     pub(super) kind: Kind,
+    pub(super) is_on_epoll: bool,
 }
 
 impl Program {
-    /// This build, then the programs of `--beside`. A cluster is compared with MinIO by default.
-    pub(super) fn all(options: &Options) -> Result<Vec<Self>> {
-        let mut all = vec![Self {
-            path: options.program()?,
+    pub(super) fn own(options: &Options) -> Result<Self> {
+        Ok(Self {
             name: "Basalt".to_owned(),
             kind: Kind::ErasureCoded,
-        }];
+            ..Self::of(options.program()?)
+        })
+    }
+
+    /// This build, then the programs of `--beside`. A cluster is compared with MinIO by default.
+    pub(super) fn all(options: &Options) -> Result<Vec<Self>> {
+        if options.epoll {
+            let on = |name: &str| {
+                Ok(Self {
+                    name: name.to_owned(),
+                    is_on_epoll: name == "epoll",
+                    ..Self::own(options)?
+                })
+            };
+            return ["epoll", "io_uring"].into_iter().map(on).collect();
+        }
+        let mut all = vec![Self::own(options)?];
         let mut beside = options.beside.clone();
         if beside.is_empty() && options.is_of_cluster() {
             if let Some(remedy) = minio::missing(true) {
@@ -62,7 +77,7 @@ impl Program {
         Ok(format!("{}: `{}`", self.name, text.lines().next().unwrap_or_default()))
     }
 
-    fn of(path: PathBuf) -> Self {
+    pub(super) fn of(path: PathBuf) -> Self {
         let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let (name, kind) = match file.as_str() {
             "minio" => ("MinIO", Kind::ErasureCoded),
@@ -71,6 +86,6 @@ impl Program {
             name if name.starts_with("nginx") => (name, Kind::Nginx),
             name => (name, Kind::ErasureCoded),
         };
-        Self { path, name: name.to_owned(), kind }
+        Self { path, name: name.to_owned(), kind, is_on_epoll: false }
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::Options;
 use super::crowd::Crowd;
+use super::{Options, page};
 use crate::server::Layout;
 use crate::verdict::Verdict;
 use crate::{command, random, server};
@@ -28,7 +28,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let program = options.program()?;
     let mut verdict = Verdict::default();
     let mut table = String::from(
-        "| bytes | objects | each takes | ideal | times that | once deleted | |\n|---:|---:|---:|---:|---:|---:|---|\n",
+        "| Bytes | Objects | Used by each | Ideal | Ratio | After deletion | Purge |\n|---:|---:|---:|---:|---:|---:|---|\n",
     );
     // Side by side: most of the time goes by in waiting for the purge.
     let rows = thread::scope(|scope| {
@@ -42,7 +42,10 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         table += &row;
         verdict.check(&format!("objects of {bytes} bytes"), answered);
     }
-    println!("\n{table}");
+    match verdict.is_success() {
+        true => page::publish_own(options, &table, "Four drives, 2+2; one run.")?,
+        false => println!("\n{table}"),
+    }
     Ok(verdict)
 }
 

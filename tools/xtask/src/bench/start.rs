@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::program::{Kind, Program};
 use super::table::Table;
-use super::{MIB, Options, flush};
+use super::{MIB, Options, flush, page};
 use crate::proc;
 use crate::s3::{Client, Request};
 use crate::server::{Launch, Layout, Server, free_address};
@@ -24,11 +24,9 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let programs = Program::all(options)?;
     for program in &programs {
         ensure!(program.kind == Kind::ErasureCoded, "{} is not Basalt or MinIO", program.name);
-        println!("{}", program.version()?);
     }
     let rounds = options.rounds.unwrap_or(if options.short { 1 } else { ROUNDS });
     let idle = options.seconds.unwrap_or(IDLE);
-    println!("{}; medians of {rounds} turns; memory after {idle:?} idle", proc::machine());
     let (mut table, mut rejections) = (Table::default(), vec![0; programs.len()]);
     for _ in 0..rounds {
         for (program, rejections) in programs.iter().zip(&mut rejections) {
@@ -36,11 +34,14 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
             *rejections += turn.with_context(|| program.name.clone())?;
         }
     }
-    println!("{}", table.with_ratios().text("One drive"));
     for (program, count) in programs.iter().zip(&rejections) {
         println!("{}: {count} requests failed after the liveness check had passed", program.name);
     }
-    Ok(Verdict::of(rejections[0] == 0))
+    ensure!(rejections[0] == 0, "the server was live before it could serve");
+    let method =
+        format!("Medians of {rounds} turns; memory after {} idle seconds.", idle.as_secs_f64());
+    page::publish(options, &table.with_ratios().text("One drive"), &method, &programs)?;
+    Ok(Verdict::of(true))
 }
 
 /// Returns the number of requests that failed while the server was live.

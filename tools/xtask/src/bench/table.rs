@@ -1,7 +1,6 @@
 //! Collects the values of several rounds, and formats their medians as a Markdown table.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use basalt_bench::units::number;
 
@@ -57,11 +56,6 @@ fn position(names: &mut Vec<String>, name: &str) -> usize {
         names.push(name.to_owned());
         names.len() - 1
     })
-}
-
-pub(super) fn quantile_ms(times: &mut [Duration], quantile: f64) -> f64 {
-    let rank = (times.len() as f64 * quantile) as usize;
-    times.select_nth_unstable(rank).1.as_secs_f64() * 1000.0
 }
 
 pub(super) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {

@@ -47,7 +47,7 @@ pub(super) fn create(target: &mut Target) -> Result<()> {
 }
 
 /// Packs documents as `mc admin cluster iam export` does.
-pub(super) fn iam_archive(documents: &[(&str, Value)]) -> Result<Vec<u8>> {
+fn iam_archive(documents: &[(&str, Value)]) -> Result<Vec<u8>> {
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, document) in documents {
         archive.start_file(format!("iam-assets/{name}.json"), SimpleFileOptions::default())?;

@@ -10,13 +10,10 @@ use anyhow::Result;
 use super::SLOW_NETWORK_MBIT;
 use super::chart::{self, Panel};
 use crate::bench::MIB;
-use crate::bench::page::{CLUSTER, PERFORMANCE, Page, SCENARIOS, SIZES};
 use crate::bench::table::{Table, median};
 use crate::bench::work::{Case, Setup, Work};
-use crate::{command, proc};
+use crate::server::Layout;
 
-/// The chart is next to the performance page.
-const CHART_FOLDER: &str = "docs/reference";
 const CHART: &str = "performance.svg";
 /// The names and positions of [`Case::figures`].
 const FIGURES: [&str; 2] = ["CPU", "rate"];
@@ -38,11 +35,6 @@ pub(super) struct Results {
     is_by_size: bool,
     /// One entry per case and server, with the medians of its figures and the sums of its windows.
     cells: Vec<Turn>,
-}
-
-pub(super) fn pages() -> Result<[Page; 3]> {
-    let open = |marker| Page::open(PERFORMANCE, marker);
-    Ok([open(CLUSTER)?, open(SIZES)?, open(SCENARIOS)?])
 }
 
 impl Results {
@@ -144,27 +136,24 @@ impl Results {
         Ok(())
     }
 
-    /// Replaces the published tables.
-    pub(super) fn record(&self, schedule: &str, versions: &[String]) -> Result<()> {
-        let (machine, versions) = (proc::machine(), versions.join("\n- "));
-        let ([cluster, sizes, scenarios], tables) = (pages()?, self.tables());
+    /// The tables with the chart, and the method.
+    pub(super) fn for_page(&self, layout: Layout, schedule: &str) -> (String, String) {
         if !self.is_by_size {
-            let method = format!("{machine}.\nA non-root user; 16 directories, 12+4; {schedule}.");
-            let page = if self.is_of_cluster() { cluster } else { scenarios };
-            return page.write(&format!("{}\n{method}\n\n- {versions}\n", tables.trim_start()));
+            return (self.tables(), format!("A non-root user; {layout}; {schedule}."));
         }
-        self.write_chart(&command::repository().join(CHART_FOLDER))?;
         let image = "![Server CPU time and rate of GET and PUT, by object size]";
         let (count, caveats) = (self.connections, self.caveats());
-        let method =
-            format!("{machine}.\nA non-root user on {count} connections; {schedule}.\n{caveats}");
-        sizes.write(&format!("{image}({CHART})\n{tables}\n{method}\n- {versions}\n"))
+        let method = format!(
+            "A non-root user on {count} connections; {layout}; {schedule}.\n{}",
+            caveats.trim_end()
+        );
+        (format!("{image}({CHART})\n{}", self.tables()), method)
     }
 
     /// Says how the work of the servers differs.
     fn caveats(&self) -> String {
         let caveats = self.names.iter().map(|name| match name.as_str() {
-            "Basalt" => "Erasure coding is 12+4, on 16 directories. Basalt reads from its drives, except for small objects that were just written; the others read from the page cache.\n",
+            "Basalt" => "Basalt reads from its drives, except for small objects that were just written; the others read from the page cache.\n",
             "SeaweedFS" => "SeaweedFS keeps one copy.\n",
             "nginx" => "nginx shows the least possible cost: one worker sends cached files and verifies nothing.\n",
             _ => "",
@@ -238,10 +227,5 @@ mod tests {
             assert!(chart.contains(part), "{part}: {chart}");
         }
         assert!(!chart.contains(">777<"));
-    }
-
-    #[test]
-    fn the_pages_have_their_markers() {
-        pages().unwrap();
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use crate::bench::deployment::{self, Deployment};
+use crate::bench::deployment::{self, Deployment, NODES};
 use crate::bench::load::Target;
 use crate::bench::program::{Kind, Program};
 use crate::bench::user;
@@ -61,7 +61,7 @@ impl Running {
         let (path, folder) = (&program.path, &fs::canonicalize(folder)?);
         let server = match program.kind {
             Kind::ErasureCoded => {
-                Server::ErasureCoded(erasure_coded(path, folder, setup, layout, confinement)?)
+                Server::ErasureCoded(erasure_coded(program, folder, setup, layout, confinement)?)
             }
             Kind::SeaweedFs => {
                 Server::SeaweedFs(seaweedfs(command_within(&confinement.launcher, path), folder)?)
@@ -137,17 +137,20 @@ impl Running {
 }
 
 fn erasure_coded(
-    program: &Path,
+    program: &Program,
     folder: &Path,
     setup: Setup,
     layout: Layout,
     Confinement { launcher, budget, flags }: &Confinement,
 ) -> Result<Deployment> {
-    let count = if setup.is_cluster() { 4 } else { 1 };
-    let mut fleet = deployment::plan(program, folder, count, layout)?;
+    let count = if setup.is_cluster() { NODES } else { 1 };
+    let mut fleet = deployment::plan(&program.path, folder, count, layout)?;
     for launch in &mut fleet.launches {
         launch.within.clone_from(launcher);
         launch.flags.clone_from(flags);
+        launch
+            .environment
+            .extend(program.is_on_epoll.then(|| ("BASALT_IO_BACKEND", "epoll".to_owned())));
         let budget = budget.or(setup.is_cluster().then_some(NODE_MEMORY));
         launch.environment.extend(budget.map(|budget| ("BASALT_MEMORY", budget.to_owned())));
         if setup == Setup::Nodes(Links::Full) {

@@ -39,8 +39,9 @@ impl Figures {
         self.read_kib.add(row, server, usage.read_kib);
     }
 
-    /// Reads have no ratios, because a server that uses the page cache may have none.
-    pub(super) fn tables(self) -> String {
+    /// The tables of CPU and rate, and those of reads. Reads have no ratios, because a server that uses the
+    /// page cache may have none.
+    pub(super) fn tables(self) -> [String; 2] {
         let Self { title, unit, cpu, rate, drive_reads, read_kib } = self;
         let tables = [
             cpu.with_ratios().text(&format!("{title}: server CPU per {unit}, us")),
@@ -48,7 +49,7 @@ impl Figures {
             drive_reads.text(&format!("{title}: drive reads per {unit}")),
             read_kib.text(&format!("{title}: KiB read per {unit}")),
         ];
-        tables.concat()
+        [tables[..2].concat(), tables[2..].concat()]
     }
 }
 
