@@ -60,7 +60,7 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
     storage(&mut out, config);
     let _ = writeln!(
         out,
-        "Memory:     about {}, including {} for each drive's index and {} for each core ({})",
+        "Memory:     budget of about {}, including {} for each drive's index and {} for each core ({})",
         capacity::text(memory.bytes),
         capacity::text(memory.index_bytes),
         capacity::text(memory.core_bytes()),

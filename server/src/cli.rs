@@ -125,7 +125,8 @@ pub struct Server {
     /// Listen address for S3 clients [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
-    /// Listen address for the console [default: a free port]
+    /// Listen address for the console [default: port 62000 if S3 uses 9000, or else one from
+    /// 61000 to 64999; a free port if that is taken]
     #[arg(long, value_name = "HOST:PORT")]
     pub console_address: Option<String>,
     /// Separate listen address for other nodes; all nodes must use the same port [default: the S3

@@ -112,7 +112,7 @@ test("an object that has lost more shards than its parity is listed as unrecover
 const IMAGES = process.env.BASALT_MINIO_IMAGES;
 
 test(
-  "a conversion keeps its limit when it is resumed, and lists its kept keys",
+  "a conversion keeps its limit when it is resumed, and lists its skipped keys",
   { skip: !IMAGES && "set BASALT_MINIO_IMAGES" },
   async (t) => {
     const folder = newFolder();
@@ -152,7 +152,7 @@ test(
 
     await admin(node, "POST", "takeover/convert");
     await person.sees(/^Finished/);
-    await person.press("Show kept keys");
+    await person.press("Show skipped keys");
     await person.sees("plain/size/1048577");
     await person.judge("kept-keys");
     person.hasSeenNoFault();

@@ -33,7 +33,7 @@ pub enum Convert {
         /// Any node
         url: String,
     },
-    /// Show the progress, and the keys whose files are kept
+    /// Show the progress, and the keys that were skipped
     Status(Status),
 }
 
@@ -103,7 +103,9 @@ fn show(mut admin: Admin, follows: bool, is_json: bool) -> Result<(), CommandErr
     admin.list("kept", &[], |kept: KeptKey| {
         print(&match is_json {
             true => format!("{}\n", json!({ "kept": kept })),
-            false => format!("kept {}/{}: {}\n", kept.bucket, kept.key.escape_debug(), kept.reason),
+            false => {
+                format!("skipped {}/{}: {}\n", kept.bucket, kept.key.escape_debug(), kept.reason)
+            }
         })
     })
 }

@@ -68,7 +68,7 @@ fn a_kept_key_is_recovered_from_the_original_drives_after_conversion_has_started
     cluster.serve(CONFIRM);
     succeed(&mut cluster.minio(&["convert", "start"]));
     cluster.wait_for("the other keys", || cluster.status()["convertedKeys"] == OBJECTS);
-    assert!(succeed(&mut cluster.minio(&["convert", "status"])).contains("kept photos/late"));
+    assert!(succeed(&mut cluster.minio(&["convert", "status"])).contains("skipped photos/late"));
 
     let rescue = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     fs::remove_dir_all(rescue.path("data")).unwrap();

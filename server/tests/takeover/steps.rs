@@ -102,7 +102,7 @@ pub(crate) fn convert(cluster: &mut Cluster) {
         serde_json::from_slice::<serde_json::Value>(&status.body).unwrap()["phase"] == "converted"
     });
     let status = succeed(&mut cluster.minio(&["convert", "status", "--follow"]));
-    assert!(status.starts_with("finished") && !status.contains("kept"), "{status}");
+    assert!(status.starts_with("finished") && !status.contains("skipped"), "{status}");
     let mut left = cluster.files();
     left.retain(|path, _| !path.contains("/.minio.sys/") && path.matches('/').count() > 2);
     assert_eq!(Vec::from_iter(left.keys()), Vec::<&String>::new());

@@ -160,7 +160,7 @@ impl Server {
 }
 
 fn budget_of(line: &str) -> Option<u64> {
-    bytes_of(line.strip_prefix("Memory:")?.trim_start().strip_prefix("about ")?)
+    bytes_of(line.strip_prefix("Memory:")?.split_once("about ")?.1)
 }
 
 /// Parses a size such as `2.5 GiB` at the start of `text`.
@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn the_budget_is_read_from_the_start_up_text() {
-        let line = "Memory:     about 2.5 GiB, including 572.2 MiB for each drive's index";
+        let line =
+            "Memory:     budget of about 2.5 GiB, including 572.2 MiB for each drive's index";
         assert_eq!(budget_of(line), Some(5 << 29));
         assert_eq!(budget_of("Capacity:   41.4 GiB usable"), None);
         assert_eq!(budget_of("Memory:     about lots"), None);

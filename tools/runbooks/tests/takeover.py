@@ -134,7 +134,7 @@ def recover_a_key_from_a_drive_that_returned(lab: Lab, page: Text) -> None:
     take_over(node)
     node.run(as_minio(f"basalt minio convert start {node.url}"))
     status = as_minio(f"basalt minio convert status {node.url}")
-    wait_until("the other keys", lambda: all(it in node.run(status) for it in ["4 of ", f"kept {key}"]))
+    wait_until("the other keys", lambda: all(it in node.run(status) for it in ["4 of ", f"skipped {key}"]))
 
     node.run("install -d -o minio-user /rescue /rescue/d{1..4}")
     for drive in range(1, 5):

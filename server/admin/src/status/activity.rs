@@ -1,5 +1,5 @@
 //! Builds the response to `GET activity`: the workers, webhooks, tiers and replication errors of
-//! every node (docs/operating/workers.md). Nodes are not added up, so that a client can compute
+//! every node (docs/reference/admin-api.md). Nodes are not added up, so that a client can compute
 //! rates while some of them restart or are offline.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Builds the response to `GET workers` (docs/operating/workers.md).
+//! Builds the response to `GET workers` (docs/reference/admin-api.md).
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::runner::WorkerStatus;

@@ -273,7 +273,7 @@ impl SetConversion {
         self.converter.store.minio().finish_conversion().await?;
         tracing::info!(
             kept,
-            "conversion from MinIO has finished; `basalt minio convert status` lists any kept keys"
+            "conversion from MinIO has finished; `basalt minio convert status` lists any skipped keys"
         );
         Ok(RETRY_MIN)
     }

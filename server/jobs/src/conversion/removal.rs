@@ -35,7 +35,7 @@ impl Converter {
         let removals =
             files.map(|(drive, files)| remover.remove(*drive, Removal::Keys(vec![files.clone()])));
         for error in join_all(removals).await.into_iter().filter_map(|removed| removed.err()) {
-            tracing::debug!(?error, "could not free the files of a kept key");
+            tracing::debug!(?error, "could not free the files of a skipped key");
         }
         Ok(())
     }

@@ -167,7 +167,7 @@ impl fmt::Display for ConversionStatus {
             write!(f, "; {degraded_keys} keys stay degraded until they are converted")?;
         }
         if *kept_keys > 0 {
-            write!(f, "; kept keys: {kept_keys}")?;
+            write!(f, "; skipped keys: {kept_keys}")?;
         }
         self.obstacles.iter().try_for_each(|obstacle| write!(f, "\n  {obstacle}"))
     }

@@ -53,7 +53,7 @@ impl Rebalancer {
         {
             return Ok(Some(match minio.is_unconverted().await? {
                 true => "the conversion of MinIO's files; see `basalt minio convert`",
-                false => "kept keys to be resolved; see `basalt minio convert status`",
+                false => "skipped keys to be resolved; see `basalt minio convert status`",
             }));
         }
         if !seen.excludes_older_releases() {

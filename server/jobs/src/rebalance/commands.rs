@@ -55,7 +55,7 @@ pub enum PoolError {
     #[error("no reshape is in progress")]
     NotReshaping,
     #[error(
-        "MinIO's files are still in use; finish `basalt minio convert`, and resolve its kept keys"
+        "MinIO's files are still in use; finish `basalt minio convert`, and resolve its skipped keys"
     )]
     Unconverted,
     #[error("the data does not fit: an erasure set would receive {} MiB, but can take only {} MiB before it is {percent} % full; add drives or delete objects", needed.div_ceil(1 << 20), available >> 20)]

@@ -91,10 +91,10 @@ export function Conversion({ activity }: { activity?: Activity }) {
           <div class="note warn row apart">
             <span>
               MinIO's files remain for {count(status.keptKeys, "key")}, because they are damaged,
-              doubtful or not removable.
+              incomplete or not removable.
             </span>
             {may("Decommission") && (
-              <Button onClick={() => show(<KeptKeys />)}>Show kept keys</Button>
+              <Button onClick={() => show(<KeptKeys />)}>Show skipped keys</Button>
             )}
           </div>
         )}
@@ -134,7 +134,7 @@ const loadKept = (after: string) =>
   tell<Batch<Record<"bucket" | "key" | "reason", string>>>("takeover/kept", { after });
 
 const KeptKeys = () => (
-  <Dialog title="Kept keys" shape="wide">
+  <Dialog title="Skipped keys" shape="wide">
     <p>
       A key leaves this list when its files are repaired or moved off the drives. If only its data
       is damaged, deleting the version is enough.
