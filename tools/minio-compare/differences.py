@@ -321,7 +321,7 @@ def is_folder_etag(change: Change) -> bool:
     return is_etag and after in (hashlib.md5().hexdigest(), before[-32:]) and before.startswith("20000f00")
 
 
-# docs/reference/minio-takeover.md has the same list.
+# docs/reference/minio-takeover.md sums them up.
 FAULTS: dict[str, Callable[[Change], bool]] = {
     "MinIO cannot read a version that it wrote": is_unreadable,
     "MinIO cannot describe an SSE-C version that it wrote": is_unreadable_without_key,
