@@ -382,7 +382,7 @@ fn mount_small(paths: &[String]) -> Option<impl Sized> {
     };
     if !paths.iter().all(|path| mount(path).is_ok_and(|output| output.status.success())) {
         // This bypasses the capture of a passing test's output.
-        writeln!(std::io::stdout(), "SKIPPED: it needs root, to mount a tmpfs").unwrap();
+        std::io::stdout().write_all(b"SKIPPED: it needs root, to mount a tmpfs\n").unwrap();
         return None;
     }
     Some(mounts)
