@@ -48,17 +48,17 @@ pub(super) fn plan(program: &Path, folder: &Path, nodes: usize, layout: Layout) 
     Ok(fleet)
 }
 
-impl Deployment {
-    /// Starts this server on four nodes of four drives, with TLS.
-    pub(super) fn cluster(options: &Options, folder: &Path) -> Result<Self> {
-        let mut fleet = plan(&options.program()?, folder, NODES, Layout::SIXTEEN)?;
-        fleet.secure()?;
-        for launch in &mut fleet.launches {
-            launch.environment.push(("BASALT_MEMORY", options.budget.clone()));
-        }
-        Self::start(fleet)
+/// Prepares this server on four nodes of four drives, with TLS.
+pub(super) fn plan_cluster(options: &Options, folder: &Path) -> Result<Fleet> {
+    let mut fleet = plan(&options.program()?, folder, NODES, Layout::SIXTEEN)?;
+    fleet.secure()?;
+    for launch in &mut fleet.launches {
+        launch.environment.push(("BASALT_MEMORY", options.budget.clone()));
     }
+    Ok(fleet)
+}
 
+impl Deployment {
     /// Returns when all drives are online and the buckets of the workloads exist.
     pub(super) fn start(fleet: Fleet) -> Result<Self> {
         let first = fleet.launches[0].clone();

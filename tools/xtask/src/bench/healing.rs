@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::deployment::{Deployment, LIMIT, NODES};
+use super::deployment::{Deployment, LIMIT, NODES, plan_cluster};
 use super::table::Table;
 use super::work::{CONNECTIONS, Case, LARGE_BYTES, SMALL_BYTES, Verb, Workload};
 use super::{MIB, Options, flush, page};
@@ -35,7 +35,8 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
                 ("A node that missed the writes", miss_writes),
             ] {
                 let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-                let took = heal(&mut Deployment::cluster(options, place.path())?, &workload)?;
+                let mut nodes = Deployment::start(plan_cluster(options, place.path())?)?;
+                let took = heal(&mut nodes, &workload)?;
                 table.add(row, column, amount / took.as_secs_f64());
             }
         }

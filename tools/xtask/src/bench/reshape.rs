@@ -9,10 +9,11 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::deployment::{Deployment, LIMIT, NODES, admin};
+use super::deployment::{Deployment, LIMIT, NODES, admin, plan_cluster};
 use super::table::Table;
 use super::work::{CONNECTIONS, Case, LARGE_BYTES, SMALL_BYTES, Verb, Workload};
 use super::{MIB, Options, flush, page};
+use crate::fleet::Fleet;
 use crate::proc;
 use crate::server::Launch;
 use crate::verdict::Verdict;
@@ -35,7 +36,10 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     for round in 1..=options.rounds() {
         for method in methods {
             let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-            let mut nodes = Deployment::cluster(options, place.path())?;
+            let mut fleet = plan_cluster(options, place.path())?;
+            let old = pool(&fleet.launches, 1..=4)?;
+            list_pools(&mut fleet, place.path(), &[old])?;
+            let mut nodes = Deployment::start(fleet)?;
             workloads.iter().try_for_each(|workload| workload.fill(&nodes.target))?;
             flush(folder)?;
             let seconds = move_data(&mut nodes, place.path(), method)?;
@@ -79,14 +83,8 @@ fn move_data(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<f6
         }
         Method::Decommission => vec![pool(1..=4)?, pool(5..=9)?],
     };
-    // The nodes' ports and directories form no range.
-    let file = folder.join("pools.yaml");
-    let pools = Vec::from_iter(pools.iter().map(|entries| json!({ "args": entries })));
-    fs::write(&file, json!({ "version": "v2", "pools": pools }).to_string())?;
     nodes.fleet.stop(0..NODES)?;
-    for launch in &mut nodes.fleet.launches {
-        launch.drives = vec!["--config".to_owned(), file.display().to_string()];
-    }
+    list_pools(&mut nodes.fleet, folder, &pools)?;
     nodes.resume(LIMIT)?;
 
     let (start, old_pool) =
@@ -105,6 +103,17 @@ fn move_data(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<f6
         thread::sleep(POLL);
     }
     Ok(start.elapsed().as_secs_f64())
+}
+
+/// Gives the nodes a file of pools for their next start, because their ports and directories form no range.
+fn list_pools(fleet: &mut Fleet, folder: &Path, pools: &[Vec<String>]) -> Result<()> {
+    let file = folder.join("pools.yaml");
+    let pools = Vec::from_iter(pools.iter().map(|entries| json!({ "args": entries })));
+    fs::write(&file, json!({ "version": "v2", "pools": pools }).to_string())?;
+    for launch in &mut fleet.launches {
+        launch.drives = vec!["--config".to_owned(), file.display().to_string()];
+    }
+    Ok(())
 }
 
 /// Creates the directories with these numbers on every node, and returns their entries in a file of pools.
