@@ -5,10 +5,13 @@
 //! The upgrade advances when the writers have run every kind of operation in the current state, not
 //! after a fixed time.
 //!
+//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight.
+//!
 //! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
 mod load;
 pub(crate) mod released;
+mod transfers;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -23,6 +26,7 @@ use clap::Args;
 
 use self::load::{Balancer, PLAIN, ROUND, VERSIONED, Writer};
 use self::released::{FIRST, RELEASES};
+use self::transfers::Transfers;
 use crate::chaos::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::s3::Request;
@@ -30,6 +34,7 @@ use crate::verdict::Verdict;
 use crate::{command, random, server};
 
 const SHAPE: Shape = Shape { nodes: 4, drives: 1, parity: 2 };
+const LARGE_SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
 const WRITERS: usize = 3;
 /// What takes longer hangs.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -69,9 +74,17 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let mut folder = tempfile::Builder::new().prefix("upgrade-").tempdir_in(command::target())?;
     let mut fleet = Fleet::new(&old, folder.path(), SHAPE, Ground::prepare(SHAPE.nodes)?)?;
     let mut verdict = Verdict::default();
-    verdict.check("an upgrade under load", upgrade(&mut fleet, programs, seed));
+    verdict.check("an upgrade under load", upgrade(&mut fleet, programs, seed, false));
     if verdict.is_success() && programs.is_from_first {
         verdict.check("the released server refuses the new format", refusal(&mut fleet, &old));
+    }
+    drop(fleet);
+    if options.release == RELEASES[0] {
+        let (place, ground) = (folder.path().join("large"), Ground::of_ports(LARGE_SHAPE.nodes)?);
+        let mut fleet = Fleet::new(&old, &place, LARGE_SHAPE, ground)?;
+        fleet.secure()?;
+        let outcome = upgrade(&mut fleet, programs, seed, true);
+        verdict.check(&format!("{LARGE_SHAPE} with TLS and large transfers"), outcome);
     }
     if !verdict.is_success() {
         folder.disable_cleanup(true);
@@ -81,8 +94,14 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64) -> Result<String> {
+fn upgrade(
+    fleet: &mut Fleet,
+    programs: Programs<'_>,
+    seed: u64,
+    has_transfers: bool,
+) -> Result<String> {
     start_all(fleet)?;
+    let transfers = has_transfers.then(|| Transfers::prepare(&fleet.launches[0])).transpose()?;
     let balancer = Balancer::new(&fleet.launches, programs.is_from_first);
     for bucket in [PLAIN, VERSIONED] {
         balancer.call(0, Request::new("PUT", bucket, ""), 200)?;
@@ -96,7 +115,8 @@ fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64) -> Result<Strin
 
     let mut writers: Vec<Writer<'_>> =
         (0..WRITERS as u64).map(|number| Writer::new(&balancer, seed, number)).collect();
-    let story = &Story { balancer: &balancer, steps: Default::default(), is_over: false.into() };
+    let story =
+        &Story { balancer: &balancer, transfers, steps: Default::default(), is_over: false.into() };
     thread::scope(|scope| {
         let writing = writers.iter_mut().zip(&story.steps);
         let writing: Vec<_> = writing
@@ -151,6 +171,7 @@ fn start_all(fleet: &mut Fleet) -> Result<()> {
 /// What the operator and the writers share.
 struct Story<'a> {
     balancer: &'a Balancer,
+    transfers: Option<Transfers>,
     /// Those that each writer has done.
     steps: [AtomicU64; WRITERS],
     is_over: AtomicBool,
@@ -168,7 +189,6 @@ impl Story<'_> {
     fn tell(&self, fleet: &mut Fleet, programs: Programs<'_>) -> Result<()> {
         self.await_round()?;
         for &(node, is_old) in programs.changes() {
-            let program = if is_old { programs.old } else { programs.new };
             let name = if is_old { "the released server" } else { "this one" };
             println!("node {} goes over to {name}", node + 1);
             let mut client = fleet.launches[node].client(LIMIT);
@@ -178,25 +198,37 @@ impl Story<'_> {
             })?;
             drop(client);
             self.balancer.set_serving(node, false);
-            fleet.stop([node])?;
-            self.await_round()?;
-            if programs.is_from_first {
-                ensure!(
-                    all_have_format(fleet, 1)?,
-                    "a drive left format 1 before the last node came"
-                );
+            let mut others = fleet.launches.clone();
+            others.remove(node);
+            let mut restart = || self.restart(fleet, programs, (node, is_old));
+            match &self.transfers {
+                Some(transfers) => transfers.during(&others, restart)?,
+                None => restart()?,
             }
-            fleet.launches[node].program = program.to_owned();
-            self.balancer.set_released(node, is_old);
-            fleet.start([node])?;
-            fleet.await_ready(LIMIT)?;
-            self.balancer.set_serving(node, true);
-            fleet.await_whole(LIMIT)?;
-            self.await_round()?;
         }
         self.await_that("all drives have format 8", || all_have_format(fleet, 8))?;
         self.await_round()?;
         fleet.ensure_alive()
+    }
+
+    fn restart(
+        &self,
+        fleet: &mut Fleet,
+        programs: Programs<'_>,
+        (node, is_old): (usize, bool),
+    ) -> Result<()> {
+        fleet.stop([node])?;
+        self.await_round()?;
+        if programs.is_from_first {
+            ensure!(all_have_format(fleet, 1)?, "a drive left format 1 before the last node came");
+        }
+        fleet.launches[node].program = if is_old { programs.old } else { programs.new }.to_owned();
+        self.balancer.set_released(node, is_old);
+        fleet.start([node])?;
+        fleet.await_ready(LIMIT)?;
+        self.balancer.set_serving(node, true);
+        fleet.await_whole(LIMIT)?;
+        self.await_round()
     }
 
     fn await_round(&self) -> Result<()> {
@@ -217,14 +249,15 @@ impl Story<'_> {
     }
 }
 
-fn data_file(fleet: &Fleet, node: usize) -> PathBuf {
-    fleet.drive(node, 0).join("basalt.data")
+fn data_file(fleet: &Fleet, node: usize, drive: usize) -> PathBuf {
+    fleet.drive(node, drive).join("basalt.data")
 }
 
 /// By every copy of their superblocks (docs/internals/format.md).
 fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
-    for node in fleet.nodes() {
-        let file = File::open(data_file(fleet, node))?;
+    let drives_of = |node| (0..fleet.shape.drives).map(move |drive| data_file(fleet, node, drive));
+    for path in fleet.nodes().flat_map(drives_of) {
+        let file = File::open(path)?;
         for block in [0, 64, 128, 192] {
             let mut stored = [0; 2];
             file.read_exact_at(&mut stored, block * 4096 + 8)?;
@@ -240,7 +273,7 @@ fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
 fn refusal(fleet: &mut Fleet, old: &Path) -> Result<String> {
     fleet.stop([0])?;
     fleet.launches[0].program = old.to_owned();
-    let written = || fs::metadata(data_file(fleet, 0))?.modified();
+    let written = || fs::metadata(data_file(fleet, 0, 0))?.modified();
     let before = written()?;
     let mut server = fleet.launches[0].start()?;
     server.await_line(0, &["basalt.data-holds-your-objects.txt"], LIMIT)?;
