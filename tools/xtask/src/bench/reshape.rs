@@ -1,4 +1,4 @@
-//! `cargo xtask bench --reshape`: gives each of four nodes a fifth drive by a reshape, and by turns reaches
+//! `cargo xtask bench --reshape`: gives each of four nodes two more drives by a reshape, and by turns reaches
 //! the same layout in other directories by a decommission.
 
 use std::ops::RangeInclusive;
@@ -67,7 +67,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         options.budget,
         options.rounds()
     );
-    page::publish_own(options, &table.with_ratios().text("16 drives to 20"), &method)?;
+    page::publish_own(options, &table.with_ratios().text("16 drives to 24"), &method)?;
     Ok(Verdict::of(true))
 }
 
@@ -77,11 +77,11 @@ fn move_data(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<f6
     let (first, pool) = (&launches[0], |drives| pool(&launches, drives));
     let pools = match method {
         Method::Reshape => {
-            let new = pool(1..=5)?;
+            let new = pool(1..=6)?;
             admin(first, "POST", "reshape/start", &[("drives", &json!(new).to_string())])?;
             vec![new]
         }
-        Method::Decommission => vec![pool(1..=4)?, pool(5..=9)?],
+        Method::Decommission => vec![pool(1..=4)?, pool(5..=10)?],
     };
     nodes.fleet.stop(0..NODES)?;
     list_pools(&mut nodes.fleet, folder, &pools)?;
