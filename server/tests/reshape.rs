@@ -359,8 +359,7 @@ fn an_operator_reshapes_one_of_two_pools_with_locks_encryption_and_tables() {
     assert_says(&start().unwrap_err(), &["Access Denied"]);
     let file = cluster.path("policy.json").display().to_string();
     admin(&cluster, 0, &["policy", "create", "lake", "reshape", &file], &[]).unwrap();
-    admin(&cluster, 0, &["policy", "attach", "lake", "reshape", "--user", "alice"], &[])
-        .unwrap();
+    admin(&cluster, 0, &["policy", "attach", "lake", "reshape", "--user", "alice"], &[]).unwrap();
     assert_says(&start().unwrap(), &["2 of 3 drives", "MINIO_ERASURE_SET_DRIVE_COUNT=3"]);
     cluster.set("MINIO_ERASURE_SET_DRIVE_COUNT", "3");
     restart_alone(&mut cluster, &[second, wider]);
