@@ -13,7 +13,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
 use basalt_store::Deletion;
-use basalt_world::inspect::{unrest, verify_indexes};
+use basalt_world::inspect::{Background, unrest, verify_indexes};
 use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -117,7 +117,8 @@ fn repair(seed: u64, setting: Setting, at: &'static [u64]) -> (usize, usize) {
         assert_eq!(story.store().sets().map(SetIndex(0)).drives, members, "no drive lost its vote");
         story.pass(200 * SECOND).await;
         verify_indexes(&story.shared.hosts()).await;
-        assert_eq!(unrest(&story.shared.hosts(), &story.shared.observer, false).await, [""; 0]);
+        let (hosts, observer) = (story.shared.hosts(), &story.shared.observer);
+        assert_eq!(unrest(&hosts, observer, Background::default()).await, [""; 0]);
         // The first half of the drives can serve all objects alone.
         let places = &story.machine.places[0];
         places[places.len() / 2..].iter().for_each(|place| place.unplug());

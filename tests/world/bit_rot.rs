@@ -177,7 +177,8 @@ pub(super) async fn what_is_wrong(
     machine: &Machine,
     shared: &Rc<Shared>,
 ) -> Vec<String> {
-    let mut wrong = inspect::unrest(&shared.hosts(), &shared.observer, false).await;
+    let mut wrong =
+        inspect::unrest(&shared.hosts(), &shared.observer, inspect::Background::default()).await;
     for (position, place) in machine.places[0].iter().enumerate() {
         let storage = place.disk().expect("it was formatted").look(runtime);
         let read = async {

@@ -150,12 +150,15 @@ async fn check_tasks(runtime: &SimRuntime, drives: usize, machine: &Machine) {
 pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, machine: &Machine) {
     let healed = runtime.now();
     let deadline = healed.plus(REST_MAX + shared.options.body_max());
+    let background = inspect::Background {
+        uploads_end: machine.upload_expiry.is_some(),
+        widens: machine.widening_interval.is_some(),
+    };
     let mut were_hopeless = BTreeSet::new();
     inspect::verify_indexes(&shared.hosts()).await;
     loop {
         let hosts = shared.hosts();
-        let mut unrest =
-            inspect::unrest(&hosts, &shared.observer, machine.upload_expiry.is_some()).await;
+        let mut unrest = inspect::unrest(&hosts, &shared.observer, background).await;
         if unrest.is_empty() && machine.purge_pause.is_some() {
             unrest = inspect::unpurged(&hosts, &shared.observer).await;
         }

@@ -11,8 +11,9 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_engine::usage::Usage;
+use basalt_store::watermark::Watermark;
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
 
 use super::mailbox::{Hosts, SimHost};
 use super::observer::Observer;
@@ -101,9 +102,18 @@ async fn keys(drive: &Seen<'_>) -> Vec<Key> {
     }
 }
 
-/// Describes everything that has not converged yet. If `uploads_end` is set, any remains of a
-/// multipart upload count too.
-pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -> Vec<String> {
+/// What the workers of a run do while its clients are idle.
+#[derive(Clone, Copy, Default)]
+pub struct Background {
+    /// They abort idle uploads, so no remains of a multipart upload may stay.
+    pub uploads_end: bool,
+    /// They store the position of a widening pass more often than slow drives can be inspected one after another.
+    pub widens: bool,
+}
+
+/// Describes everything that has not converged yet.
+pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, background: Background) -> Vec<String> {
+    let Background { uploads_end, widens } = background;
     let may_stay = |key: &Key| is_of_upload(key) && !uploads_end;
     let mut unrest = Vec::new();
     let sets: BTreeSet<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
@@ -167,7 +177,10 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
                 unrest.push(format!("a drive of set {} does not vote", set.0));
             }
         }
-        for (key, digests) in &digests {
+        for (key, digests) in &mut digests {
+            if widens && is_rewritten_by_widening(key) {
+                digests.extend(digests_at_once(&drives, key).await);
+            }
             unrest.extend(restless(key, digests, drives.len()));
             if !may_stay(key) {
                 unrest.extend(digests.values().find_map(|digest| left_payload(set, key, digest)));
@@ -178,6 +191,23 @@ pub async fn unrest(hosts: &Hosts, observer: &Rc<Observer>, uploads_end: bool) -
         }
     }
     unrest
+}
+
+/// Whether `key` is the worker's position, or a watermark, which follows every write.
+fn is_rewritten_by_widening(key: &Key) -> bool {
+    Watermark::is_key(key)
+        || key.space() == Keyspace::System && key.name().starts_with(b"widening/")
+}
+
+/// Asks all drives for `key` at the same moment.
+async fn digests_at_once(drives: &[(DriveIndex, Seen<'_>)], key: &Key) -> DriveDigests {
+    let replies = drives.iter().map(|(position, seen)| async move {
+        match seen.ask(Request::Digest { key: key.clone(), payload: false }).await {
+            Some(Reply::Digest(digest)) => Some((*position, digest)),
+            _ => None,
+        }
+    });
+    join_all(replies).await.into_iter().flatten().collect()
 }
 
 /// Describes the purgeable keys that should have been purged. Parts, and objects with uploads, may
