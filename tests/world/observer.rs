@@ -4,6 +4,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 
 use basalt_engine::record::{Kind, Layout, Record};
@@ -17,8 +19,6 @@ use super::processes::Spread;
 
 #[derive(Default)]
 pub struct Observer {
-    /// How often readers have reported a drive's unmarked shard as corrupt.
-    corruption_reports: RefCell<BTreeMap<(DriveIndex, PayloadId), u32>>,
     /// The records proposed for each version. A version that moves to another set gets a new
     /// record.
     versions: RefCell<BTreeMap<VersionId, BTreeMap<OperationId, Record>>>,
@@ -89,13 +89,6 @@ impl Observer {
         };
         let payloads = holds.iter().flat_map(|asked| &asked.1).copied();
         let mut doubted: BTreeSet<_> = payloads.filter(doubts).collect();
-        let reports = |payload| self.corruption_reports.borrow().get(&(position, payload)).copied();
-        let reports_before = BTreeMap::from_iter(doubted.iter().map(|it| (*it, reports(*it))));
-        if let Request::DoubtShard { payload, .. } = request
-            && !doubts(&payload)
-        {
-            *self.corruption_reports.borrow_mut().entry((position, payload)).or_default() += 1;
-        }
         let installs = match &request {
             Request::InstallMap { map } => speaker.zip(Some(map.generation)),
             _ => None,
@@ -104,7 +97,14 @@ impl Observer {
             Request::Discard { payload } => Some(payload),
             _ => None,
         };
-        let reply = host.clone().handle(request).await;
+        let (mut handling, mut still_doubted) =
+            (pin!(host.clone().handle(request)), doubted.clone());
+        let reply = poll_fn(|context| {
+            let reply = handling.as_mut().poll(context);
+            still_doubted.retain(doubts);
+            reply
+        })
+        .await;
         if let (Some(payload), Reply::Done) = (discards, &reply) {
             self.holders.borrow_mut().entry(payload).or_default().confirmed.remove(position);
         }
@@ -113,7 +113,7 @@ impl Observer {
         }
         if matches!(reply, Reply::Done) {
             // A delayed report about the old shard can mark its replacement while that is flushed.
-            doubted.retain(|payload| reports(*payload) == reports_before[payload]);
+            doubted = still_doubted;
         }
         if let Some(asked) = holds {
             self.note_holders(host, &asked, &doubted, &reply);
