@@ -101,7 +101,7 @@ impl Observer {
             (pin!(host.clone().handle(request)), doubted.clone());
         let reply = poll_fn(|context| {
             let reply = handling.as_mut().poll(context);
-            still_doubted.retain(doubts);
+            still_doubted.retain(|payload| host.drive().is_none() || doubts(payload));
             reply
         })
         .await;
