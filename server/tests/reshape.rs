@@ -181,6 +181,9 @@ fn a_single_drive_becomes_four_across_a_crash() {
     await_phase(&cluster, "complete");
     assert!(!cluster.path("n0/d1/basalt.previous").exists());
     kept.check(&client);
+    let shown = |arguments: &[&str]| admin(&cluster, 0, arguments, &[]).unwrap();
+    assert_says(&shown(&["info", "lake"]), &["4 drives online", "EC:2"]);
+    assert_says(&shown(&["config", "get", "lake", "storage_class"]), &["rrs=EC:1"]);
 
     cluster.stop(0);
     ["n0/d1", "n0/d3"].into_iter().for_each(|lost| fs::remove_dir_all(cluster.path(lost)).unwrap());

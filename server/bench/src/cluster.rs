@@ -46,10 +46,13 @@ impl Layout {
         let (servers, backend) = (info["servers"].as_array()?, &info["backend"]);
         let drives = servers.iter().filter_map(|server| server["drives"].as_array()).flatten();
         let parity_shards = backend["standardSCParity"].as_u64()?;
+        // The parity is that of the first pool that has drives.
+        let pool = drives.clone().filter_map(|drive| drive["pool_index"].as_u64()).min();
+        let set_drives = backend["totalDrivesPerSet"][pool.unwrap_or(0) as usize].as_u64()?;
         Some(Self {
             nodes: servers.len(),
             drives: drives.clone().count(),
-            data_shards: backend["totalDrivesPerSet"][0].as_u64()?.checked_sub(parity_shards)?,
+            data_shards: set_drives.checked_sub(parity_shards)?,
             parity_shards,
             free_bytes: drives.filter_map(|drive| drive["availspace"].as_u64()).sum(),
             entry_nodes,
@@ -117,5 +120,18 @@ fn list_buckets(mut client: Client) -> Result<Vec<String>> {
             Some(Rejection { code, .. }) if code == "AccessDenied" => Ok(Vec::new()),
             _ => Err(error),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_layout_is_that_of_the_first_pool_in_use() {
+        let info = br#"{"servers": [{"drives": [{"pool_index": 1}]}],
+            "backend": {"standardSCParity": 2, "totalDrivesPerSet": [1, 5]}}"#;
+        let layout = Layout::parse(info, BTreeSet::new()).expect("a layout");
+        assert_eq!((layout.data_shards, layout.parity_shards), (3, 2));
     }
 }

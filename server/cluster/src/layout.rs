@@ -62,6 +62,13 @@ impl DeploymentInventory {
         self.parity.borrow()[set - unlisted]
     }
 
+    /// For responses that have room for only one parity.
+    pub fn parity_of_first_pool_in_use(&self) -> ClassParity {
+        let is_in_use = |set: &usize| !self.removed.borrow().contains(&SetIndex(*set as u16));
+        let first = self.pools.iter().map(|pool| pool.first_set).find(is_in_use);
+        self.parity(first.unwrap_or(self.pools[0].first_set))
+    }
+
     pub fn set_parity(&self, parity: Vec<ClassParity>) {
         self.parity.replace(parity);
     }

@@ -192,6 +192,12 @@ impl ErasureSets {
         *self.state.parity.borrow_mut() = removed::by_set(&parity, &self.state.is_listed);
     }
 
+    /// The position of the first set in use among the sets on the command line.
+    pub fn first_listed_in_use(&self) -> usize {
+        let first = self.indexes().next().map_or(0, |set| usize::from(set.0));
+        self.state.is_listed[..first].iter().filter(|is_listed| **is_listed).count()
+    }
+
     pub fn map(&self, set: SetIndex) -> SetMap {
         self.state.maps.borrow()[usize::from(set.0)].clone()
     }

@@ -122,7 +122,7 @@ impl Settings {
     }
 
     /// The settings to display for the section `name`. If no REDUCED_REDUNDANCY parity is set, they
-    /// include the effective one of the first pool. Do not export them: that value derives from the
+    /// include the effective one of the first pool in use. Do not export them: that value derives from the
     /// drives and from STANDARD, and an import would pin it.
     pub async fn shown(&self, name: &str) -> Result<Stored> {
         let stored = self.stored().await?;
@@ -132,7 +132,8 @@ impl Settings {
         let Ok(DynamicConfig { parity, .. }) = self.base_config.consider(&stored) else {
             return Ok(stored);
         };
-        let line = format!("storage_class rrs=EC:{}", parity[0].reduced_redundancy);
+        let parity = parity[self.store.sets().first_listed_in_use()];
+        let line = format!("storage_class rrs=EC:{}", parity.reduced_redundancy);
         stored.with(&line).map_err(Error::Refused)
     }
 

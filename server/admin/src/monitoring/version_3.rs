@@ -182,7 +182,7 @@ impl Monitoring {
                 let name = format!("minio_cluster_config_{class}_parity");
                 let _ = writeln!(
                     text,
-                    "# HELP {name} Parity in the first pool.\n# TYPE {name} gauge\n{name} {parity}"
+                    "# HELP {name} Parity in the first pool in use.\n# TYPE {name} gauge\n{name} {parity}"
                 );
             }
         }

@@ -40,6 +40,7 @@ pub(crate) fn message(
         })
     });
     let entries: Vec<Value> = entries.collect();
+    let parity = places.parity_of_first_pool_in_use();
     json!({
         "offline_nodes": away,
         "ScannedItemsCount": scanned_versions,
@@ -47,8 +48,8 @@ pub(crate) fn message(
         "sets": entries,
         "mrf": {},
         "sc_parity": {
-            "STANDARD": places.parity(0).standard,
-            "REDUCED_REDUNDANCY": places.parity(0).reduced_redundancy,
+            "STANDARD": parity.standard,
+            "REDUCED_REDUNDANCY": parity.reduced_redundancy,
         },
     })
 }

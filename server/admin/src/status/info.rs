@@ -109,13 +109,13 @@ fn network(places: &DeploymentInventory, seen_from: NodeIndex, description: &Des
 
 fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
     let online: usize = sets.iter().map(SetState::online).sum();
+    let parity = places.parity_of_first_pool_in_use();
     json!({
         "backendType": "Erasure",
         "onlineDisks": online,
         "offlineDisks": places.count(None) - online,
-        // Clients know one: that of the first pool.
-        "standardSCParity": places.parity(0).standard,
-        "rrSCParity": places.parity(0).reduced_redundancy,
+        "standardSCParity": parity.standard,
+        "rrSCParity": parity.reduced_redundancy,
         "totalSets": places.pools.iter().map(|pool| pool.sets).collect::<Vec<usize>>(),
         "totalDrivesPerSet": places.pools.iter().map(|pool| pool.drives).collect::<Vec<usize>>(),
     })

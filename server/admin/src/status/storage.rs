@@ -27,6 +27,7 @@ pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState]) -> Value 
     let by_pool = |of: fn(&DeploymentInventory, &InventoryPool) -> usize| -> Vec<usize> {
         places.pools.iter().map(|pool| of(places, pool)).collect()
     };
+    let parity = places.parity_of_first_pool_in_use();
     json!({
         "Disks": disks,
         "Backend": {
@@ -40,8 +41,8 @@ pub(crate) fn message(places: &DeploymentInventory, sets: &[SetState]) -> Value 
             "RRSCParities": by_pool(reduced),
             "TotalSets": by_pool(|_, pool| pool.sets),
             "DrivesPerSet": by_pool(|_, pool| pool.drives),
-            "StandardSCParity": standard(places, &places.pools[0]),
-            "RRSCParity": reduced(places, &places.pools[0]),
+            "StandardSCParity": parity.standard,
+            "RRSCParity": parity.reduced_redundancy,
         },
     })
 }
