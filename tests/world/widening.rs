@@ -42,14 +42,23 @@ pub(super) async fn await_full_width(runtime: &SimRuntime, shared: &Rc<Shared>, 
     if machine.widening_interval.is_none() {
         return;
     }
+    // Delayed messages make drives count as slow, and the workers wait for slow drives.
+    let set_delays = |ppm| {
+        machine.wires.wire.borrow_mut().slow_ppm = ppm;
+        machine.wires.fleet.network.streams.weather.borrow_mut().slow_ppm = ppm;
+    };
+    let slow_ppm = machine.wires.wire.borrow().slow_ppm;
+    set_delays(0);
     runtime.sleep(FULL_WIDTH_WITHIN).await;
     ask(runtime, shared, async |store: SimStore| {
         for set in store.sets().indexes() {
             let step =
                 store.for_records().rebalancer().widen_some(set, None).await.expect("all is well");
-            assert_eq!(step.versions, 0, "versions of {set:?} still had fewer data shards");
+            let is_wide = step.versions == 0 && step.ends_pass();
+            assert!(is_wide, "versions of {set:?} still had fewer data shards: {step:?}");
         }
     })
     .await;
+    set_delays(slow_ppm);
     come_to_rest(runtime, shared, machine).await;
 }

@@ -7,6 +7,8 @@ use basalt_engine::units::{SetIndex, VersionId};
 use crate::key_service::KeyServiceError;
 use crate::version::VersionName;
 
+const RECODE_WHILE_SLOW: &str = "code objects again while a drive is slow or full";
+
 use crate::set_name;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -163,6 +165,15 @@ impl Error {
     /// Whether a write failed because too few drives could take it.
     pub fn lacks_write_quorum(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Unknown { .. } | Self::Full { .. })
+    }
+
+    /// A version cannot be coded on all drives of the set, because so many are slow or full.
+    pub(crate) fn slow_or_full(set: SetIndex, drives: usize) -> Self {
+        Self::Unavailable { set, action: RECODE_WHILE_SLOW, short_by: drives as u32 }
+    }
+
+    pub fn is_slow_or_full(&self) -> bool {
+        matches!(self, Self::Unavailable { action: RECODE_WHILE_SLOW, .. })
     }
 
     pub fn unknown(set: SetIndex) -> Self {

@@ -173,11 +173,14 @@ impl Stager {
     ) -> Result<Layout> {
         let (set, states) = (place.set, self.sets().drive_states(place.set));
         let all = DriveSet::all(self.sets().drive_count(set));
-        let impaired =
-            states.failed | states.slow | states.full | (all - self.sets().voting_drives(set));
-        if !impaired.is_empty() {
-            let short_by = impaired.len() as u32;
+        let offline = states.failed | (all - self.sets().voting_drives(set));
+        if !offline.is_empty() {
+            let short_by = offline.len() as u32;
             return Err(Error::Unavailable { set, action: "code objects again", short_by });
+        }
+        let impaired = states.slow | states.full;
+        if !impaired.is_empty() {
+            return Err(Error::slow_or_full(set, impaired.len()));
         }
         let spread = self.layout_params_for(place, parity, all, &states)?;
         Ok(layout::choose(layout::payload_of(operation), content, spread))

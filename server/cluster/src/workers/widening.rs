@@ -18,6 +18,8 @@ pub const INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Between two checks whether a pass is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// Between two attempts while a drive is slow or full.
+const PAUSE: Duration = Duration::from_secs(5);
 /// The worker sleeps this many times as long as a step took that found nothing to do.
 const REST_FACTOR: u32 = 4;
 
@@ -84,7 +86,8 @@ impl Widening {
             return Ok(Next::Interval);
         }
         let after = position.resume_after.take().and_then(|it| Key::from_stored(it.into()));
-        let step = store.rebalancer().widen_some(set, after).await?;
+        let step = store.rebalancer().widen_some(set, after.clone()).await?;
+        let (is_over, has_advanced) = (step.ends_pass(), step.resume_after != after);
         reporter.add_processed(step.versions);
         if step.versions > 0 {
             let versions = step.versions;
@@ -95,9 +98,8 @@ impl Widening {
             );
         }
         position.resume_after = step.resume_after.map(|key| key.as_bytes().to_vec());
-        let is_over = position.resume_after.is_none();
         position.finished_ms = is_over.then(|| clock.wall().0).or(position.finished_ms);
-        if is_over || clock.now().since(saved_at) >= SAVE_INTERVAL {
+        if is_over || has_advanced && clock.now().since(saved_at) >= SAVE_INTERVAL {
             let before = store.values().get_for_update(&name).await?;
             store.values().update(before, Some(to_json(&position))).await?;
             saved_at = clock.now();
@@ -108,6 +110,6 @@ impl Widening {
         }
         let rest = clock.now().since(began) * if step.versions == 0 { REST_FACTOR } else { 1 };
         self.in_progress = Some((position, saved_at));
-        Ok(Next::After(rest.min(CHECK_INTERVAL)))
+        Ok(Next::After(if step.is_paused { PAUSE } else { rest.min(CHECK_INTERVAL) }))
     }
 }

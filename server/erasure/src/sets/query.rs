@@ -321,7 +321,7 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, now| pace.hung(drives, now));
     }
 
-    pub(crate) fn note_slow(&self, set: SetIndex, drives: DriveSet) {
+    pub fn note_slow(&self, set: SetIndex, drives: DriveSet) {
         self.state.latencies.with(set, |pace, now| pace.slow(drives, now));
     }
 

@@ -43,8 +43,15 @@ pub enum Recode {
 #[derive(Default, Debug)]
 pub struct WideningStep {
     pub versions: u64,
-    /// `None` at the end of the pass.
     pub resume_after: Option<Key>,
+    /// Whether the next version has to wait for a drive that is slow or full.
+    pub is_paused: bool,
+}
+
+impl WideningStep {
+    pub fn ends_pass(&self) -> bool {
+        self.resume_after.is_none() && !self.is_paused
+    }
 }
 
 impl Recode {
@@ -94,17 +101,25 @@ impl Rebalancer {
     ) -> LocalBoxFuture<'_, Result<WideningStep>> {
         Box::pin(async move {
             let (registers, skipped) = (self.store.registers(), SkippedItems::new(JOB));
-            let (mut step, mut keys) = (WideningStep::default(), 0);
+            let (mut step, mut keys, mut done) = (WideningStep::default(), 0, after.clone());
             for mut range in self.ranges_after(set, after).await? {
                 range = range.skipping_failures(Some(&skipped));
                 while let Some((key, record)) = range.next(&registers).await? {
                     match self.widen(set, &key, &record).await {
                         Ok(is_widened) => step.versions += u64::from(is_widened),
+                        // A failed drive is no reason to wait, because a damaged key can cause that.
+                        Err(error) if error.is_slow_or_full() => {
+                            return Ok(WideningStep {
+                                resume_after: done,
+                                is_paused: true,
+                                ..step
+                            });
+                        }
                         Err(error) => skipped.add(&registers, &key, &error).await,
                     }
-                    keys += 1;
+                    (keys, done) = (keys + 1, Some(key));
                     if keys == STEP_KEYS {
-                        return Ok(WideningStep { resume_after: Some(key), ..step });
+                        return Ok(WideningStep { resume_after: done, ..step });
                     }
                 }
             }

@@ -2,6 +2,7 @@
 
 use basalt_engine::record::PAYLOADS_INLINE_MAX;
 use basalt_engine::seam::Clock;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
 use basalt_store::{ClassParity, NewUpload, ObjectInfo, Store, VersionName};
@@ -74,8 +75,14 @@ fn versions_from_an_outage_return_to_full_width_once_it_ends() {
         store.test_mailbox().off.borrow_mut().clear();
         store.runtime().sleep(std::time::Duration::from_secs(120)).await;
         assert_shards(&store, &versions, (2, 1)).await;
-        for expected in [3, 0] {
-            assert_eq!(rebalancer.widen_some(SetIndex(0), None).await.unwrap().versions, expected);
+
+        store.sets().note_slow(SetIndex(0), DriveSet::one(DriveIndex(1)));
+        let step = rebalancer.widen_some(SetIndex(0), None).await.unwrap();
+        assert!(step.versions == 0 && !step.ends_pass(), "a slow drive is waited for: {step:?}");
+        store.runtime().sleep(std::time::Duration::from_secs(120)).await;
+        for (after, expected) in [(step.resume_after, 3), (None, 0)] {
+            let step = rebalancer.widen_some(SetIndex(0), after).await.unwrap();
+            assert_eq!((step.versions, step.ends_pass()), (expected, true));
         }
         assert_shards(&store, &versions, (3, 1)).await;
     });
