@@ -36,6 +36,8 @@ pub(super) struct Widening {
     period: Duration,
     /// The position of the pass that this node is in, and when it was stored.
     in_progress: Option<(Position, Moment)>,
+    /// Whether the log already says that this pass had to wait.
+    has_logged_pause: bool,
 }
 
 impl Worker for Widening {
@@ -59,7 +61,7 @@ impl Worker for Widening {
 
 impl Widening {
     pub(super) fn new(store: Store, set: SetIndex, period: Duration) -> Self {
-        Self { store, set, period, in_progress: None }
+        Self { store, set, period, in_progress: None, has_logged_pause: false }
     }
 
     async fn widen_if_due(&mut self, reporter: &Reporter) -> Result<Next> {
@@ -97,6 +99,14 @@ impl Widening {
                 "objects with fewer data shards have full width again"
             );
         }
+        if step.is_paused && !self.has_logged_pause {
+            tracing::info!(
+                set = set.0,
+                "objects with fewer data shards return to full width once no drive of the set is \
+                 slow or full"
+            );
+        }
+        self.has_logged_pause = !is_over && (self.has_logged_pause || step.is_paused);
         position.resume_after = step.resume_after.map(|key| key.as_bytes().to_vec());
         position.finished_ms = is_over.then(|| clock.wall().0).or(position.finished_ms);
         if is_over || has_advanced && clock.now().since(saved_at) >= SAVE_INTERVAL {
