@@ -1,5 +1,5 @@
-//! Checks the examples in docs/internals/format.md, and the record in object-format.md, against the
-//! encoders and decoders, by reading the pages themselves.
+//! Checks test-vectors.md, and the numbers in docs/internals/format.md and object-format.md, against
+//! the encoders and decoders, by reading the pages themselves.
 
 mod fuzz;
 mod index;
@@ -25,7 +25,8 @@ use crate::units::{
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
 
-const PAGES: [&str; 2] = [
+const PAGES: [&str; 3] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/test-vectors.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/object-format.md"),
 ];
@@ -33,7 +34,7 @@ const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17, has_pari
 const OPERATION: OperationId = OperationId(0x0b);
 const PAYLOAD: PayloadId = PayloadId(0x0c);
 
-/// The text of both pages.
+/// The text of all pages.
 fn page() -> String {
     PAGES.map(|path| std::fs::read_to_string(path).expect("the page")).concat()
 }
@@ -67,7 +68,7 @@ fn check(name: &str, written: &[u8]) -> Bytes {
     let documented = documented(name, written.len());
     assert!(
         documented == written,
-        "format.md or object-format.md should show:\n```{name}\n{}\n```",
+        "test-vectors.md should show:\n```{name}\n{}\n```",
         lines.join("\n")
     );
     documented.into()

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use basalt_config::catalog::{Section, Setting, Subsystem, subsystems};
+use basalt_config::catalog::{Section, Setting, Subsystem, is_variable, subsystems};
 use basalt_config::environment::VARIABLES;
 use basalt_config::environment::value_files::WITH_FILE;
 use basalt_config::error::CommandError;
@@ -35,7 +35,7 @@ const ENVIRONMENT: &str = "
 ## Environment
 
 Each variable is read as `BASALT_NAME` and as `MINIO_NAME`; the first takes precedence. The log names
-variables that are set and have no effect.
+variables that are set and have no effect. The [runtime settings](#runtime-settings) have variables too.
 
 | variable | |
 |---|---|
@@ -52,18 +52,17 @@ without their prefix, and `…` stands for any ending. A value that begins with 
 ";
 
 const IGNORED: &str = "
-The following variables have no effect, and the log names them. That also holds for unknown variables, and for those of the
+The following variables have no effect, and the log says why. That also holds for unknown variables, and for those of the
 [runtime settings](#runtime-settings) that are accepted without effect. Kubernetes' service variables, such as `MINIO_PORT`, are skipped silently.
 
-| variable | why |
-|---|---|
 ";
 
 const STORED: &str = "
 ## Runtime settings
 
 `mc admin config set ALIAS SUBSYSTEM KEY=VALUE` stores these settings for all nodes ([Administration](../operating/administration.md#settings)).
-Message brokers and databases have [their own page](broker-settings.md).
+Without a key, the command describes each key, and says why one has no effect. A subsystem that is shown with `[:NAME]` can have further
+targets, whose variables end in `_NAME`. Message brokers and databases have [their own page](broker-settings.md).
 ";
 
 const BROKERS: &str = "\
@@ -113,7 +112,9 @@ fn settings() -> String {
     let mut page = FLAGS.to_owned();
     page.extend(shown.map(flag_row));
     page += ENVIRONMENT;
-    page.extend(VARIABLES.iter().map(|(name, meaning)| row(&[&code(name), meaning])));
+    // A name that ends in `…` stands for the variables of a subsystem.
+    let own = VARIABLES.iter().filter(|(name, _)| !name.ends_with('…') && !is_variable(name));
+    page.extend(own.map(|(name, meaning)| row(&[&code(name), meaning])));
     let about = "`NAME_FILE` names a [file with the value](../getting-started/install.md#secrets-in-files) of";
     page += &sentence(about, WITH_FILE.into_iter().map(str::to_owned));
     page += &unsupported();
@@ -140,8 +141,7 @@ fn unsupported() -> String {
     text += &sentence("These flags have no effect, and the log names them", ignored);
     text += IGNORED;
     let ignored = RULES.iter().filter(|rule| rule.stop.is_none());
-    text.extend(ignored.map(|rule| row(&[&names(rule), rule.reason])));
-    text
+    text + &Vec::from_iter(ignored.map(names)).join(", ") + ".\n"
 }
 
 fn condition(stop: &Stop) -> String {
@@ -171,13 +171,8 @@ fn flag_row(flag: &Arg) -> String {
 
 fn section(subsystem: &'static Subsystem) -> String {
     let Subsystem { name, description, settings } = subsystem;
-    let mut text = format!("\n### `{name}`: {description}\n");
-    if subsystem.has_targets() {
-        let _ = writeln!(
-            text,
-            "\nName additional targets `{name}:NAME`; their variables end in `_NAME`."
-        );
-    }
+    let target = if subsystem.has_targets() { "[:NAME]" } else { "" };
+    let mut text = format!("\n### `{name}{target}`: {description}\n");
     let (here, others): (Vec<&Setting>, Vec<_>) = settings.iter().partition(|one| one.has_effect());
     if !here.is_empty() {
         text += "\n| key | variable | default | |\n|---|---|---|---|\n";
@@ -187,13 +182,7 @@ fn section(subsystem: &'static Subsystem) -> String {
         text += &row(&[&code(one.key), &code(&variable), &code(one.usual), one.description]);
     }
     let (fixed, idle): (Vec<&Setting>, Vec<_>) = others.into_iter().partition(|one| one.is_fixed());
-    if !idle.is_empty() {
-        text += "\n| accepted without effect | why |\n|---|---|\n";
-    }
-    for alike in idle.chunk_by(|one, next| one.description == next.description) {
-        let keys: Vec<String> = alike.iter().map(|one| code(one.key)).collect();
-        text += &row(&[&keys.join(", "), alike[0].description]);
-    }
+    text += &sentence("Accepted without effect", idle.iter().map(|one| one.key.to_owned()));
     let fixed = fixed.iter().map(|one| format!("{}={}", one.key, one.usual));
     text + &sentence("Fixed values", fixed)
 }

@@ -1,4 +1,4 @@
-//! Checks the examples in docs/internals/wire.md against the bytes sent.
+//! Checks test-vectors.md, and the example in docs/internals/wire.md, against the bytes sent.
 
 use std::fmt::Debug;
 
@@ -31,7 +31,7 @@ fn check(name: &str, sent: &[u8]) {
         bytes.join(" ")
     });
     let lines: Vec<String> = lines.collect();
-    assert!(documented(name) == sent, "docs/internals/wire.md should show:\n{}", lines.join("\n"));
+    assert!(documented(name) == sent, "the example `{name}` should be:\n{}", lines.join("\n"));
 }
 
 #[test]
@@ -104,10 +104,10 @@ fn the_body_of_each_kind_of_message() {
         .map(|answer| line("answer to a call", kind(&answer), pack_call_answer(7, &answer)));
     let lines: Vec<String> = asks.chain(answers).chain(calls).chain(call_answers).collect();
     let sent = format!("```messages\n{}\n```", lines.join("\n"));
-    assert!(page().contains(&sent), "docs/internals/wire.md should show:\n{sent}");
+    assert!(page().contains(&sent), "test-vectors.md should show:\n{sent}");
 }
 
 fn page() -> String {
-    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/wire.md"))
-        .unwrap()
+    let read = |name| std::fs::read_to_string(format!("{}/{name}", env!("CARGO_MANIFEST_DIR")));
+    ["test-vectors.md", "../docs/internals/wire.md"].map(|name| read(name).unwrap()).concat()
 }

@@ -76,7 +76,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "endpoint")]
     scheme: Option<Scheme>,
     /// Put the table into docs/clients/clients.md
-    #[arg(long, conflicts_with_all = ["short", "only", "endpoint", "drives", "scheme"])]
+    #[arg(long, conflicts_with_all = ["short", "only", "endpoint"])]
     record: bool,
 }
 

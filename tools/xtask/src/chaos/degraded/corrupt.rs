@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn only_a_page_of_objects_has_a_first_object() {
-        // The first leaf of the example in docs/internals/format.md.
+        // The first leaf of the example in engine/test-vectors.md.
         let mut page =
             *b"\x23\x23\xd9\x65\x3e\x73\x2e\xfe\x8b\0\0\0\0\x0d\0\x01\0\0\0\0\0\0\0\x0aa/b\0\x72";
         assert_eq!(first_object(&page), Some(&b"a/b"[..]));
