@@ -1,5 +1,10 @@
 #!/usr/bin/env python3
-"""Fills a real MinIO with random histories, and compares its answers with Basalt's at each step of a takeover."""
+"""Fills a real MinIO with random histories, and compares its answers with Basalt's at each step of a takeover.
+
+To repeat one history, optionally with `--layout nodes`, `--layout pools`, `--kill` or `--revert`:
+
+    target/clients/python-aws/bin/python tools/minio-compare/compare.py MINIO BASALT --seed S --histories 1
+"""
 
 import argparse
 import contextlib

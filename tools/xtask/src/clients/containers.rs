@@ -1,5 +1,8 @@
 //! `cargo xtask containers`: builds both images around a server binary, and runs the set-ups of
 //! `tools/container/setups` and the checks of the chart under Podman.
+//!
+//! A set-up starts the image as an application's Compose file does, without that application. The
+//! container must become healthy, stop cleanly and keep its volume's data.
 
 use std::fs;
 use std::path::{Path, PathBuf};

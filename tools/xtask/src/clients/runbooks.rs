@@ -1,4 +1,7 @@
 //! `cargo xtask runbooks`: provides the programs that `tools/runbooks` needs, and runs it.
+//!
+//! Each test causes an accident, runs the commands of a page in a root shell, and checks the promised
+//! outcome and every object's bytes. A script stands in for systemd.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
