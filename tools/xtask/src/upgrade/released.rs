@@ -1,7 +1,8 @@
 //! Released servers, built from the history of this repository.
 //!
 //! A release is built with its own manifests and lock file, in today's target folder, so that cargo reuses the
-//! dependencies that have not changed. The release's own crates are not optimised.
+//! dependencies that have not changed. Of the release's own crates only the engine is optimised. Without that, hashing
+//! and erasure coding overload a small machine, and requests time out for that reason alone.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -18,7 +19,10 @@ use crate::workspace::Build;
 pub(crate) const RELEASES: [&str; 4] = ["f242bdae", "9949999", "b811841", FIRST];
 /// The release that has drive format 1.
 pub(super) const FIRST: &str = "6e64282";
-const UNOPTIMISED: &str = "#!/bin/sh\nexec \"$@\" -C opt-level=0 -C debug-assertions=off\n";
+const RUSTC_WRAPPER: &str = r#"#!/bin/sh
+[ "$CARGO_PKG_NAME" = basalt-engine ] && exec "$@"
+exec "$@" -C opt-level=0 -C debug-assertions=off
+"#;
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// Why the release cannot be built and run here, if it cannot.
@@ -60,8 +64,8 @@ pub(crate) fn build(commit: &str) -> Result<PathBuf> {
     let manifest = sources.join("server/Cargo.toml");
     let renamed = format!("name = \"basalt-{commit}\"");
     replace_in(&manifest, "name = \"basalt\"", &renamed)?;
-    let wrapper = sources.join("unoptimised.sh");
-    fs::write(&wrapper, UNOPTIMISED)?;
+    let wrapper = sources.join("rustc-wrapper.sh");
+    fs::write(&wrapper, RUSTC_WRAPPER)?;
     fs::set_permissions(&wrapper, Permissions::from_mode(0o755))?;
     // Early releases state this default, for which cargo would compile every dependency again.
     replace_in(&sources.join("Cargo.toml"), "\ncodegen-units = 16\n", "\n")?;
