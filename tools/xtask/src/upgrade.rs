@@ -5,11 +5,13 @@
 //! The upgrade advances when the writers have run every kind of operation in the current state, not
 //! after a fixed time.
 //!
-//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight.
+//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight
+//! and the [`parity`] that the manual advises.
 //!
 //! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
 mod load;
+mod parity;
 pub(crate) mod released;
 mod transfers;
 
@@ -83,6 +85,8 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         let (place, ground) = (folder.path().join("large"), Ground::of_ports(LARGE_SHAPE.nodes)?);
         let mut fleet = Fleet::new(&old, &place, LARGE_SHAPE, ground)?;
         fleet.secure()?;
+        // The variable for the parity would override the stored setting.
+        fleet.launches.iter_mut().for_each(|launch| launch.environment.clear());
         let outcome = upgrade(&mut fleet, programs, seed, true);
         verdict.check(&format!("{LARGE_SHAPE} with TLS and large transfers"), outcome);
     }
@@ -94,14 +98,12 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-fn upgrade(
-    fleet: &mut Fleet,
-    programs: Programs<'_>,
-    seed: u64,
-    has_transfers: bool,
-) -> Result<String> {
+fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64, is_large: bool) -> Result<String> {
     start_all(fleet)?;
-    let transfers = has_transfers.then(|| Transfers::prepare(&fleet.launches[0])).transpose()?;
+    let transfers = is_large.then(|| Transfers::prepare(&fleet.launches[0])).transpose()?;
+    if is_large {
+        parity::raise(programs.new, &fleet.launches[0])?;
+    }
     let balancer = Balancer::new(&fleet.launches, programs.is_from_first);
     for bucket in [PLAIN, VERSIONED] {
         balancer.call(0, Request::new("PUT", bucket, ""), 200)?;
@@ -132,6 +134,9 @@ fn upgrade(
     let requests: u64 = writers.iter().map(|writer| writer.requests).sum();
 
     fleet.settle(LIMIT)?;
+    if is_large {
+        parity::restore(programs.new, &fleet.launches[0])?;
+    }
     writers.iter_mut().try_for_each(Writer::read_everything)?;
     fleet.kill(fleet.nodes())?;
     start_all(fleet)?;

@@ -2,7 +2,7 @@
 //!
 //! A release is built with its own manifests and lock file, in today's target folder, so that cargo reuses the
 //! dependencies that have not changed. Of the release's own crates only the engine is optimised. Without that, hashing
-//! and erasure coding overload a small machine, and requests time out for that reason alone.
+//! and erasure coding saturate a small machine during large transfers.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
