@@ -88,7 +88,8 @@ pub fn run(
                 format!("the server at {} is not ready", target.address),
                 problem,
                 "check the address, the scheme and the server's log, or raise --timeout. For a \
-                 self-signed certificate, add --insecure",
+                 private CA or a self-signed certificate, put it into CAs/ under --certs-dir, or \
+                 add --insecure",
             ));
         }
         reported = Some(status);

@@ -55,8 +55,9 @@ impl ClusterStatus {
     pub(super) async fn begin_backup(&self) -> Result<String> {
         let (places, taken_ms) = (&self.overview.places, self.store.runtime().wall().0);
         if self.reshaper.node.prevents_backup() {
-            let reason = "a reshape is in progress; see `basalt admin reshape status`".to_owned();
-            return Err(basalt_store::Error::Backup { reason, is_temporary: false });
+            let reason = "a reshape is in progress; see `basalt admin reshape status`. If it was \
+                          cancelled, restart the server with its former command line";
+            return Err(basalt_store::Error::Backup { reason: reason.into(), is_temporary: false });
         }
         let (backup, drives) = Backup::begin(&self.store).await?;
         let plan = |DriveSnapshot { position: (set, position), taken }| {
