@@ -12,12 +12,14 @@ use crate::command;
 
 pub(super) const PROGRAM: &str = "usr/bin/basalt";
 const DEFAULTS: &str = "etc/default/basalt";
-const DOCUMENTS: [&str; 7] = [
+const DOCUMENTS: [&str; 9] = [
     "README.md",
     "ARCHITECTURE.md",
     "SECURITY.md",
     "LICENSE",
     "docs",
+    "engine/test-vectors.md",
+    "net/test-vectors.md",
     "tools/monitoring/alerts.yml",
     "tools/monitoring/basalt.json",
 ];
