@@ -25,6 +25,10 @@ const LATE_MIN: Duration = Duration::from_millis(1);
 /// a time constant of ten seconds.
 const REMEMBERED: u32 = 256;
 const FORGETTING: Duration = Duration::from_millis(40);
+/// A drive's last reply shows the set's present load for this long.
+const CURRENT_FOR: Duration = Duration::from_secs(1);
+/// Older replies raise the limit to at most this, or one drive's past stall would hide another's hang.
+const PAST_MAX: Duration = Duration::from_millis(100);
 const STRIKES: u8 = 3;
 /// Concurrent probe reads for a lagging drive. More than one, because a single read may be stuck.
 const TRIED_AT_ONCE: u32 = 2;
@@ -54,7 +58,8 @@ struct Reads {
     asked: Moment,
     /// Since when the drive has had outstanding reads without replying.
     silent_since: Moment,
-    /// The latency of the last reply. `longest` is the recent maximum.
+    /// The time and latency of the last reply. `longest` is the recent maximum.
+    replied: Moment,
     took: Duration,
     longest: Duration,
     forgot: Moment,
@@ -90,6 +95,7 @@ impl Lag {
         *reads = Reads {
             outstanding: reads.outstanding - 1,
             silent_since: now,
+            replied: now,
             took,
             has_failed: false,
             ..*reads
@@ -138,7 +144,10 @@ impl Lag {
         let allows = |reads: &Reads| {
             let silent =
                 if reads.outstanding > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
-            (reads.took.max(silent) * LATE_FACTOR).max(reads.longest)
+            let is_current = now.since(reads.replied) < CURRENT_FOR;
+            let current = if is_current { reads.took.max(silent) } else { silent };
+            let past = (reads.took * LATE_FACTOR).max(reads.longest);
+            (current * LATE_FACTOR).max(past.min(PAST_MAX))
         };
         let mut allowed: SmallVec<[Duration; SET_DRIVES_MAX]> =
             self.drives.iter().map(allows).collect();
@@ -212,6 +221,20 @@ mod tests {
             lag.waited(DriveSet::all(4), at(since), REPUTE, at(since + 1000));
         }
         assert_eq!(lag.lagging(), DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn an_earlier_stall_of_another_drive_does_not_excuse_a_hang() {
+        for stall in [300, 900, 6_000] {
+            let (mut lag, earlier, hung) = (Lag::new(3), DriveIndex(2), DriveIndex(0));
+            lag.asked(DriveSet::one(earlier), at(0));
+            lag.answered(earlier, at(0), REPUTE, at(stall));
+            lag.asked(DriveSet::one(hung), at(9_000));
+            for since in [9_000, 9_200, 9_400] {
+                lag.waited(DriveSet::one(hung), at(since), REPUTE, at(since + 200));
+            }
+            assert_eq!(lag.lagging(), DriveSet::one(hung), "after a stall of {stall} ms");
+        }
     }
 
     #[test]
