@@ -68,3 +68,23 @@ fn downloads_in_turn_keep_no_windows() {
         assert_eq!(cluster.store().payload_io().windows().shared, 0);
     });
 }
+
+#[test]
+fn one_task_ends_all_windows() {
+    tell(1, Setting { admitted_bytes_max: 64 << 20, ..Setting::default() }, async |cluster| {
+        cluster.upload("key", 2, BYTES).await;
+        let expected = [body(1, BYTES), body(2, BYTES)].concat();
+        let tasks = || cluster.shared.serving()[0].cores[0].task_count();
+        for _ in 0..2 {
+            cluster.pass(15 * SECOND).await;
+            let before = tasks();
+            assert!(download_together(cluster, &expected).await > 0);
+            cluster.pass(SECOND).await;
+            assert!(tasks() <= before + 1, "{} tasks, after {before}", tasks());
+        }
+        cluster.pass(10 * SECOND).await;
+        let shared = cluster.store().payload_io().windows().shared;
+        assert!(rest_of(open(cluster).await.unwrap()).await == expected);
+        assert_eq!(cluster.store().payload_io().windows().shared, shared, "no window is left");
+    });
+}

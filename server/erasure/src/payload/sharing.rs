@@ -11,6 +11,7 @@
 //! and a download that has lost its window reads from the drives. A slow client thus delays nobody.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ pub struct SharedReads {
     tables: [Mutex<BTreeMap<OperationId, Object>>; TABLES],
     /// All windows, oldest first. No table is locked while this is.
     by_age: Mutex<VecDeque<Weak<SharedWindow>>>,
+    /// Whether a task removes the windows as they expire.
+    is_expiring: AtomicBool,
 }
 
 /// A version that is being downloaded, or has windows.
@@ -63,6 +66,7 @@ struct SharedWindow {
     object: OperationId,
     payload: PayloadId,
     span: Span,
+    expires: Moment,
     /// The verified bytes, each piece with its position in the payload.
     pieces: OnceLock<Vec<(u64, Bytes)>>,
     /// Ends when the read has succeeded or failed.
@@ -81,6 +85,7 @@ impl SharedReads {
             pool: pool.for_purpose(Purpose::SharedReads),
             tables: std::array::from_fn(|_| Mutex::default()),
             by_age: Mutex::default(),
+            is_expiring: false.into(),
         })
     }
 
@@ -106,6 +111,31 @@ impl SharedReads {
             self.remove(&oldest);
         }
         Some(memory)
+    }
+
+    /// Removes each window at the end of its lifetime, until none is left. Returns at once if another task does that.
+    async fn expire(&self, clock: &impl Clock) {
+        if self.is_expiring.swap(true, SeqCst) {
+            return;
+        }
+        while let Some((oldest, expires)) = self.next_to_expire() {
+            clock.sleep(expires.since(clock.now())).await;
+            lock(&self.by_age).pop_front_if(|window| window.ptr_eq(&oldest));
+            self.remove(&oldest);
+        }
+    }
+
+    fn next_to_expire(&self) -> Option<(Weak<SharedWindow>, Moment)> {
+        let mut by_age = lock(&self.by_age);
+        while let Some(oldest) = by_age.front() {
+            if let Some(window) = oldest.upgrade() {
+                return Some((oldest.clone(), window.expires));
+            }
+            by_age.pop_front();
+        }
+        // Under the lock, so that the task of the next window takes over.
+        self.is_expiring.store(false, SeqCst);
+        None
     }
 
     fn remove(&self, window: &Weak<SharedWindow>) {
@@ -201,6 +231,7 @@ impl Download {
                 object: self.object,
                 payload,
                 span: object.gap(payload, planned.span),
+                expires: payload_io.runtime().now().plus(LIFETIME),
                 pieces: OnceLock::new(),
                 reading: reading.shared(),
                 _memory: memory,
@@ -218,10 +249,11 @@ impl Download {
                 PayloadReader::new(payload_io.clone(), key.clone(), layout.clone(), span, turn);
             let (node, weak) = (Arc::clone(&self.node), Arc::downgrade(&window));
             let removal = AbortGuard::new(move || node.remove(&weak));
+            let node = Arc::clone(&self.node);
             payload_io.runtime().clone().spawn(async move {
-                let _removal = removal;
                 if window.read(reader, done).await {
-                    payload_io.runtime().sleep(LIFETIME).await;
+                    removal.done();
+                    node.expire(payload_io.runtime()).await;
                 }
             });
         }
