@@ -66,7 +66,8 @@ struct SharedWindow {
     object: OperationId,
     payload: PayloadId,
     span: Span,
-    expires: Moment,
+    /// Unset while it is being read.
+    expires: OnceLock<Moment>,
     /// The verified bytes, each piece with its position in the payload.
     pieces: OnceLock<Vec<(u64, Bytes)>>,
     /// Ends when the read has succeeded or failed.
@@ -119,17 +120,21 @@ impl SharedReads {
             return;
         }
         while let Some((oldest, expires)) = self.next_to_expire() {
+            let Some(expires) = expires else {
+                clock.sleep(LIFETIME).await;
+                continue;
+            };
             clock.sleep(expires.since(clock.now())).await;
             lock(&self.by_age).pop_front_if(|window| window.ptr_eq(&oldest));
             self.remove(&oldest);
         }
     }
 
-    fn next_to_expire(&self) -> Option<(Weak<SharedWindow>, Moment)> {
+    fn next_to_expire(&self) -> Option<(Weak<SharedWindow>, Option<Moment>)> {
         let mut by_age = lock(&self.by_age);
         while let Some(oldest) = by_age.front() {
             if let Some(window) = oldest.upgrade() {
-                return Some((oldest.clone(), window.expires));
+                return Some((oldest.clone(), window.expires.get().copied()));
             }
             by_age.pop_front();
         }
@@ -231,7 +236,7 @@ impl Download {
                 object: self.object,
                 payload,
                 span: object.gap(payload, planned.span),
-                expires: payload_io.runtime().now().plus(LIFETIME),
+                expires: OnceLock::new(),
                 pieces: OnceLock::new(),
                 reading: reading.shared(),
                 _memory: memory,
@@ -252,6 +257,8 @@ impl Download {
             let node = Arc::clone(&self.node);
             payload_io.runtime().clone().spawn(async move {
                 if window.read(reader, done).await {
+                    window.expires.get_or_init(|| payload_io.runtime().now().plus(LIFETIME));
+                    drop(window);
                     removal.done();
                     node.expire(payload_io.runtime()).await;
                 }
@@ -272,7 +279,7 @@ impl Drop for Download {
 
 impl SharedWindow {
     /// Returns whether it succeeded. Otherwise each download finds the cause with a read of its own.
-    async fn read(self: Arc<Self>, mut reader: PayloadReader, _done: oneshot::Sender<()>) -> bool {
+    async fn read(&self, mut reader: PayloadReader, _done: oneshot::Sender<()>) -> bool {
         let (mut pieces, mut position) = (Vec::new(), self.span.start);
         while let Ok(Some(bytes)) = reader.next().await {
             let start = position;
