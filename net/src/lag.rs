@@ -138,6 +138,11 @@ impl Lag {
         }
     }
 
+    /// Makes these drives lag until their next normal reply, whatever the limit is.
+    pub fn hung(&mut self, drives: DriveSet) {
+        drives.iter().for_each(|drive| self.of(drive).strikes = STRIKES);
+    }
+
     /// The current threshold for a late reply. Up to half of the drives may be slow without
     /// affecting it.
     pub fn limit(&self, repute: LatencyBaseline, now: Moment) -> Duration {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::request::Request;
 use basalt_engine::seam::Clock;
+use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::processes;
@@ -40,6 +41,38 @@ fn objects_written_beside_a_full_drive_survive_the_loss_of_another_node() {
         for (key, bytes) in objects() {
             assert_eq!(cluster.read(&key, 1, bytes).await, Ok(()), "{key}");
         }
+    });
+}
+
+#[test]
+fn a_hung_drive_delays_only_one_get_even_if_all_drives_are_slow() {
+    const BYTES: usize = 600_000;
+    const READ: Duration = Duration::from_millis(400);
+    let setting = Setting { nodes: 3, drives: 3, parity: 1, ..Setting::default() };
+    tell(1, setting, async |cluster: &ScriptedCluster| {
+        let keys = Vec::from_iter((0..12).map(|at| at.to_string()));
+        for key in &keys {
+            cluster.put(key, BYTES).await.unwrap();
+        }
+        let disks = Vec::from_iter(cluster.machine.places[0].iter().filter_map(|it| it.disk()));
+        let read = READ..READ + Duration::from_millis(10);
+        disks
+            .iter()
+            .for_each(|it| it.set_latency(Latency { read: read.clone(), ..Latency::default() }));
+        let mut delays = Vec::new();
+        for round in 0..6 {
+            if round == 5 {
+                disks[0].stall();
+                delays.clear();
+            }
+            for key in &keys {
+                let began = cluster.world.now();
+                cluster.read(key, 1, BYTES).await.unwrap();
+                delays.push(cluster.world.now().since(began).saturating_sub(READ));
+            }
+        }
+        delays.retain(|delay| *delay > 2 * READ);
+        assert!(matches!(delays[..], [delay] if delay < Duration::from_secs(3)), "{delays:?}");
     });
 }
 

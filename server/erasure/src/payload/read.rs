@@ -31,7 +31,7 @@ use super::decode::{DecodeBlocker, WindowShards};
 use super::sharing::{Download, SharedSlice, WindowGone};
 use super::window::{ShardFault, Window};
 use crate::error::{Error, Result};
-use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
+use crate::sets::query::{DriveQuery, HUNG_AFTER, LAST_RESORT};
 use crate::span::Span;
 use read_copy::ReadCopyRequest;
 
@@ -519,10 +519,12 @@ impl PayloadReader {
                     self.payload_io.sets().note_waited(&reading.asked, since);
                     let late_after = self.payload_io.sets().late_after(&reading.asked);
                     // One read may be stuck while its drive answers all others.
-                    if now.since(began)
-                        >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, STEP_DEADLINE)
-                    {
+                    let waited = now.since(began);
+                    if waited >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, HUNG_AFTER) {
                         overdue |= coming;
+                    }
+                    if waited >= HUNG_AFTER {
+                        self.payload_io.sets().note_hung_reads(&reading.asked);
                     }
                     (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
                 }

@@ -290,6 +290,11 @@ impl ErasureSets {
         self.state.latencies.lag(asked.set).waited(asked.open, since, repute, now);
     }
 
+    /// Records that the outstanding shards have been awaited for [`HUNG_AFTER`].
+    pub(crate) fn note_hung_reads(&self, asked: &DriveQuery) {
+        self.state.latencies.lag(asked.set).hung(asked.open);
+    }
+
     /// Takes note of drives whose answers were of no use.
     pub(crate) fn note_useless(&self, set: SetIndex, drives: DriveSet) {
         self.state.latencies.with(set, |pace, now| {
