@@ -5,8 +5,8 @@
 //! The upgrade advances when the writers have run every kind of operation in the current state, not
 //! after a fixed time.
 //!
-//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight
-//! and the [`parity`] that the manual advises.
+//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight,
+//! once with each [`Remedy`].
 //!
 //! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
@@ -40,6 +40,15 @@ const LARGE_SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
 const WRITERS: usize = 3;
 /// What takes longer hangs.
 const LIMIT: Duration = Duration::from_secs(180);
+
+/// How the manual keeps nodes of 0.3.0 from failing the writes that are in flight when another node stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Remedy {
+    /// See [`parity`].
+    RaisedParity,
+    /// Only upgraded nodes get requests while a node stops.
+    PausedWrites,
+}
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -76,19 +85,21 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let mut folder = tempfile::Builder::new().prefix("upgrade-").tempdir_in(command::target())?;
     let mut fleet = Fleet::new(&old, folder.path(), SHAPE, Ground::prepare(SHAPE.nodes)?)?;
     let mut verdict = Verdict::default();
-    verdict.check("an upgrade under load", upgrade(&mut fleet, programs, seed, false));
+    verdict.check("an upgrade under load", upgrade(&mut fleet, programs, seed, None));
     if verdict.is_success() && programs.is_from_first {
         verdict.check("the released server refuses the new format", refusal(&mut fleet, &old));
     }
     drop(fleet);
-    if options.release == RELEASES[0] {
-        let (place, ground) = (folder.path().join("large"), Ground::of_ports(LARGE_SHAPE.nodes)?);
-        let mut fleet = Fleet::new(&old, &place, LARGE_SHAPE, ground)?;
+    let remedies = [Remedy::RaisedParity, Remedy::PausedWrites];
+    for remedy in remedies.into_iter().filter(|_| options.release == RELEASES[0]) {
+        let place = folder.path().join(format!("{remedy:?}"));
+        let mut fleet =
+            Fleet::new(&old, &place, LARGE_SHAPE, Ground::of_ports(LARGE_SHAPE.nodes)?)?;
         fleet.secure()?;
         // The variable for the parity would override the stored setting.
         fleet.launches.iter_mut().for_each(|launch| launch.environment.clear());
-        let outcome = upgrade(&mut fleet, programs, seed, true);
-        verdict.check(&format!("{LARGE_SHAPE} with TLS and large transfers"), outcome);
+        let outcome = upgrade(&mut fleet, programs, seed, Some(remedy));
+        verdict.check(&format!("{LARGE_SHAPE} with TLS and large transfers, {remedy:?}"), outcome);
     }
     if !verdict.is_success() {
         folder.disable_cleanup(true);
@@ -98,10 +109,15 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64, is_large: bool) -> Result<String> {
+fn upgrade(
+    fleet: &mut Fleet,
+    programs: Programs<'_>,
+    seed: u64,
+    remedy: Option<Remedy>,
+) -> Result<String> {
     start_all(fleet)?;
-    let transfers = is_large.then(|| Transfers::prepare(&fleet.launches[0])).transpose()?;
-    if is_large {
+    let transfers = remedy.map(|_| Transfers::prepare(&fleet.launches[0])).transpose()?;
+    if remedy == Some(Remedy::RaisedParity) {
         parity::raise(programs.new, &fleet.launches[0])?;
     }
     let balancer = Balancer::new(&fleet.launches, programs.is_from_first);
@@ -117,8 +133,14 @@ fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64, is_large: bool)
 
     let mut writers: Vec<Writer<'_>> =
         (0..WRITERS as u64).map(|number| Writer::new(&balancer, seed, number)).collect();
-    let story =
-        &Story { balancer: &balancer, transfers, steps: Default::default(), is_over: false.into() };
+    let pauses = remedy == Some(Remedy::PausedWrites);
+    let story = &Story {
+        balancer: &balancer,
+        transfers,
+        pauses,
+        steps: Default::default(),
+        is_over: false.into(),
+    };
     thread::scope(|scope| {
         let writing = writers.iter_mut().zip(&story.steps);
         let writing: Vec<_> = writing
@@ -134,7 +156,7 @@ fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64, is_large: bool)
     let requests: u64 = writers.iter().map(|writer| writer.requests).sum();
 
     fleet.settle(LIMIT)?;
-    if is_large {
+    if remedy == Some(Remedy::RaisedParity) {
         parity::restore(programs.new, &fleet.launches[0])?;
     }
     writers.iter_mut().try_for_each(Writer::read_everything)?;
@@ -177,6 +199,8 @@ fn start_all(fleet: &mut Fleet) -> Result<()> {
 struct Story<'a> {
     balancer: &'a Balancer,
     transfers: Option<Transfers>,
+    /// Whether the released nodes get no requests while a node stops.
+    pauses: bool,
     /// Those that each writer has done.
     steps: [AtomicU64; WRITERS],
     is_over: AtomicBool,
@@ -205,6 +229,7 @@ impl Story<'_> {
             self.balancer.set_serving(node, false);
             let mut others = fleet.launches.clone();
             others.remove(node);
+            others.retain(|launch| !self.pauses || launch.program == programs.new);
             let mut restart = || self.restart(fleet, programs, (node, is_old));
             match &self.transfers {
                 Some(transfers) => transfers.during(&others, restart)?,
@@ -222,7 +247,9 @@ impl Story<'_> {
         programs: Programs<'_>,
         (node, is_old): (usize, bool),
     ) -> Result<()> {
+        let pause = self.pauses.then(|| self.balancer.pause_released());
         fleet.stop([node])?;
+        drop(pause);
         self.await_round()?;
         if programs.is_from_first {
             ensure!(all_have_format(fleet, 1)?, "a drive left format 1 before the last node came");

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -31,6 +31,8 @@ pub(super) struct Balancer {
     /// With whether it takes requests. A request holds that for as long as it runs.
     nodes: Vec<(Launch, RwLock<bool>)>,
     are_released: Vec<AtomicBool>,
+    /// Each request to a released server holds this for reading.
+    pause: RwLock<()>,
     /// Whether a large write that the released server refuses is sent again.
     may_send_again: bool,
     /// Writes that the released server refused.
@@ -42,6 +44,7 @@ impl Balancer {
         Self {
             nodes: launches.iter().map(|launch| (launch.clone(), RwLock::new(true))).collect(),
             are_released: launches.iter().map(|_| true.into()).collect(),
+            pause: RwLock::default(),
             may_send_again,
             sent_again: 0.into(),
         }
@@ -49,6 +52,11 @@ impl Balancer {
 
     pub(super) fn set_released(&self, node: usize, is_released: bool) {
         self.are_released[node].store(is_released, SeqCst);
+    }
+
+    /// Waits for the requests to released servers, and holds further ones until the result is dropped.
+    pub(super) fn pause_released(&self) -> RwLockWriteGuard<'_, ()> {
+        self.pause.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns when the requests that the node has are answered.
@@ -65,6 +73,7 @@ impl Balancer {
         let (launch, number, _held) = serving.context("every node is drained")?;
         let (path, query) = request.target();
         let is_released = self.are_released[number - 1].load(SeqCst);
+        let _unpaused = is_released.then(|| self.pause.read());
         let program = if is_released { "old" } else { "new" };
         let what =
             format!("{} {path}?{query} at node {number} ({program} program)", request.method);
