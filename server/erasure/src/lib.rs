@@ -33,6 +33,7 @@ pub mod shared_read;
 mod span;
 pub mod staging;
 pub mod version;
+pub mod warnings;
 pub mod wrapping;
 
 pub use api::bucket_config::{DefaultEncryption, Lock, Period, RulesRevision};

@@ -20,6 +20,7 @@ use basalt_net::redundancy::FailureDomains;
 
 use crate::api::StorageClass;
 use crate::format::epoch::first_term;
+use crate::warnings::Warnings;
 pub use feature::Feature;
 use query::DriveLatencies;
 
@@ -92,6 +93,7 @@ struct SetsState {
     supported_level: Cell<FeatureLevel>,
     oldest_peer_version: RefCell<upgrade::OldestPeerVersion>,
     changes: RefCell<Option<basalt_net::changes::Changes>>,
+    warnings: RefCell<Warnings>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
     has_several_pools: bool,
@@ -137,6 +139,7 @@ impl ErasureSets {
             supported_level: Cell::default(),
             oldest_peer_version: RefCell::new(Box::new(|| None)),
             changes: RefCell::default(),
+            warnings: RefCell::default(),
             record_members: Cell::new(Members::LEGACY),
             has_several_pools: deployment.has_several_pools,
             removed: Cell::new(deployment.removed),
@@ -144,6 +147,15 @@ impl ErasureSets {
             is_listed,
         };
         Self { state: Rc::new(state) }
+    }
+
+    /// Makes this core use the node's list of warnings.
+    pub fn share_warnings(&self, warnings: Warnings) {
+        self.state.warnings.replace(warnings);
+    }
+
+    pub fn warnings(&self) -> Warnings {
+        self.state.warnings.borrow().clone()
     }
 
     pub fn runtime(&self) -> &RuntimeHandle {
