@@ -3,7 +3,9 @@
 //! In each round, the node that does some work is killed or partitioned in one direction. The other
 //! nodes keep a quorum. They must serve every request and finish all due work before the fault ends.
 
+mod clocks;
 mod cluster;
+mod copy;
 mod events;
 mod iceberg;
 mod initial_buckets;
@@ -46,6 +48,20 @@ pub(crate) fn run(seed: u64) -> Ran {
             objects.check_all(node).await;
         }
     })
+}
+
+/// Every fifth seed has a single node. `confirms_own_clock` is a canary.
+pub(crate) fn run_clocks(seed: u64, confirms_own_clock: bool) -> Ran {
+    let change = |setting| if seed.is_multiple_of(5) { on_one_node(setting) } else { setting };
+    simulate_clocks(seed, change, confirms_own_clock, clocks::run)
+}
+
+pub(crate) fn run_copy(seed: u64) -> Ran {
+    simulate_with(seed, on_one_node, copy::run)
+}
+
+fn on_one_node(setting: Setting) -> Setting {
+    Setting { nodes: 1, frames: false, ..setting }
 }
 
 pub(crate) fn run_events(seed: u64) -> Ran {
@@ -113,6 +129,15 @@ fn simulate_with(
     change: impl FnOnce(Setting) -> Setting,
     script: impl AsyncFnOnce(&Rc<Cluster>) + 'static,
 ) -> Ran {
+    simulate_clocks(seed, change, false, script)
+}
+
+fn simulate_clocks(
+    seed: u64,
+    change: impl FnOnce(Setting) -> Setting,
+    confirms_own_clock: bool,
+    script: impl AsyncFnOnce(&Rc<Cluster>) + 'static,
+) -> Ran {
     let mut prng = Prng::new(seed);
     let (nodes, drives, parity) = SHAPES[seed as usize % SHAPES.len()];
     let (sets, frames, first_level) = (1 + prng.index(2), prng.coin(), FeatureLevel::NEWEST);
@@ -120,8 +145,8 @@ fn simulate_with(
         Setting { nodes, drives, parity, sets, frames, first_level, ..Setting::default() };
     let setting = change(setting);
     tracing::debug!(nodes, drives, parity, setting.sets, frames, "the cluster's shape");
-    tell(seed, setting, async |stores| {
-        let cluster = Cluster::start(stores).await;
+    tell(seed, setting, async move |stores| {
+        let cluster = Cluster::start(stores, confirms_own_clock).await;
         script(&cluster).await;
         Ran { operations: cluster.requests.get(), ..stores.ran(cluster.faults.get()) }
     })

@@ -567,6 +567,31 @@ fn lifecycle_and_replication_continue_without_one_node() {
 }
 
 #[test]
+fn one_wrong_clock_expires_nothing_early() {
+    hold("one_wrong_clock_expires_nothing_early", SERVICES, |seed| {
+        services::run_clocks(seed, false)
+    });
+}
+
+#[test]
+fn a_node_that_trusts_its_wrong_clock_is_noticed() {
+    // The first has a single node.
+    for seeds in [[0, 5, 10], [1, 2, 3]] {
+        let is_noticed = |seed| {
+            let failure = std::panic::catch_unwind(|| services::run_clocks(seed, true)).err();
+            let text = failure.and_then(|it| it.downcast::<String>().ok()).unwrap_or_default();
+            text.contains(" early") || text.contains("is gone on day")
+        };
+        assert!(seeds.into_iter().any(is_noticed), "no early expiry in the seeds {seeds:?}");
+    }
+}
+
+#[test]
+fn a_copy_changes_nothing_outside_until_it_is_activated() {
+    hold("a_copy_changes_nothing_outside_until_it_is_activated", SERVICES, services::run_copy);
+}
+
+#[test]
 fn events_are_delivered_without_one_node() {
     hold("events_are_delivered_without_one_node", SERVICES, services::run_events);
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 
+use crate::node_clock::{NodeClock, Times};
 use crate::runtime::{CoreId, CoreRuntime};
-use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
+use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking};
 use crate::sim::SimRuntime;
 
 /// The runtime of the current core, in production or in a simulation.
@@ -57,12 +58,19 @@ macro_rules! forward {
     };
 }
 
+impl RuntimeHandle {
+    /// `None` in a process that trusts its system clock.
+    pub fn node_clock(&self) -> Option<NodeClock> {
+        forward!(self.node_clock())
+    }
+}
+
 impl Clock for RuntimeHandle {
     fn now(&self) -> Moment {
         forward!(self.now())
     }
-    fn wall(&self) -> WallMs {
-        forward!(self.wall())
+    fn times(&self) -> Times {
+        forward!(self.times())
     }
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
         forward!(async self.sleep(duration))

@@ -26,6 +26,7 @@ pub mod handle;
 pub mod index;
 mod journal;
 pub mod level;
+pub mod node_clock;
 pub mod progress;
 pub mod read_copy;
 pub mod record;

@@ -46,6 +46,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::buffer::Arena;
+use crate::node_clock::{NodeClock, Times};
 use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 use event_loop::Core;
 use random::kernel_random;
@@ -71,6 +72,15 @@ impl CoreRuntime {
         self.core.id
     }
 
+    /// Makes this core use the node's clock. Until then it trusts the system clock.
+    pub fn use_node_clock(&self, clock: NodeClock) {
+        assert!(self.core.clock.set(clock).is_ok(), "a core has one clock");
+    }
+
+    pub fn node_clock(&self) -> Option<NodeClock> {
+        self.core.clock.get().cloned()
+    }
+
     /// The buffers of this core.
     pub fn arena(&self) -> &Arena {
         &self.core.arena
@@ -83,10 +93,14 @@ impl Clock for CoreRuntime {
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the clock behind the seam")]
-    fn wall(&self) -> WallMs {
+    fn times(&self) -> Times {
         let since_1970 = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let millis = since_1970.map_or(0, |duration| duration.as_millis());
-        WallMs(u64::try_from(millis).unwrap_or(u64::MAX))
+        let system = WallMs(u64::try_from(millis).unwrap_or(u64::MAX));
+        match self.core.clock.get() {
+            Some(clock) => clock.times(system, timer::uptime_ms()),
+            None => Times::of_system(system, timer::uptime_ms()),
+        }
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {

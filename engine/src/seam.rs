@@ -15,6 +15,7 @@ use std::time::Duration;
 use crate::buffer::{Buffer, SharedBuffer};
 use crate::error::Result;
 use crate::format::Extent;
+use crate::node_clock::Times;
 use crate::timeout::Timeout;
 use crate::units::{BlockCount, BlockIndex};
 
@@ -32,13 +33,25 @@ impl Moment {
     }
 }
 
-/// Milliseconds since 1970. For people and headers only: no decision about safety reads it.
+/// Milliseconds since 1970. Consensus never reads it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct WallMs(pub u64);
 
 pub trait Clock {
     fn now(&self) -> Moment;
-    fn wall(&self) -> WallMs;
+    fn times(&self) -> Times;
+
+    /// The time with which objects are dated and requests are checked.
+    fn wall(&self) -> WallMs {
+        self.times().wall
+    }
+
+    /// The latest time that is known to have been reached, and 1970 while none is. Every decision
+    /// that destroys something because a date has passed uses this time.
+    fn confirmed_wall(&self) -> WallMs {
+        self.times().confirmed
+    }
+
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
 
     /// Runs `work` for at most `limit` from this call, and gives `None` if it has not finished by

@@ -24,6 +24,7 @@ pub mod lookup;
 pub mod loss;
 pub mod mailbox;
 pub mod node;
+pub mod peer_clocks;
 pub mod peers;
 pub mod proposer;
 pub mod quantile;

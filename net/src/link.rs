@@ -25,7 +25,7 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Digest, ListEntry, Reply};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Runtime, WallMs};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -123,7 +123,17 @@ pub enum Frame {
     Answers(Vec<(u32, DriveIndex, Reply)>),
     Call(u32, Call),
     CallAnswer(u32, CallAnswer),
-    Beacon { has_changed: bool },
+    Beacon { has_changed: bool, time: Option<WallMs> },
+}
+
+fn open_beacon(body: &[u8], version: u8) -> Option<Frame> {
+    let [flag @ (0 | 1), rest @ ..] = body else { return None };
+    let time = match version {
+        message::VERSION_BEACON_TIME.. => Some(WallMs(u64::from_le_bytes(rest.try_into().ok()?))),
+        message::VERSION_BEACONS.. if rest.is_empty() => None,
+        _ => return None,
+    };
+    Some(Frame::Beacon { has_changed: *flag == 1, time })
 }
 
 /// The sending handle of a connection. Clones share its queue.
@@ -208,6 +218,9 @@ impl<R: Runtime> Link<R> {
         if self.shared.version >= message::VERSION_BEACONS {
             let mut body = Body::new();
             body.push(has_changed.into());
+            if self.shared.version >= message::VERSION_BEACON_TIME {
+                body.extend_from_slice(&self.shared.runtime.times().system.0.to_le_bytes());
+            }
             self.send(Kind::Beacon, EncodedMessage { body, payload: Vec::new() });
         }
     }
@@ -503,12 +516,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }
         Ok(Some(match header.kind {
             Kind::Alive => return Ok(None),
-            Kind::Beacon => match body[..] {
-                [flag @ (0 | 1)] if version >= message::VERSION_BEACONS => {
-                    Frame::Beacon { has_changed: flag == 1 }
-                }
-                _ => return Err(Malformed("invalid beacon").into()),
-            },
+            Kind::Beacon => open_beacon(&body, version).ok_or(Malformed("invalid beacon"))?,
             Kind::Ask => {
                 let arrived = ReceivedRequests::check(body, payload_bytes)?;
                 let (buffers, _) = self.payload(arrived.segments(), &header).await?;

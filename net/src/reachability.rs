@@ -7,8 +7,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
+use basalt_engine::node_clock::Times;
+use basalt_engine::seam::{Clock, WallMs};
+
 use crate::changes::Changes;
 use crate::node::NodeIndex;
+use crate::peer_clocks::{PeerClocks, Source};
 use crate::wire::handshake::Identity;
 
 /// Peer reachability, shared by the cores of one node through clones.
@@ -18,6 +22,7 @@ pub struct Reachability {
     /// The oldest message version that new connections may use.
     version_oldest: Arc<AtomicU8>,
     changes: Changes,
+    clocks: PeerClocks,
 }
 
 #[derive(Default)]
@@ -39,11 +44,29 @@ impl Reachability {
             nodes: (0..nodes).map(|_| NodeReachability::default()).collect(),
             version_oldest: Arc::default(),
             changes: Changes::new(nodes),
+            clocks: PeerClocks::new(nodes),
         }
     }
 
     pub fn changes(&self) -> &Changes {
         &self.changes
+    }
+
+    pub fn clocks(&self) -> &PeerClocks {
+        &self.clocks
+    }
+
+    /// What the clock of another node shows as of `now`, if that is known.
+    pub fn clock_of(&self, node: NodeIndex, now: &Times) -> Option<(WallMs, Source)> {
+        self.clocks.read(node, self.of(node).lanes.load(Ordering::Acquire) > 0, now)
+    }
+
+    pub fn note_beacon(&self, from: NodeIndex, said: (bool, Option<WallMs>), clock: &impl Clock) {
+        let (has_changed, time) = said;
+        self.changes.note_beacon(from, has_changed, clock.now());
+        if let Some(time) = time {
+            self.clocks.note(from, Source::Beacon, time, &clock.times());
+        }
     }
 
     /// Rejects nodes that support neither `version` nor a later one from now on.

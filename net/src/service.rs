@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Runtime, WallMs};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
@@ -20,7 +20,7 @@ use crate::view::{View, Views};
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
 use crate::wire::handshake::{
-    Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal, offers_views,
+    Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal, offers_views, time_in,
 };
 use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
 
@@ -33,7 +33,8 @@ pub trait Service: 'static {
     fn ask(&self, asked: RequestBatch) -> Replies;
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer>;
     /// Passes a peer's [beacon](crate::changes) on. A node that is still starting ignores it.
-    fn beacon(&self, _from: NodeIndex, _has_changed: bool) {}
+    /// Earlier releases send no `time`.
+    fn beacon(&self, _from: NodeIndex, _has_changed: bool, _time: Option<WallMs>) {}
 }
 
 /// Why a connection was not, or is no longer, served.
@@ -95,7 +96,9 @@ async fn run_handshake<R: Runtime, S: Stream>(
 ) -> Result<(Negotiated, Option<Arc<View>>), PeerServeError> {
     let mut hello = [0; HELLO_BYTES];
     read_exact(stream, &mut hello).await.map_err(PeerServeError::Handshake)?;
-    let wall_ms = runtime.wall().0;
+    // A node that was cut off while all clocks stepped learns of that only from its peers' beacons.
+    let now = runtime.times();
+    let wall_ms = time_in(&hello).map_or(now.wall, |theirs| now.nearest(theirs)).0;
     let nonce = draw_nonce(runtime);
     let (view, identity) = match identity.view_for(&hello) {
         Some((view, identity)) => (Some(view), identity),
@@ -163,8 +166,8 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             });
             Ok(())
         }
-        Frame::Beacon { has_changed } => {
-            service.beacon(agreed.peer, has_changed);
+        Frame::Beacon { has_changed, time } => {
+            service.beacon(agreed.peer, has_changed, time);
             Ok(())
         }
         Frame::Answers(_) | Frame::CallAnswer(..) => {

@@ -7,6 +7,7 @@
 mod admission;
 pub(crate) mod bootstrap;
 mod console;
+mod doubts;
 mod drives;
 pub(crate) mod initial_buckets;
 mod layout;
@@ -55,6 +56,7 @@ use basalt_config::memory::directory_cache_bytes;
 use basalt_engine::Error;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::md5::SharedLanes;
+use basalt_engine::node_clock::NodeClock;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::huge_pages::{HugePages, LoadWatch};
@@ -71,6 +73,7 @@ use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
 use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
+use basalt_store::warnings::Warnings;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
@@ -190,6 +193,7 @@ pub fn run(
     let huge_pages = HugePages::new(is_single_drive).map_err(StartFailure::Thread)?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
+    let warnings = doubts::first_warnings(&config)?;
     let listed = config;
     let (mut config, plan) = match form(&listed, &signals)? {
         ControlFlow::Continue(formed) => formed,
@@ -236,6 +240,8 @@ pub fn run(
     let processors = usize::from(crate::machine::default_cores()).saturating_sub(spared.len());
     let shared = Arc::new(Shared {
         locked_secrets: Arc::default(),
+        warnings,
+        clock: OnceLock::new(),
         owners,
         silences: StallDetector::default(),
         outbox,
@@ -298,6 +304,8 @@ struct Shared {
     probes: Probes,
     /// How many stored secrets this node cannot decrypt.
     locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
+    warnings: Warnings,
+    clock: OnceLock<NodeClock>,
     initial_buckets: Arc<server::InitialBuckets>,
     reads: Arc<SharedReads>,
     md5_lanes: Arc<SharedLanes>,
@@ -385,6 +393,7 @@ fn form(
 
 async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let core = runtime.core();
+    doubts::use_clock(&runtime, &shared);
     let inlets = shared.inlets.lock().expect("no core panicked here")[usize::from(core.0)].take();
     let inlets = inlets.expect("each core starts once");
     let hosts = own_supervisors(&runtime, &shared);
@@ -418,6 +427,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let freeze = FreezeControl::new(gathering.clone(), nodes.clone(), places.clone());
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.sets().start_with_pending(shared.plan.pending_sets);
+    store.sets().share_warnings(shared.warnings.clone());
     store.set_shared_memory(shared.config.shared_memory.clone());
     store.payload_io().share_reads(Arc::clone(&shared.reads));
     store.minio().allow_random_etags(shared.config.settings.skips_md5);
@@ -434,6 +444,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         peers.connect_all(&ChannelKind::ALL);
         health::local_changes::start(&store, peers, core == CoreId(0));
     }
+    doubts::watch_clock(&store, &shared);
     let stopping =
         CoreShutdown::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
     let stopped = stopping.begun();
@@ -442,6 +453,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         gathering.clone(),
         shared.balancer.counts().clone(),
         shared.config.memory_bytes,
+        shared.warnings.clone(),
         (
             shared.config.settings.wrapping.master_key().is_some(),
             shared.config.kms.has_service().then(|| shared.config.kms.counters()),

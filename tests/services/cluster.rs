@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::activation;
+use basalt_cluster::clock::{lone, majority};
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Scope, Setting};
 use basalt_config::pacing::ExpiryPace;
+use basalt_engine::node_clock::NodeClock;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime, WallSkew};
 use basalt_engine::units::SetIndex;
@@ -17,7 +20,9 @@ use basalt_fixture::node::{send_to, server_over};
 use basalt_fixture::requests::{COMPRESS_ALL, content_md5, master};
 use basalt_fixture::world::{RequestSpec, Response, adjust, plain};
 use basalt_http::server::Server;
+use basalt_net::changes::BEACON_INTERVAL;
 use basalt_net::node::NodeIndex;
+use basalt_net::peer_clocks::Source;
 use basalt_s3::testing::TestRequest;
 use basalt_services::{events, lifecycle};
 use basalt_store::wrapping::WrappingKeys;
@@ -27,7 +32,7 @@ use basalt_wire::date;
 use basalt_world::clients::Shared;
 use basalt_world::node::{Machine, Node};
 use basalt_world::node_failure::{self, DETECTION, Failure};
-use basalt_world::processes;
+use basalt_world::processes::{self, Fleet};
 use basalt_world::scripted::ScriptedCluster;
 use futures_util::FutureExt;
 
@@ -53,6 +58,12 @@ pub(super) struct Cluster {
     pub outside: Rc<Outside>,
     pub requests: Cell<u64>,
     pub faults: Cell<u64>,
+    /// Whether nodes start as on a backup.
+    pub is_copy: Cell<bool>,
+    /// A canary: each node takes its system clock for confirmed.
+    confirms_own_clock: bool,
+    /// How far the clock of each node is ahead of the others.
+    steps_ms: RefCell<Vec<i64>>,
     machine: Machine,
     shared: Rc<Shared>,
     /// The nodes that run, by number.
@@ -64,11 +75,14 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn start(stores: &ScriptedCluster) -> Rc<Self> {
+    pub(super) async fn start(stores: &ScriptedCluster, confirms_own_clock: bool) -> Rc<Self> {
         let cluster = Rc::new(Self {
             world: stores.world.clone(),
             outside: Outside::new(&stores.world),
             faults: Cell::default(),
+            is_copy: Cell::default(),
+            confirms_own_clock,
+            steps_ms: RefCell::new(vec![0; stores.machine.nodes()]),
             settings: Cell::default(),
             keys: RefCell::new(Box::new(|_| master(1, &[]))),
             requests: Cell::default(),
@@ -92,7 +106,7 @@ impl Cluster {
 
     /// Opens all links, starts whatever does not run, and waits until the nodes have noticed.
     pub(super) async fn recover(&self) {
-        let skews = Rc::new(vec![self.skew.get(); self.machine.nodes()]);
+        let skews = Rc::new((0..self.machine.nodes()).map(|node| self.skew_of(node)).collect());
         let machine = Machine { skews, ..self.machine.clone() };
         node_failure::recover(&machine, &self.shared, &self.world).await;
         for node in self.shared.serving() {
@@ -118,6 +132,10 @@ impl Cluster {
     /// Starts the workers as the server's `node::drives` and `node::services` do.
     fn serve(&self, node: &Node) -> (Server, Runner) {
         let (core, store, here) = (&node.cores[0], &node.stores[0], NodeIndex(node.number as u16));
+        self.watch_clock(node);
+        if self.is_copy.get() {
+            activation::hold(&store.sets().warnings());
+        }
         let (transport, directory) =
             (self.outside.transport(Some(node.number)), &self.outside.directory);
         let brokers = self.outside.brokers(node.number);
@@ -150,6 +168,29 @@ impl Cluster {
             start_lifecycle(Scope::Set(set), ownership);
         }
         (server, runner)
+    }
+
+    /// Gives the node its clock as the server's `node::doubts` does.
+    fn watch_clock(&self, node: &Node) {
+        let (core, store, fleet) = (&node.cores[0], &node.stores[0], &self.machine.wires.fleet);
+        let is_alone = self.machine.nodes() == 1;
+        let clock = if is_alone { lone::new_clock } else { majority::new_clock }(core.times());
+        core.use_node_clock(clock.clone());
+        if self.confirms_own_clock {
+            core.spawn(confirm_own_clock(core.clone(), clock.clone()));
+        }
+        if is_alone {
+            return core.spawn(lone::run(store.for_records(), clock));
+        }
+        let names = (0..self.machine.nodes()).map(|node| format!("node {node}")).collect();
+        let comparison = majority::Comparison::new(clock, NodeIndex(node.number as u16), names);
+        let nodes =
+            (0..self.machine.places.len()).map(|it| fleet.spread.of_set(SetIndex(it as u16)));
+        let reach = fleet.process(node.number).expect("the node runs").reach.clone();
+        core.spawn(comparison.run(store.clone(), reach, nodes.collect()));
+        if !self.machine.frames {
+            core.spawn(send_times(Rc::clone(fleet), node.number, core.clone()));
+        }
     }
 
     /// Sets environment variables on all nodes, also for their later starts.
@@ -315,7 +356,20 @@ impl Cluster {
     fn advance_clocks(&self, by_ms: u64) {
         self.skew.update(|skew| WallSkew { offset_ms: skew.offset_ms + by_ms as i64, ..skew });
         self.world.set_wall(self.skew.get());
-        self.shared.serving().iter().for_each(|node| node.cores[0].set_wall(self.skew.get()));
+        self.shared.serving().iter().for_each(|node| node.cores[0].skip_time(by_ms));
+    }
+
+    /// Steps the system clock of `node` to `ahead_ms` after the true time.
+    pub(super) fn step_clock(&self, node: usize, ahead_ms: i64) {
+        self.faults.update(|count| count + u64::from(ahead_ms != 0));
+        self.steps_ms.borrow_mut()[node] = ahead_ms;
+        let stepped = self.shared.serving().into_iter().find(|one| one.number == node);
+        stepped.inspect(|stepped| stepped.cores[0].set_wall(self.skew_of(node)));
+    }
+
+    fn skew_of(&self, node: usize) -> WallSkew {
+        let skew = self.skew.get();
+        WallSkew { offset_ms: skew.offset_ms + self.steps_ms.borrow()[node], ..skew }
     }
 
     pub(super) fn healthy_nodes(&self) -> Vec<usize> {
@@ -358,5 +412,25 @@ impl Cluster {
 
     pub(super) fn server(&self, node: usize) -> Server {
         self.servers.borrow()[&node].0.clone()
+    }
+}
+
+/// Carries the time that the beacons of `from` would, in the model of the network.
+async fn send_times(fleet: Rc<Fleet>, from: usize, core: SimRuntime) {
+    loop {
+        for to in fleet.network.connections_of(from, from).into_iter().flatten() {
+            let Some(process) = fleet.process(to) else { continue };
+            let Some((_, cores)) = process.serving.get() else { continue };
+            let (from, time) = (NodeIndex(from as u16), core.times().system);
+            process.reach.clocks().note(from, Source::Beacon, time, &cores[0].times());
+        }
+        core.sleep(BEACON_INTERVAL).await;
+    }
+}
+
+async fn confirm_own_clock(core: SimRuntime, clock: NodeClock) {
+    loop {
+        clock.confirm(&core.times(), core.times().system);
+        core.sleep(BEACON_INTERVAL / 20).await;
     }
 }

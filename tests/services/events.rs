@@ -27,15 +27,16 @@ const KEYS_PER_BATCH: usize = 12;
 /// The event's name, and the bucket and key.
 type Event = (String, String);
 
-struct Events<'a> {
+pub(super) struct Events<'a> {
     cluster: &'a Cluster,
+    bucket: &'static str,
     attempted: BTreeSet<Event>,
     acknowledged: BTreeSet<Event>,
     received: Rc<RefCell<BTreeSet<Event>>>,
 }
 
 pub(super) async fn run(cluster: &Rc<Cluster>) {
-    let mut events = Events::configure(cluster).await;
+    let mut events = Events::configure(cluster, "bucket").await;
     for _ in 0..ROUNDS {
         cluster.outside.is_offline.set(true);
         events.write_batch().await;
@@ -56,7 +57,7 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
 }
 
 impl<'a> Events<'a> {
-    async fn configure(cluster: &'a Cluster) -> Self {
+    pub(super) async fn configure(cluster: &'a Cluster, bucket: &'static str) -> Self {
         let received = Rc::<RefCell<BTreeSet<Event>>>::default();
         let events = Rc::clone(&received);
         cluster.outside.add_host("webhook.test", move |_, body| {
@@ -72,17 +73,23 @@ impl<'a> Events<'a> {
             ready(Some(response)).boxed_local()
         });
         cluster.set_environment(SETTINGS);
-        cluster.put("/bucket?notification", RULES.as_bytes()).await;
-        Self { cluster, attempted: BTreeSet::new(), acknowledged: BTreeSet::new(), received }
+        cluster.put(&format!("/{bucket}?notification"), RULES.as_bytes()).await;
+        Self {
+            cluster,
+            bucket,
+            attempted: BTreeSet::new(),
+            acknowledged: BTreeSet::new(),
+            received,
+        }
     }
 
     /// Writes and deletes new keys, also through a node that is cut off. Returns how many requests to
     /// healthy nodes have failed.
-    async fn write_batch(&mut self) -> usize {
+    pub(super) async fn write_batch(&mut self) -> usize {
         let (cluster, mut failures) = (self.cluster, 0);
         for _ in 0..KEYS_PER_BATCH {
             let (key, nodes) =
-                (format!("bucket/{}", self.attempted.len()), cluster.running_nodes());
+                (format!("{}/{}", self.bucket, self.attempted.len()), cluster.running_nodes());
             let node = nodes[cluster.below(nodes.len())];
             for (method, name) in [("PUT", PUT), ("DELETE", "s3:ObjectRemoved:Delete")] {
                 let event = (name.to_owned(), key.clone());
@@ -98,7 +105,7 @@ impl<'a> Events<'a> {
         failures
     }
 
-    async fn await_delivery(&self) {
+    pub(super) async fn await_delivery(&self) {
         let cluster = self.cluster;
         let is_delivered = async || self.acknowledged.is_subset(&self.received.borrow());
         cluster.await_work("event delivery", is_delivered).await;

@@ -30,7 +30,7 @@ struct Object {
     is_to_be_restored: bool,
 }
 
-struct Objects<'a> {
+pub(super) struct Objects<'a> {
     cluster: &'a Cluster,
     tier: Rc<Tier>,
     live: Vec<Object>,
@@ -60,7 +60,7 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
 }
 
 impl<'a> Objects<'a> {
-    async fn configure(cluster: &'a Cluster) -> Self {
+    pub(super) async fn configure(cluster: &'a Cluster) -> Self {
         let tier = Rc::new(Tier::default());
         let host = Rc::clone(&tier);
         cluster.outside.add_host("tier.test", move |head, body| {
@@ -73,9 +73,9 @@ impl<'a> Objects<'a> {
 
     /// Writes new objects and lets days pass, which also ends earlier restores. Of the previous
     /// batch, deletes one object and restores two.
-    async fn make_work_due(&mut self) {
+    pub(super) async fn make_work_due(&mut self) {
         let (cluster, earlier) = (self.cluster, self.live.len());
-        self.live.iter_mut().for_each(|object| object.is_to_be_restored = false);
+        self.forget_restores();
         for _ in 0..KEYS_PER_BATCH {
             let (path, body) = (format!("/bucket/key-{}", self.written), cluster.random_body());
             cluster.put(&path, &body).await;
@@ -96,7 +96,18 @@ impl<'a> Objects<'a> {
         }
     }
 
-    async fn await_workers(&self) {
+    /// Expects no restored copy from now on.
+    pub(super) fn forget_restores(&mut self) {
+        self.live.iter_mut().for_each(|object| object.is_to_be_restored = false);
+    }
+
+    pub(super) async fn read_all(&self) {
+        for object in &self.live {
+            object.read(self.cluster, self.cluster.any_node()).await;
+        }
+    }
+
+    pub(super) async fn await_workers(&self) {
         let cluster = self.cluster;
         let is_done = async || {
             for object in self.live.iter().rev() {

@@ -4,7 +4,7 @@
 use std::io;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::{Spawn, WallMs};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::Replies;
@@ -116,8 +116,8 @@ impl Service for Here {
         replies
     }
 
-    fn beacon(&self, from: NodeIndex, has_changed: bool) {
-        self.process.reach.changes().note_beacon(from, has_changed, self.core.now());
+    fn beacon(&self, from: NodeIndex, has_changed: bool, time: Option<WallMs>) {
+        self.process.reach.note_beacon(from, (has_changed, time), &self.core);
     }
 
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {

@@ -4,7 +4,7 @@
 //! executor's queue. It lets runnable tasks finish before it takes in new work, for at most
 //! [`POLL_INTERVAL`]. When no task is runnable, it sleeps in the reactor.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
@@ -22,6 +22,7 @@ use super::ring::Rings;
 use super::tasks::{Tasks, panic_text};
 use super::timer;
 use crate::buffer::Arena;
+use crate::node_clock::NodeClock;
 use crate::seam::Moment;
 
 /// How long tasks that keep each other runnable may delay sockets, timers and messages.
@@ -43,6 +44,7 @@ pub(super) struct Core {
     pub(super) idle_points: IdlePoints,
     pub(super) arena: Arena,
     pub(super) random: Generator,
+    pub(super) clock: OnceCell<NodeClock>,
     pub(super) tasks: Rc<Tasks>,
     pub(super) reactor: Rc<Reactor>,
     inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
@@ -72,6 +74,7 @@ impl Core {
             idle_points: IdlePoints::default(),
             arena,
             random: Generator::from_kernel()?,
+            clock: OnceCell::new(),
             inboxes: RefCell::default(),
         })
     }

@@ -1,4 +1,4 @@
-//! The monotonic clock, and the timers of one core.
+//! The monotonic clocks, and the timers of one core.
 //!
 //! Timers cost no system call: the earliest deadline is the timeout of the reactor's sleep. A timer
 //! fires only after the reactor has polled for I/O. A sleep of zero therefore yields to I/O as well
@@ -16,10 +16,19 @@ use crate::seam::Moment;
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn now() -> Moment {
+    read(libc::CLOCK_MONOTONIC)
+}
+
+/// Unlike [`now`], this clock also runs while the machine is suspended.
+pub(super) fn uptime_ms() -> u64 {
+    read(libc::CLOCK_BOOTTIME).0 / 1_000_000
+}
+
+fn read(clock: libc::clockid_t) -> Moment {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid place for the answer.
-    let code = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
-    assert_eq!(code, 0, "every Linux has a monotonic clock");
+    let code = unsafe { libc::clock_gettime(clock, &raw mut time) };
+    assert_eq!(code, 0, "every Linux has both monotonic clocks");
     let seconds = u64::try_from(time.tv_sec).expect("the clock starts at zero");
     let nanos = u64::try_from(time.tv_nsec).expect("a part of a second");
     Moment(seconds * 1_000_000_000 + nanos)

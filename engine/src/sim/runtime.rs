@@ -2,7 +2,7 @@
 //! draws that simulated devices and wires are made of.
 //!
 //! Monotonic time is the world's and the same for all. Wall time is the group's own: it can be
-//! off, drift and jump, because no decision about safety may read it.
+//! off, drift and jump.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::Prng;
 use super::executor::{EventId, World};
+use crate::node_clock::{NodeClock, Times};
 use crate::seam::{Clock, Moment, Random, Spawn, SpawnBlocking, WallMs};
 
 /// Wall time when a simulation begins: an instant in 2023.
@@ -74,7 +75,24 @@ impl SimRuntime {
     /// Sets the wall clock of this group; a changed offset is a jump.
     pub fn set_wall(&self, skew: WallSkew) {
         self.world
-            .with_wall(self.group, |wall, now_ns| *wall = WallClock { skew, since_ns: now_ns });
+            .with_wall(self.group, |wall, now_ns| (wall.skew, wall.since_ns) = (skew, now_ns));
+    }
+
+    /// Advances the wall clock and the uptime without firing any timer, as a suspend does.
+    pub fn skip_time(&self, by_ms: u64) {
+        self.world.with_wall(self.group, |wall, _| {
+            wall.skew.offset_ms += by_ms.cast_signed();
+            wall.skipped_ms += by_ms;
+        });
+    }
+
+    /// Makes this group use the node's clock. Until then it trusts its system clock.
+    pub fn use_node_clock(&self, clock: NodeClock) {
+        self.world.with_wall(self.group, |wall, _| wall.node = Some(clock));
+    }
+
+    pub fn node_clock(&self) -> Option<NodeClock> {
+        self.world.with_wall(self.group, |wall, _| wall.node.clone())
     }
 
     /// Runs `event` after `delay`, whatever becomes of this group: what devices and wires do.
@@ -104,8 +122,12 @@ impl Clock for SimRuntime {
     fn now(&self) -> Moment {
         self.world.now()
     }
-    fn wall(&self) -> WallMs {
-        self.world.with_wall(self.group, |wall, now_ns| wall.at(now_ns))
+    fn times(&self) -> Times {
+        self.world.with_wall(self.group, |wall, now_ns| {
+            let (system, uptime_ms) = (wall.at(now_ns), now_ns / 1_000_000 + wall.skipped_ms);
+            let of_node = wall.node.as_ref().map(|clock| clock.times(system, uptime_ms));
+            of_node.unwrap_or(Times::of_system(system, uptime_ms))
+        })
     }
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
         // Even an empty sleep lets others run.
@@ -183,6 +205,8 @@ pub(super) struct WallClock {
     skew: WallSkew,
     /// When the drift began.
     since_ns: u64,
+    skipped_ms: u64,
+    node: Option<NodeClock>,
 }
 
 impl WallClock {

@@ -10,10 +10,11 @@ use std::time::Duration;
 use basalt_engine::Result;
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::drive::{Drive, ScrubRate};
+use basalt_engine::node_clock::Times;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{
-    Clock, Geometry, Moment, Random, Runtime, Spawn, SpawnBlocking, Storage, WallMs, WriteSync,
+    Clock, Geometry, Moment, Random, Runtime, Spawn, SpawnBlocking, Storage, WriteSync,
 };
 use basalt_engine::sim::{SimRuntime, SimStorage};
 use basalt_engine::superblock::SetCount;
@@ -32,8 +33,8 @@ impl Clock for Containing {
     fn now(&self) -> Moment {
         self.0.now()
     }
-    fn wall(&self) -> WallMs {
-        self.0.wall()
+    fn times(&self) -> Times {
+        self.0.times()
     }
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
         self.0.sleep(duration)

@@ -10,11 +10,13 @@ use basalt_engine::seam::Runtime;
 use super::{Dial, Peers};
 use crate::link::{read_exact, write_all};
 use crate::node::NodeIndex;
+use crate::peer_clocks::Source;
 use crate::service::draw_nonce;
 use crate::view::View;
 use crate::wire::handshake::{
-    ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES,
+    ChannelKind, Connecting, HELLO_BYTES, Identity, Negotiated, Refusal, WELCOME_BYTES, time_in,
 };
+use crate::wire::message::VERSION_BEACON_TIME;
 
 pub(super) struct Connection<S> {
     pub stream: S,
@@ -82,11 +84,23 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         write_all(&stream, connecting.hello()).await?;
         let mut challenge = [0; HELLO_BYTES];
         read_exact(&stream, &mut challenge).await?;
-        let (proving, proof) = connecting.challenged(&challenge, runtime.wall().0)?;
+        let (clocks, now) = (self.shared.reach.clocks(), runtime.times());
+        let (time, checked) = (time_in(&challenge), connecting.challenged(&challenge, now.wall.0));
+        if let (Some(time), Err(Refusal::Clock { .. })) = (time, &checked) {
+            clocks.note(node, Source::Refusal, time, &now);
+        }
+        let (proving, proof) = checked?;
         write_all(&stream, &proof).await?;
         let mut welcome = [0; WELCOME_BYTES];
         read_exact(&stream, &mut welcome).await?;
         let agreed = Negotiated { peer: node, ..proving.welcomed(&welcome)? };
+        match time {
+            Some(time) if agreed.version < VERSION_BEACON_TIME => {
+                clocks.note_only(node, time, &now)
+            }
+            Some(time) => clocks.note(node, Source::Handshake, time, &now),
+            None => {}
+        }
         Ok(Connection { stream, agreed, view: None })
     }
 }

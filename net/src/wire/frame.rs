@@ -27,8 +27,8 @@ pub enum Kind {
     /// A request to the node itself rather than to its drives.
     Call = 4,
     CallAnswer = 5,
-    /// Shows that the sending node is alive. The body is one byte: whether [the node has
-    /// changed](crate::changes).
+    /// Shows that the sending node is alive. The body says whether [the node has
+    /// changed](crate::changes), and what [its clock](crate::peer_clocks) shows.
     Beacon = 6,
 }
 

@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use basalt_engine::checksum::crc64;
+use basalt_engine::seam::WallMs;
 use basalt_engine::units::DeploymentId;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
@@ -165,6 +166,11 @@ impl Identity {
 /// Whether the sender of `hello` tries its views if its topology is rejected.
 pub(crate) fn offers_views(hello: &[u8; HELLO_BYTES]) -> bool {
     Hello::decode(hello).is_ok_and(|said| said.fingerprint != 0)
+}
+
+/// The sender's time in a hello or a challenge.
+pub(crate) fn time_in(hello: &[u8; HELLO_BYTES]) -> Option<WallMs> {
+    Hello::decode(hello).ok().map(|said| WallMs(said.wall_ms))
 }
 
 /// Why a handshake was rejected.

@@ -37,8 +37,8 @@ use basalt_engine::request::{Reply, Request};
 /// Since 11, nodes recognise erasure sets that were declared lost, and drives stage a shard in one
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
 /// compressed. Since 13, drives queue the writers of contended keys. Since 14, nodes move objects to
-/// another pool for each other.
-pub const VERSION: u8 = 14;
+/// another pool for each other. Since 15, beacons carry the sender's system time.
+pub const VERSION: u8 = 15;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
@@ -65,6 +65,8 @@ pub const VERSION_POOL_CHANGES: u8 = 11;
 pub const VERSION_STAGE_LAST: u8 = 12;
 /// From this version on, drives queue the writers of contended keys.
 pub const VERSION_TURNS: u8 = 13;
+/// From this version on, beacons carry the sender's system time.
+pub const VERSION_BEACON_TIME: u8 = 15;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

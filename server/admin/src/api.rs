@@ -148,6 +148,11 @@ impl AdminApi {
                 let may_list_users = asking.may(basalt_iam::policy::Action::ListUsers);
                 Ok(response::json(Box::pin(self.info(may_list_users)).await?))
             }
+            AdminRoute::ConfirmClock => {
+                let question = StatusQuery::ConfirmClock { checked_at_ms: arrival.now_ms };
+                asking.check(question.actions())?;
+                Ok(response::json((self.admin)(question).await?))
+            }
             AdminRoute::Known(question) => {
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))

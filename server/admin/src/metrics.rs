@@ -8,6 +8,7 @@ mod process;
 mod replication;
 mod usage;
 pub(crate) mod usage_scanner;
+mod warnings;
 mod webhooks;
 mod workers;
 
@@ -30,6 +31,7 @@ use basalt_net::node::NodeIndex;
 use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 use basalt_store::Bucket;
 use basalt_store::key_service::KeyServiceCounters;
+use basalt_store::warnings::Warnings;
 
 use crate::status::activity::ActivityReporter;
 use gather::CoreCollector;
@@ -48,6 +50,7 @@ pub struct MetricPages {
     collector: CoreCollector,
     connections: ConnectionCounts,
     memory_bytes: u64,
+    warnings: Warnings,
     /// Since when the node has a master key or a key service, if it has one.
     kms_since: Option<Moment>,
     key_service: Option<Arc<KeyServiceCounters>>,
@@ -59,11 +62,12 @@ impl MetricPages {
         collector: CoreCollector,
         connections: ConnectionCounts,
         memory_bytes: u64,
+        warnings: Warnings,
         (has_master_key, key_service): (bool, Option<Arc<KeyServiceCounters>>),
     ) -> Self {
         let kms_since =
             (has_master_key || key_service.is_some()).then(|| collector.runtime().now());
-        Self { places, collector, connections, memory_bytes, kms_since, key_service }
+        Self { places, collector, connections, memory_bytes, warnings, kms_since, key_service }
     }
 
     /// Renders a metrics page. `used` is the bucket usage, if known.
@@ -148,6 +152,7 @@ impl MetricPages {
         writer.requests(counts.as_ref(), text);
         writer.connections(&self.connections, text);
         writer.readings(&process::process(self.memory_bytes), text);
+        warnings::write(writer.server, &self.warnings, self.collector.runtime().times(), text);
         if let Some(counts) = &counts {
             let now_ms = self.collector.runtime().wall().0;
             replication::replication_of_node(writer.server, counts, now_ms, text);

@@ -6,12 +6,14 @@ mod version_3;
 use std::rc::Rc;
 
 use basalt_cluster::health::{Health, HealthResponse};
+use basalt_engine::seam::Clock;
 use basalt_s3::auth::{Arrival, Authorizer};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::HEALTH_BUCKET;
 use basalt_s3::protocol::response::{self, S3Response};
+use basalt_wire::date;
 use futures_util::future::LocalBoxFuture;
-use http::header::{CONTENT_TYPE, HeaderName};
+use http::header::{CONTENT_TYPE, DATE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};
 
 use crate::metrics::MetricsPage;
@@ -90,6 +92,8 @@ impl Monitoring {
             (false, _) => StatusCode::SERVICE_UNAVAILABLE,
         });
         response::set(&mut answer, CONTENT_TYPE, "text/plain");
+        // A probe sees the machine's own clock, even if the node does not follow it.
+        response::set(&mut answer, DATE, &date::http(self.auth.store.runtime().times().system.0));
         for (name, value) in report.headers {
             response::set(&mut answer, HeaderName::from_static(name), &value);
         }

@@ -30,6 +30,7 @@ pub enum AdminRoute<'a> {
     OfPools(PoolCall),
     /// Restarts, stops or freezes the nodes, as the query says.
     OfService,
+    ConfirmClock,
     /// A heal sequence, described by path, query and body.
     HealSequence,
     /// An operation of `basalt minio`.
@@ -99,6 +100,8 @@ impl<'a> AdminRoute<'a> {
         match (method, operation) {
             ("GET", "info") => Self::Known(StatusQuery::Info),
             ("GET", "storageinfo") => Self::Known(StatusQuery::StorageInfo),
+            ("POST", "activate") => Self::Known(StatusQuery::Activate),
+            ("POST", "confirm-clock") => Self::ConfirmClock,
             ("POST", "service") => Self::OfService,
             ("POST", "background-heal/status") => Self::Known(StatusQuery::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::HealSequence,

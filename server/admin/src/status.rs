@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod backup;
+mod consent;
 pub(crate) mod degraded;
 mod drives;
 pub(crate) mod heal_sequence;
@@ -59,6 +60,13 @@ pub enum StatusQuery {
     Reshape(reshape::ReshapeCall),
     Takeover(takeover::TakeoverCall),
     BeginBackup,
+    /// Lets a restored backup replace its original.
+    Activate,
+    /// Adopts a step of a single node's clock. The request was checked against the one of the node's
+    /// two times that is nearer to the caller's.
+    ConfirmClock {
+        checked_at_ms: u64,
+    },
     /// The background workers of this node.
     Workers,
     /// The workers and outbound queues of every node.
@@ -93,6 +101,7 @@ impl StatusQuery {
             Self::Info | Self::Workers | Self::Activity => &[Action::ServerInfo],
             Self::Takeover(call) => call.actions(),
             Self::StorageInfo | Self::BeginBackup => &[Action::StorageInfo],
+            Self::Activate | Self::ConfirmClock { .. } => &[Action::ConfigUpdate],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
             Self::Pools | Self::Reshape(reshape::ReshapeCall::Status) => {
@@ -206,6 +215,10 @@ impl ClusterStatus {
             StatusQuery::Reshape(call) => Ok(self.reshape(call).await?.to_string()),
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::BeginBackup => self.begin_backup().await,
+            StatusQuery::Activate => Ok(self.activate().await?.to_string()),
+            StatusQuery::ConfirmClock { checked_at_ms } => {
+                Ok(self.confirm_clock(checked_at_ms).await?.to_string())
+            }
             StatusQuery::Workers => {
                 let all = self.metrics.workers().await.ok_or(basalt_store::Error::Overloaded)?;
                 Ok(workers::message(places, &all).to_string())

@@ -10,6 +10,7 @@
 
 pub mod backup;
 mod contents;
+pub mod copy;
 pub mod device;
 pub mod folders;
 pub mod hung;

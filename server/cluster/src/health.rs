@@ -25,6 +25,7 @@ use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_store::Store;
+use basalt_store::warnings::Warning;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 
@@ -111,6 +112,9 @@ impl Overview {
     /// Only the maintenance check asks drives; the other answers come from the last look.
     pub async fn health(&self, store: &Store, question: Health) -> HealthResponse {
         let mut answer = self.look(|sets| health(sets, &self.places, question));
+        let warnings = store.sets().warnings();
+        let shown = Warning::ALL.into_iter().filter(|_| question != Health::Live);
+        answer.headers.extend(shown.filter_map(|it| Some((it.header(), warnings.summary(it)?))));
         if question == Health::ClusterWithoutNode
             && let Err(obstacle) = self.check_maintenance(store).await
         {

@@ -6,6 +6,8 @@
 //! [`pool_change`] adds and drops pools while the node serves, and [`reshape`] changes the drives of one.
 //! [`takeover`] fences, reads and returns the drives of a MinIO deployment.
 
+pub mod activation;
+pub mod clock;
 pub mod connectivity;
 pub mod core_assignment;
 pub mod drives;

@@ -91,7 +91,11 @@ async fn waiting_drives(store: &Store, set: SetIndex) -> Result<Vec<Member>, Obs
     if marked < drives {
         return Err(Obstacle::Unmarked { marked, drives });
     }
-    if found.iter().any(|(_, drive, _)| has_expired(*drive, store.runtime().wall().0)) {
+    let now_ms = store.runtime().confirmed_wall().0;
+    if now_ms == 0 {
+        return Err(basalt_store::Error::UNCONFIRMED_TIME.into());
+    }
+    if found.iter().any(|(_, drive, _)| has_expired(*drive, now_ms)) {
         return Err(Obstacle::Expired(set));
     }
     Ok(found.into_iter().map(|(_, drive, _)| Member { drive, voting: true }).collect())

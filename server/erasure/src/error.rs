@@ -95,6 +95,11 @@ pub enum Error {
     /// A backup cannot begin or continue.
     #[error("{reason}")]
     Backup { reason: String, is_temporary: bool },
+    #[error(
+        "this server runs on a backup, and changes nothing outside itself; if it replaces the \
+         original, run `basalt admin activate ALIAS`"
+    )]
+    InactiveCopy,
     /// A reshape is refused, or its plan cannot be decoded.
     #[error("{0}")]
     Reshape(String),
@@ -157,6 +162,10 @@ impl From<KeyServiceError> for Error {
 }
 
 impl Error {
+    /// The request depends on a date that may not have passed.
+    pub const UNCONFIRMED_TIME: Self =
+        Self::NotLoaded { what: "the time from a majority of the nodes" };
+
     /// Whether the cause lies in what MinIO stored, so that a retry alone does not help.
     pub fn is_of_minio_data(&self) -> bool {
         matches!(self, Self::Minio(error) if !error.is_transient())

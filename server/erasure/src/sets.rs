@@ -20,7 +20,7 @@ use basalt_net::redundancy::FailureDomains;
 
 use crate::api::StorageClass;
 use crate::format::epoch::first_term;
-use crate::warnings::Warnings;
+use crate::warnings::{Warning, Warnings};
 pub use feature::Feature;
 use query::DriveLatencies;
 
@@ -156,6 +156,12 @@ impl ErasureSets {
 
     pub fn warnings(&self) -> Warnings {
         self.state.warnings.borrow().clone()
+    }
+
+    /// Whether the node runs on a backup that is not activated. It must then change nothing outside
+    /// itself.
+    pub fn is_copy(&self) -> bool {
+        self.state.warnings.borrow().count(Warning::Copy) > 0
     }
 
     pub fn runtime(&self) -> &RuntimeHandle {

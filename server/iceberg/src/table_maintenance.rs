@@ -187,7 +187,7 @@ impl Warehouse<'_> {
         request: Request,
         run: &mut Option<Run>,
     ) -> Result<()> {
-        let (Request { is_dry_run, always_sweeps, .. }, now_ms) = (request, self.now_ms());
+        let (Request { is_dry_run, always_sweeps, .. }, now_ms) = (request, self.confirmed_ms()?);
         let read = async || {
             let entry = self.entry(Kind::Table, name).await?;
             Ok((self.decide_expiry(name, &entry, now_ms).await?, entry))

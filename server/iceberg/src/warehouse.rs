@@ -105,6 +105,14 @@ impl Warehouse<'_> {
         self.runtime().wall().0
     }
 
+    /// The time by which snapshots expire and files count as orphans.
+    pub(crate) fn confirmed_ms(&self) -> Result<u64> {
+        match self.runtime().confirmed_wall().0 {
+            0 => Err(basalt_store::Error::UNCONFIRMED_TIME.into()),
+            now_ms => Ok(now_ms),
+        }
+    }
+
     pub(crate) fn new_uuid(&self) -> String {
         uuid(self.runtime().random_u128())
     }

@@ -17,8 +17,6 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, SetIndex};
-use basalt_store::RulesRevision;
-use basalt_store::Store;
 use basalt_store::api::{
     Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
     UploadsFrom, VersionsFrom,
@@ -31,6 +29,7 @@ use basalt_store::replication_queue::tasks::DeleteOrigin;
 use basalt_store::rules::lifecycle::{
     Action, DueExpiry, Rules, Scan, ScannedVersion, VersionEvaluator, VersionPosition,
 };
+use basalt_store::{DAY_MS, RulesRevision, Store};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
@@ -94,6 +93,7 @@ pub struct LifecyclePass {
     /// out asks every set, so the result is kept for one page.
     caught_up: Cell<Option<RulesRevision>>,
     listed: u64,
+    began_on_day: u64,
     has_left_work: Cell<bool>,
     next_unlock_ms: Option<u64>,
     has_kept_table_files: bool,
@@ -115,8 +115,9 @@ impl LifecyclePass {
         (revision, rules): (RulesRevision, Rc<Rules>),
         part: Option<(SetIndex, Scan)>,
     ) -> LocalBoxFuture<'static, Self> {
+        let now_ms = lifecycle.store.runtime().confirmed_wall().0;
         let prefixes = match &part {
-            Some((_, scan)) => rules.prefixes_of(scan, lifecycle.store.runtime().wall().0),
+            Some((_, scan)) => rules.prefixes_of(scan, now_ms),
             None => rules.prefixes(),
         };
         let mut pass = Self {
@@ -137,6 +138,7 @@ impl LifecyclePass {
             events: None,
             caught_up: Cell::default(),
             listed: 0,
+            began_on_day: now_ms / DAY_MS,
             has_left_work: Cell::default(),
             next_unlock_ms: None,
             has_kept_table_files: false,
@@ -243,7 +245,9 @@ impl LifecyclePass {
         self.has_left_work.update(|has| has || skip_log.count() > 0);
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
         self.lifecycle.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
-        let now_ms = self.lifecycle.store.runtime().wall().0;
+        let now_ms = self.lifecycle.store.runtime().confirmed_wall().0;
+        // The confirmed time may have been set back since the pass was scheduled.
+        self.has_left_work.update(|has| has || now_ms / DAY_MS < self.began_on_day);
         let unlocks = listing.entries.iter().filter_map(retention_end_ms);
         self.next_unlock_ms = unlocks.filter(|ms| *ms > now_ms).chain(self.next_unlock_ms).min();
         self.succession.follow_minio(self.lifecycle.follows_minio(&self.bucket, self.incarnation));
@@ -306,7 +310,7 @@ impl LifecyclePass {
             .await?;
         self.has_left_work.update(|has| has || skip_log.count() > 0);
         self.lifecycle.count_expiry(|counts| counts.failures += skip_log.count());
-        let now_ms = self.lifecycle.store.runtime().wall().0;
+        let now_ms = self.lifecycle.store.runtime().confirmed_wall().0;
         for entry in listing.entries {
             let ListedUpload::Upload(upload) = entry else { continue };
             if !self.rules.is_upload_due(&upload.key, upload.begun_ms, now_ms) {

@@ -71,6 +71,15 @@ impl Brokers {
 }
 
 impl Broker {
+    /// Whether this node can use the broker. A check creates a missing table, topic or exchange,
+    /// so a copy makes none.
+    pub(crate) async fn check(&self) -> Result<(), String> {
+        match self.store.sets().is_copy() {
+            true => Err(basalt_store::Error::InactiveCopy.to_string()),
+            false => self.client.check().await,
+        }
+    }
+
     pub(crate) async fn deliver(&self, documents: &[Bytes]) -> Attempt {
         let attempt = match self.config.is_namespace() {
             true => namespace::update(&self.store, &*self.client, documents).await,

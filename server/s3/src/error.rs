@@ -300,9 +300,10 @@ impl From<basalt_store::Error> for S3Error {
             E::Decompression => with_text(Code::InternalError),
             E::Transformed { .. } => with_text(Code::NotImplemented),
             E::Minio(_) | E::TakeoverDelayed(_) => with_text(Code::ServiceUnavailable),
-            E::Takeover(_) | E::Reshape(_) | E::Backup { is_temporary: false, .. } => {
-                with_text(Code::InvalidRequest)
-            }
+            E::Takeover(_)
+            | E::Reshape(_)
+            | E::InactiveCopy
+            | E::Backup { is_temporary: false, .. } => with_text(Code::InvalidRequest),
             E::Backup { .. } => with_text(Code::ServiceUnavailable),
             E::Tier { tier, reason } => {
                 tracing::warn!(tier, reason, "request to a remote tier failed");

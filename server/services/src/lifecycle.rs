@@ -95,6 +95,11 @@ impl Worker for Lifecycle {
         Some(self.shared.pace.watch())
     }
 
+    /// A copy's rules may be the reason for the restore, and its tiers are the original's.
+    async fn should_run(&mut self, context: &Context) -> bool {
+        !self.shared.store.sets().is_copy() && context.is_owner().await
+    }
+
     async fn step(&mut self, _context: &Context) -> StepResult {
         let started = self.passes.start_due().await;
         self.sweeps.start_due().await?;

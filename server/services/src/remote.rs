@@ -12,7 +12,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
-use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
 use basalt_s3::bucket::replication::config::RECREATIONS;
@@ -22,6 +21,7 @@ use basalt_s3::protocol::signature::sigv4::{
 };
 use basalt_s3::protocol::target::Target;
 use basalt_s3::xml;
+use basalt_store::ErasureSets;
 use basalt_transport::outbound::{
     self, Cause, Fault, OutboundRequest, Progress, Response, Retries, Route, StreamingBody,
     Transport, is_transient, within_limit,
@@ -194,7 +194,7 @@ impl fmt::Display for RemoteError {
 /// The means by which a core sends requests to other S3 stores.
 #[derive(Clone)]
 pub struct RemoteClient {
-    pub runtime: RuntimeHandle,
+    pub sets: ErasureSets,
     pub transport: Rc<dyn Transport>,
     /// When a replication write last ended with an unknown outcome. It may still take effect.
     pub unknown_outcome_at: Rc<Cell<Moment>>,
@@ -221,12 +221,16 @@ impl Remote<'_> {
         call: RemoteCall,
         open: impl AsyncFn() -> Result<Option<StreamingBody>, RemoteError>,
     ) -> Result<Response, RemoteError> {
+        // Every request to a tier, a replication target or a site passes here.
+        if !call.method.is_safe() && self.client.sets.is_copy() {
+            return Err(RemoteError::of_target(basalt_store::Error::InactiveCopy));
+        }
         let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
         loop {
             let flow = open().await?;
             let unknown_outcome = AbortGuard::new(|| {
                 if call.headers.contains_key(REQUEST) {
-                    self.client.unknown_outcome_at.set(self.client.runtime.now());
+                    self.client.unknown_outcome_at.set(self.client.sets.runtime().now());
                 }
             });
             let outcome =
@@ -246,7 +250,7 @@ impl Remote<'_> {
             };
             let may_retry = is_transient(&outcome, is_idempotent)
                 || (is_idempotent && TRANSIENT_CODES.contains(&remote_error.code.as_str()));
-            let runtime = &self.client.runtime;
+            let runtime = self.client.sets.runtime();
             if !may_retry || !retries.wait(runtime, outcome.as_ref().ok()).await {
                 return Err(remote_error);
             }
@@ -268,7 +272,7 @@ impl Remote<'_> {
             _ => TIMEOUT,
         };
         let timeout = || call.stall_timeout.unwrap_or_else(usual_timeout);
-        let stalled = pin!(progress.stalled(&self.client.runtime, flow.as_ref(), timeout));
+        let stalled = pin!(progress.stalled(self.client.sets.runtime(), flow.as_ref(), timeout));
         let route = Route { scope: outbound::Scope::Any, is_idempotent: call.is_idempotent };
         match select(self.client.transport.send(outbound_request, route), stalled).await {
             Either::Left((answer, _)) => within_limit(answer?, call.answer_bytes_max),
@@ -293,7 +297,7 @@ impl Remote<'_> {
         let scheme = if target.is_secure { "https" } else { "http" };
         let to = format!("{scheme}://{host}{path}?{}", call.query);
         let to: Uri = to.parse().map_err(RemoteError::own)?;
-        let timestamp = date::compact(self.client.runtime.wall().0);
+        let timestamp = date::compact(self.client.sets.runtime().wall().0);
         let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
         call.set(HOST.as_str(), &host)?;
         if let Some(recreations) = target.recreations {

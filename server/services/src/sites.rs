@@ -67,6 +67,10 @@ impl SiteReplicator {
         (call, query, body): (Call, &Query, &[u8]),
         asking: &AdminCaller<'_>,
     ) -> Result<S3Response, S3Error> {
+        // A peer that a copy answers would take over the copy's changes.
+        if self.store.sets().is_copy() && !matches!(call, Call::Info | Call::Status) {
+            return Err(basalt_store::Error::InactiveCopy.into());
+        }
         let output = match call {
             Call::Add => self.add_sites(query, body).await?.to_string(),
             Call::Info => status::info(self.site_group().await?.as_ref()).to_string(),

@@ -64,7 +64,10 @@ impl Tiers {
         let previous = self.identities.stored_tier(name).await?;
         let previous = previous.ok_or(AdminError::from(Reason::TierMissing))?;
         let tier = Tier { access_key, secret, ..previous.settings.clone() };
-        self.check_tier(&tier).await.map_err(refusal)?;
+        // The check writes, and a copy may need new credentials to read.
+        if !self.store.sets().is_copy() {
+            self.check_tier(&tier).await.map_err(refusal)?;
+        }
         let tier = self.identities.encrypt_tier(name, tier).await?;
         self.exchange_tier(name, Some(&previous), Some(&tier)).await
     }

@@ -22,13 +22,13 @@ use basalt_cluster::shutdown::ShutdownHandle;
 use basalt_cluster::takeover::node::LocalService;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::CoreRuntime;
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::WallMs;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
-use basalt_net::changes::Changes;
 use basalt_net::cores::CoreMailbox;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
+use basalt_net::reachability::Reachability;
 use basalt_net::service::Service;
 use basalt_net::wire::message::RequestBatch;
 use basalt_net::wire::message::call::{
@@ -55,7 +55,7 @@ pub(super) struct RunningPeerService {
     pub(super) paths: Paths,
     pub(super) slots: Rc<LocalDriveSlots>,
     pub(super) nodes: Nodes,
-    pub(super) changes: Changes,
+    pub(super) reach: Reachability,
     pub(super) traffic: traffic::TrafficLog,
     pub(super) ending: ShutdownHandle,
     pub(super) witness: ActivityFeed,
@@ -71,8 +71,8 @@ impl Service for RunningPeerService {
         self.mailbox.send_to_own(asked.set, asked.requests)
     }
 
-    fn beacon(&self, from: NodeIndex, has_changed: bool) {
-        self.changes.note_beacon(from, has_changed, self.runtime.now());
+    fn beacon(&self, from: NodeIndex, has_changed: bool, time: Option<WallMs>) {
+        self.reach.note_beacon(from, (has_changed, time), &self.runtime);
     }
 
     fn call(&self, from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {

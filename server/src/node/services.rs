@@ -86,7 +86,7 @@ pub(super) fn for_peers(
             slots: Rc::new(distributed::local_drive_slots(&shared.config)),
             nodes: nodes.clone(),
             traffic: shared.traffic.clone(),
-            changes: shared.reach.changes().clone(),
+            reach: shared.reach.clone(),
             ending: shared.ending.clone(),
             witness: witness.clone(),
             freeze: freeze.clone(),

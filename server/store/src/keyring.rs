@@ -81,7 +81,7 @@ impl Keyring {
         self.state.sets.runtime()
     }
 
-    fn sets(&self) -> &ErasureSets {
+    pub fn sets(&self) -> &ErasureSets {
         &self.state.sets
     }
 

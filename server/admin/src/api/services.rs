@@ -7,6 +7,7 @@ use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
 use basalt_s3::error::S3Error;
+use basalt_store::warnings::Warning;
 use futures_util::future::{join_all, join4};
 use serde_json::{Value, json};
 
@@ -53,6 +54,11 @@ impl AdminApi {
             info["sqsARN"] = names.map(|name| events::arn(&region, name)).collect();
         }
         info["services"] = services;
+        for kind in Warning::ALL {
+            if let Some(text) = self.store.sets().warnings().summary(kind) {
+                info["warnings"][kind.name()] = text.into();
+            }
+        }
         if let Some(mut locked) = locked
             && locked.count > 0
         {

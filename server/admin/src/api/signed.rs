@@ -3,7 +3,7 @@
 //! Invariant: a client cannot keep a revoked permission by prolonging a request body or a streamed
 //! response.
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, WallMs};
 use basalt_iam::policy::Action;
 use basalt_s3::auth::{Administrator, Arrival, AuthHead};
 use basalt_s3::error::S3Error;
@@ -36,7 +36,8 @@ impl AdminApi {
         };
         let claimant = self.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        self.auth.authenticator.administrator(&head, signed.arrival, self.store.runtime().wall().0)
+        let now = self.store.runtime().times().nearest(WallMs(signed.arrival.now_ms));
+        self.auth.authenticator.administrator(&head, signed.arrival, now.0)
     }
 
     /// Fails unless the signer is currently allowed one of `actions`.

@@ -130,6 +130,9 @@ impl Call {
                 if Some(named) == master_key {
                     return Err(Reason::MasterKeyExists.into());
                 }
+                if keyring.sets().is_copy() {
+                    return Err(Error::Failed(basalt_store::Error::InactiveCopy.into()));
+                }
                 service.ok_or(Reason::MasterKeyOnly)?.create_key(named).await.map_err(refusal)?;
                 json!({})
             }

@@ -2,6 +2,7 @@
 
 mod access_keys;
 mod config;
+mod consent;
 mod heal;
 mod info;
 mod policies;
@@ -49,6 +50,10 @@ pub(crate) enum Command {
     /// Change the drives or nodes of a pool
     #[command(subcommand)]
     Reshape(reshape::Command),
+    /// Let a restored backup replace its original
+    Activate(consent::Activate),
+    /// Accept a large step of a single node's clock
+    ConfirmClock(consent::ConfirmClock),
     /// Print the requests of all nodes as they end
     Trace(trace::Trace),
 }
@@ -67,6 +72,8 @@ impl Command {
             Self::Decommission(command) => command.run(session),
             Self::Rebalance(command) => command.run(session),
             Self::Reshape(command) => command.run(session),
+            Self::Activate(command) => command.run(session),
+            Self::ConfirmClock(command) => command.run(session),
             Self::Trace(command) => command.run(session),
         }
     }

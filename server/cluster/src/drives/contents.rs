@@ -16,7 +16,7 @@ use rustix::process::{getegid, geteuid};
 use super::folders::{is_empty_folder, is_placeholder};
 use super::{
     DATA_FILE, DriveRequirements, Fault, NEW_RESHAPE_FILE, NEW_ROOT_CREDENTIALS_FILE,
-    REPLACE_MARKER_FILE, RESHAPE_FILE, ROOT_CREDENTIALS_FILE, State, backup, mounts, notice,
+    REPLACE_MARKER_FILE, RESHAPE_FILE, ROOT_CREDENTIALS_FILE, State, backup, copy, mounts, notice,
     previous, unreadable,
 };
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
@@ -62,7 +62,8 @@ impl<'a> Contents<'a> {
             let kind = entry.file_type().map_err(unreadable)?;
             match name.as_str() {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
-                REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
+                REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE | copy::FILE
+                    if kind.is_file() => {}
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
                 backup::FILE if kind.is_file() => contents.is_backup = true,
@@ -230,8 +231,16 @@ fn is_empty_stray(directory: &Path, name: &str) -> bool {
 
 /// Whether Basalt may need the name for a file.
 fn is_reserved(name: &str) -> bool {
-    [DATA_FILE, REPLACE_MARKER_FILE, notice::FILE, backup::FILE, MARKER_FILE, NEW_MARKER_FILE]
-        .contains(&name)
+    [
+        DATA_FILE,
+        REPLACE_MARKER_FILE,
+        notice::FILE,
+        backup::FILE,
+        copy::FILE,
+        MARKER_FILE,
+        NEW_MARKER_FILE,
+    ]
+    .contains(&name)
         || [PREVIOUS_FOLDER, RESHAPE_FILE, NEW_RESHAPE_FILE].contains(&name)
         || further_file_start(DATA_FILE, name).is_some()
 }

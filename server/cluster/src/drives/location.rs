@@ -400,10 +400,8 @@ fn note_use(path: &Path) {
         }
         _ => {}
     }
-    if let Err(error) = fs::remove_file(path.join(super::backup::FILE))
-        && error.kind() != ErrorKind::NotFound
-    {
-        tracing::debug!(drive = %path.display(), %error, "cannot remove the file that marks a backup");
+    if let Err(error) = super::copy::mark_if_backup(path) {
+        tracing::debug!(drive = %path.display(), %error, "cannot replace the file that marks a backup");
     }
     if let Err(error) = mounts::remember(path) {
         tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::node_clock::Times;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::IamRecord;
 use basalt_s3::auth::Authorizer;
@@ -53,16 +54,16 @@ impl SignedOut {
         session.ends_ms <= self.all_until_ms || self.sessions.iter().any(is_it)
     }
 
-    fn merge(&mut self, other: &Self, now_ms: u64, lifetime: SessionLifetime) {
+    fn merge(&mut self, other: &Self, now: Times, lifetime: SessionLifetime) {
         self.all_until_ms = self.all_until_ms.max(other.all_until_ms);
         self.sessions.extend_from_slice(&other.sessions);
-        self.sessions.retain(|(ends_ms, _)| *ends_ms > now_ms);
+        self.sessions.retain(|(ends_ms, _)| *ends_ms > now.confirmed.0);
         self.sessions.sort();
         self.sessions.dedup();
         let surplus = self.sessions.len().saturating_sub(SESSIONS_MAX);
         if let Some((ends_ms, _)) = self.sessions.drain(..surplus).next_back() {
             // Any key of the user can sign a cookie with any expiry. That must not end the user's future sessions.
-            self.all_until_ms = self.all_until_ms.max(ends_ms.min(now_ms + lifetime.millis()));
+            self.all_until_ms = self.all_until_ms.max(ends_ms.min(now.wall.0 + lifetime.millis()));
         }
     }
 }
@@ -133,7 +134,7 @@ impl SignOuts {
         if !unstored.contains_key(&name) {
             self.runtime.spawn(Rc::clone(self).store_later(name.clone()));
         }
-        unstored.entry(name).or_default().merge(&added, self.runtime.wall().0, self.lifetime);
+        unstored.entry(name).or_default().merge(&added, self.runtime.times(), self.lifetime);
     }
 
     async fn store_later(self: Rc<Self>, name: String) {
@@ -153,7 +154,7 @@ impl SignOuts {
     async fn store(&self, name: &str, added: &SignedOut) -> bool {
         let add = |before: Option<SignedOut>| {
             let mut record = before.unwrap_or_default();
-            record.merge(added, self.runtime.wall().0, self.lifetime);
+            record.merge(added, self.runtime.times(), self.lifetime);
             Ok::<_, Infallible>(Some(record))
         };
         matches!(self.in_time(self.auth.identities.change(name, add)).await, Some(Ok(())))

@@ -214,7 +214,9 @@ impl Server {
             &self.inner.endpoint.host_id,
         );
         answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
-        response::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
+        if !answer.headers().contains_key(DATE) {
+            response::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
+        }
     }
 
     fn refusal(&self, failure: &S3Error, path: &str, request_id: &str) -> S3Response {

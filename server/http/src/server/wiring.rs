@@ -256,7 +256,7 @@ fn targets(store: &Store, node: &NodeServices, part: CoreShare) -> Webhooks {
 
 fn remote_client(store: &Store, node: &NodeServices) -> RemoteClient {
     RemoteClient {
-        runtime: store.runtime().clone(),
+        sets: store.sets().clone(),
         transport: Rc::clone(&node.transport),
         unknown_outcome_at: Rc::default(),
     }

@@ -130,7 +130,7 @@ impl Identities {
 
     /// Returns whether it succeeded. `added` is newest first.
     async fn add_to_stored(&self, holder: &str, added: Vec<Session>) -> bool {
-        let now_ms = self.store.runtime().wall().0;
+        let now_ms = self.store.runtime().confirmed_wall().0;
         let add = |before: Option<Sessions>| {
             let mut stored = before.unwrap_or_default();
             stored.sessions.retain(|session| now_ms < session.expires_ms);

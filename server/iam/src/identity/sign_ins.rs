@@ -208,7 +208,7 @@ impl Identities {
 
     /// The federated users who may still have a valid token. Removes the records of the others.
     pub(super) async fn signed_in_users(&self) -> Result<Vec<FederatedUser>> {
-        let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
+        let (now_ms, mut present) = (self.store.runtime().confirmed_wall().0, Vec::new());
         let stays = |visitor: &StoredSignIn| visitor.until_ms >= now_ms;
         for (name, visitor) in self.list::<StoredSignIn>().await? {
             match stays(&visitor) {

@@ -124,7 +124,7 @@ impl Identities {
         if self.read::<Membership>(Membership::OWN).await?.is_none() {
             return Ok(());
         }
-        let now_ms = self.store.runtime().wall().0;
+        let now_ms = self.store.runtime().confirmed_wall().0;
         let add = |revoked: Option<RevokedSignIns>| {
             let mut revoked = revoked.unwrap_or_default();
             revoked.until_ms.retain(|_, until_ms| now_ms < *until_ms);

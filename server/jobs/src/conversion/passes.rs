@@ -281,7 +281,7 @@ impl SetConversion {
     /// Retries the kept keys, and removes MinIO's unfinished uploads a day after the takeover.
     async fn clean_up(&mut self, takeover: Takeover) -> Result<Duration> {
         let (minio, runtime) = (self.converter.store.minio(), self.converter.store.runtime());
-        if !self.has_removed_uploads && runtime.wall().0 > takeover.uploads_expire_ms() {
+        if !self.has_removed_uploads && runtime.confirmed_wall().0 > takeover.uploads_expire_ms() {
             for drive in minio.deployment()?.drives_of(self.set.0) {
                 self.remove_from(drive, Removal::Uploads).await?;
             }

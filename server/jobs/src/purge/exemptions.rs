@@ -78,9 +78,10 @@ impl Purger {
         set: SetIndex,
         group: &[PurgeableKey],
     ) -> Vec<Key> {
-        let now_ms = self.store.runtime().wall().0;
-        let is_recent =
-            |record: &Record| now_ms.abs_diff(record.modified_ms()) < LOST_OBJECT_TOMBSTONE_MS;
+        let now_ms = self.store.runtime().confirmed_wall().0;
+        let is_recent = |record: &Record| {
+            now_ms.saturating_sub(record.modified_ms()) < LOST_OBJECT_TOMBSTONE_MS
+        };
         let if_kept = async |spent: &PurgeableKey| {
             let head = self.store.registers().decide_head(set, &spent.key).await;
             let is_kept = head.map_or(true, |head| head.is_some_and(|(_, it)| is_recent(&it)));

@@ -131,7 +131,8 @@ impl Rebalancer {
         let minio = self.store.minio();
         let Ok(deployment) = minio.deployment() else { return Ok(()) };
         let Some(takeover) = minio.state().await? else { return Ok(()) };
-        let left_ms = takeover.uploads_expire_ms().saturating_sub(self.store.runtime().wall().0);
+        let left_ms =
+            takeover.uploads_expire_ms().saturating_sub(self.store.runtime().confirmed_wall().0);
         for set in sets.filter(|set| left_ms > 0 && *set < deployment.set_count()) {
             if deployment.has_uploads(set).await.map_err(Error::from)? {
                 return Err(PoolError::MinioUploads { hours: left_ms.div_ceil(3_600_000) });

@@ -247,7 +247,8 @@ impl Replication {
             let task = self.store.registers().read_key(set, &key).await?;
             if task.live().is_some_and(|task| {
                 task.metadata() == "null"
-                    && self.store.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+                    && self.store.runtime().confirmed_wall().0
+                        < task.modified_ms() + NAMING_TAKES_MS
             }) {
                 return Ok(false);
             }

@@ -147,7 +147,7 @@ impl Replication {
             let bucket = self.store.registers().read_bucket(&bucket.name).await?;
             if let Ok(awaited) = serde_json::from_slice(&task.metadata())
                 && bucket.replication != Some(RulesRevision(awaited))
-                && self.store.runtime().wall().0 < task.modified_ms() + NAMING_TAKES_MS
+                && self.store.runtime().confirmed_wall().0 < task.modified_ms() + NAMING_TAKES_MS
             {
                 return Ok(false);
             }

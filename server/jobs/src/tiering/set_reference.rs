@@ -1,10 +1,11 @@
-//! Tier references that are stored on two erasure sets, however many there are: on the version's set,
+//! Tier references that are stored on at most two erasure sets, however many there are: on the version's set,
 //! and as a spare on another one, which outlives the loss of the first. The sweep moves them after
 //! their version has moved.
 //!
 //! Invariant: each such reference has a random stub id, and so its own tier chunks. Attempts that
-//! do not find each other's reference, as when the key moves between pools, therefore cannot
-//! overwrite each other's data.
+//! do not find each other's reference, as when the key moves between pools or the deployment is
+//! cloned, therefore cannot overwrite each other's data. Attempts that share a reference send the
+//! same bytes.
 
 use basalt_engine::record::Record;
 use basalt_engine::seam::Random;
@@ -81,7 +82,9 @@ impl Tiering {
                 return Ok(found.reference);
             }
         }
-        new.stub.id = OperationId(self.store.runtime().random_u128());
+        // A snapshot of the process's memory would repeat the core's own random numbers.
+        let secret = self.store.runtime().random_secret();
+        new.stub.id = OperationId(u128::from_le_bytes(std::array::from_fn(|at| secret[at])));
         Ok(new)
     }
 

@@ -43,13 +43,16 @@ impl SweepShare {
 }
 
 impl Tiering {
-    /// Whether references are stored and swept per set: not with a single set, nor while a node of an
-    /// earlier release is connected.
-    pub(super) fn is_divided(&self) -> bool {
+    /// Whether new references are stored per set: always, except during an upgrade from a release that
+    /// knows only cluster records.
+    pub(super) fn uses_set_references(&self) -> bool {
         let sets = self.store.sets();
-        sets.indexes().count() > 1
-            && sets.supports(Feature::TASKS_PER_SET)
-            && sets.connected_peers_support(VERSION_SWEEP_SHARES)
+        sets.supports(Feature::TASKS_PER_SET) && sets.connected_peers_support(VERSION_SWEEP_SHARES)
+    }
+
+    /// Whether references are swept per set.
+    fn is_divided(&self) -> bool {
+        self.store.sets().indexes().count() > 1 && self.uses_set_references()
     }
 
     /// The share that the owner of `set` sweeps, or with `None` the deployment's owner. The latter

@@ -90,7 +90,7 @@ impl Tiering {
         let tier_reference =
             TierReference { stub, incarnation, bucket: name, version: *version, key: key.clone() };
         let set = self.store.registers().place(&bucket.name, key).set;
-        let on_set = self.is_divided().then_some((set, *operation));
+        let on_set = self.uses_set_references().then_some((set, *operation));
         let tier_reference = match on_set {
             Some(at) => Box::pin(self.choose_set_reference(at, tier_reference)).await?,
             None => tier_reference,

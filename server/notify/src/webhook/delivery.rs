@@ -32,6 +32,9 @@ const RETRIES_BEFORE_SETTING_ASIDE: u32 = 3;
 /// Of a file, with pauses of a minute together.
 const READS_MAX: u32 = 6;
 const READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), PAUSE_MAX);
+/// How often a copy with queued events checks whether it is activated.
+const ACTIVATION_POLL: Duration = Duration::from_secs(1);
+
 pub(super) struct DeliveryQueue {
     way: Rc<DeliveryState>,
     documents: UnboundedSender<(Bytes, Lease)>,
@@ -287,6 +290,13 @@ impl DeliveryState {
     async fn deliver(&self, documents: &[Bytes]) -> bool {
         let (mut left, mut retry) = (documents.to_vec(), 0);
         let is_done = loop {
+            if self.event_store.as_ref().is_some_and(|store| store.sets().is_copy()) {
+                if self.endpoint.is_removed() {
+                    break false;
+                }
+                self.runtime.sleep(ACTIVATION_POLL).await;
+                continue;
+            }
             let Attempt { outcomes, retry_after, .. } = self.endpoint.post(&left).await;
             let mut kept = Vec::new();
             for (document, outcome) in left.into_iter().zip(outcomes) {

@@ -118,9 +118,8 @@ impl Endpoint {
 
     /// Whether the target is a broker that this node can use now.
     pub async fn reaches_broker(&self) -> bool {
-        let check = self.broker.borrow().as_ref().map(|broker| broker.client.check());
-        let Some(check) = check else { return false };
-        check.await.is_ok()
+        let Some(broker) = self.broker.borrow().clone() else { return false };
+        broker.check().await.is_ok()
     }
 
     /// Whether a queue of this size has reached the limit of one node.

@@ -39,7 +39,7 @@ impl Webhooks {
             Destination::Broker(config) => {
                 let brokers = self.brokers.as_ref().ok_or(NO_BROKERS)?;
                 let broker = brokers.broker(name, config);
-                broker.client.check().await.map_err(|cause| {
+                broker.check().await.map_err(|cause| {
                     format!(
                         "{name} cannot use {origin}: {cause}; check the server and these settings"
                     )

@@ -4,12 +4,14 @@
 
 use std::net::IpAddr;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, WallMs};
 use basalt_iam::policy::{Caller, ConditionValue, ConditionValues, Key, Name};
 use basalt_store::{Condition, DAY_MS, Tags};
+use basalt_wire::date;
 use http::HeaderMap;
 use http::request::Parts;
 
+use super::SKEW_MS_MAX;
 use super::authorizer::Authorizer;
 use super::{Authenticated, SignatureSource};
 use crate::error::{Code, S3Error};
@@ -33,7 +35,7 @@ pub struct Arrival {
 impl Authorizer {
     /// A request that the console relays carries the [`Arrival`] of the browser's request.
     pub fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
-        let (proxies, now_ms) = (&self.trusted_proxies, self.store.runtime().wall().0);
+        let (proxies, now_ms) = (&self.trusted_proxies, self.time_for(head).0);
         if let Some(relayed) = head.extensions.get::<Arrival>() {
             return Arrival { now_ms, ..*relayed };
         }
@@ -47,6 +49,29 @@ impl Authorizer {
             now_ms,
         }
     }
+
+    /// The time against which a request is checked. After a step of the node's clock, the clients'
+    /// clocks may show the old time or the new one, and both keep working.
+    fn time_for(&self, head: &Parts) -> WallMs {
+        let now = self.store.runtime().times();
+        let Some(signed) = now.alternative.and_then(|_| signing_time(head)) else {
+            return now.wall;
+        };
+        if signed.0.abs_diff(now.system.0) <= SKEW_MS_MAX
+            && let Some(clock) = self.store.runtime().node_clock()
+        {
+            clock.note_client_support();
+        }
+        now.nearest(signed)
+    }
+}
+
+/// The time that a request states for its signature, which is not verified yet.
+fn signing_time(head: &Parts) -> Option<WallMs> {
+    let header = |name| head.headers.get(name)?.to_str().ok();
+    let parameter = || head.uri.query()?.split('&').find_map(|it| it.strip_prefix("X-Amz-Date="));
+    let text = header("x-amz-date").or_else(parameter).or_else(|| header("date"))?;
+    date::parse_signed(text).map(WallMs)
 }
 
 /// Keys whose values are headers of the request.

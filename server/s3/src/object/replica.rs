@@ -146,7 +146,7 @@ impl ObjectApi {
         if let Some((is_compliance, until_ms)) =
             source_state(request)?.and_then(|state| state.expired_retention)
         {
-            if self.store.runtime().wall().0 < until_ms {
+            if self.store.runtime().confirmed_wall().0 < until_ms {
                 // It would be in force here, without the checks of the usual headers.
                 return Err(Error::Busy.into());
             }
@@ -278,7 +278,7 @@ impl ObjectApi {
         let refusal = Cell::new(None);
         let may_change = |before: &Attributes, after: &Attributes| {
             let (version, now_ms) =
-                ((bucket, &key[..], id.as_str()), self.store.runtime().wall().0);
+                ((bucket, &key[..], id.as_str()), self.store.runtime().confirmed_wall().0);
             let outcome = requester.check_replicated_change(version, before, after, now_ms);
             outcome.map_err(|error| refusal.set(Some(error))).is_ok()
         };

@@ -165,6 +165,9 @@ impl TargetQueues {
     /// Returns whether there is more to do at once.
     async fn step(&self, progress: &mut Progress, ownership: &Ownership) -> Result<bool> {
         self.count_if_due(progress).await?;
+        if self.store.sets().is_copy() {
+            return Ok(false);
+        }
         if progress.held.is_none() {
             progress.held = Some(self.keys_set_aside().await?);
         }

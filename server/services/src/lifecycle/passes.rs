@@ -142,7 +142,8 @@ impl RuledBucket {
         queues: &mut Queues,
     ) -> Result<()> {
         let Shared { store, notifier, pace, reporter } = &**shared;
-        let now = Now { moment: store.runtime().now(), wall_ms: store.runtime().wall().0 };
+        let now =
+            Now { moment: store.runtime().now(), wall_ms: store.runtime().confirmed_wall().0 };
         let is_due = |(scan, schedule): &(&Option<Scan>, &Rc<ScanSchedule>)| {
             let cadence = scan.as_ref().map_or(Cadence::Continuous, |scan| scan.cadence);
             let is_running = Rc::weak_count(schedule) > 0;

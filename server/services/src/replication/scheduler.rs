@@ -192,6 +192,11 @@ impl Worker for Scheduler {
     }
 
     async fn should_run(&mut self, context: &Context) -> bool {
+        // Without a confirmed time, an expired retention would be sent as one in force.
+        let store = self.sender.store();
+        if store.sets().is_copy() || store.runtime().confirmed_wall().0 == 0 {
+            return false;
+        }
         if self.owned_at.is_some_and(|at| self.sender.now().since(at) < INTERVAL) {
             return true;
         }

@@ -186,7 +186,7 @@ impl Check<'_> {
     }
 
     fn probe(&self, method: Method, time: &str) -> Result<RemoteCall, RemoteError> {
-        let id = uuid(self.remote.client.runtime.random_u128());
+        let id = uuid(self.remote.client.sets.runtime().random_u128());
         let mut call = RemoteCall::of_object(method, &self.key(), format!("versionId={id}"));
         for (name, value) in [(REQUEST, "true"), (STATUS, REPLICA), (MODIFIED, time)] {
             call.set(name, value)?;

@@ -222,7 +222,7 @@ impl KeyReplication<'_> {
 
     /// A protected version returns to a site that has deleted it concurrently.
     fn is_protected(&self, info: &ObjectInfo) -> bool {
-        let now_ms = self.store.runtime().wall().0;
+        let now_ms = self.store.runtime().confirmed_wall().0;
         info.protection.is_held
             || info.protection.retention.is_some_and(|one| now_ms < one.until_ms)
     }

@@ -115,7 +115,8 @@ impl Worker for SiteSyncWorker {
     }
 
     async fn should_run(&mut self, context: &Context) -> bool {
-        if self.alone_at.is_some_and(|began| self.sites.store.sets().is_unchanged_since(began)) {
+        let sets = self.sites.store.sets();
+        if sets.is_copy() || self.alone_at.is_some_and(|began| sets.is_unchanged_since(began)) {
             return false;
         }
         let began = self.sites.store.runtime().now();

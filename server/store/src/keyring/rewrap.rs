@@ -138,6 +138,7 @@ impl Keyring {
         if data_key.as_ref().is_err_and(|error| error.kind == KeyServiceErrorKind::NoSuchKey)
             && service.creates_default_key()
             && has_no_named_key
+            && !self.sets().is_copy()
             && self.values().get(&KekName::Deployment.value()).await?.is_none()
         {
             match service.create_key(key).await {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Objects;
-use super::extension::check_removal;
+use super::extension::{by_confirmed_time, check_removal};
 use super::routed::WritableKey;
 use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
 use crate::error::{Error, Result};
@@ -291,20 +291,20 @@ impl WritableKey {
             // Delete markers expire too.
             let is_weighed = version.record.kind().is_live() || standing.is_some();
             condition.check(Some(&version.record).filter(|_| is_weighed))?;
-            let now_ms = self.runtime().wall().0;
+            let now = self.runtime().times();
             let record = &version.record;
             let protection = record.extension().protection;
             let is_covered = standing.is_none()
                 && deleter.earlier().is_some_and(|earlier| {
                     let stamps = VersionReplication::of(record.metadata()).stamps;
-                    earlier.covers(protection, stamps, now_ms)
+                    earlier.covers(protection, stamps, now.confirmed.0)
                 });
             if !is_covered {
-                check_removal(protection, may_bypass_governance, now_ms)?;
+                by_confirmed_time(now, |ms| check_removal(protection, may_bypass_governance, ms))?;
             }
             let names = (key.name(), version.name());
             if let Some(removal) =
-                rules.map(|rules| PendingRemoval::of(names, record, rules, deleter, now_ms))
+                rules.map(|rules| PendingRemoval::of(names, record, rules, deleter, now.wall.0))
                 && !queued.suffices_for(&removal)
             {
                 Box::pin(self.replication_queue().queue_removal(

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 
+use basalt_engine::node_clock::Times;
 use basalt_engine::record::{
     Fields, Kind, Lineage, ObjectLockState, PendingFlags, Record, RecordExtension, RetentionMode,
     WRAPPED_KEY_BYTES_MAX,
@@ -57,6 +58,15 @@ pub fn check_removal(
         false => {
             check_change(protection, ObjectLockState::default(), may_bypass_governance, now_ms)
         }
+    }
+}
+
+/// Runs a `check` of a retention at the confirmed time. While there is none, a request that the node's
+/// own time would allow is to be repeated.
+pub(super) fn by_confirmed_time(now: Times, check: impl Fn(u64) -> Result<()>) -> Result<()> {
+    match check(now.confirmed.0) {
+        Err(_) if now.confirmed.0 == 0 && check(now.wall.0).is_ok() => Err(Error::UNCONFIRMED_TIME),
+        checked => checked,
     }
 }
 
@@ -170,12 +180,8 @@ impl Objects {
                 replication_state.is_released |=
                     from.is_held && !fields.extension.protection.is_held;
                 mark_change_pending(fields, replication_state, change, rules.as_deref(), key);
-                check_change(
-                    from,
-                    fields.extension.protection,
-                    may_bypass_governance,
-                    self.runtime().wall().0,
-                )
+                let check = |ms| check_change(from, to, may_bypass_governance, ms);
+                by_confirmed_time(self.runtime().times(), check)
             };
             home.update_version(&object, true, Some(name), change).await?;
             match home.fence_removals(&object, name).await {

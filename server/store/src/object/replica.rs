@@ -271,7 +271,8 @@ impl Objects {
         (seen, authority): (DeletedState, Authority),
     ) -> Result<()> {
         let change = |fields: &mut Fields, rules: Option<&Rules>| {
-            let (protection, now_ms) = (fields.extension.protection, self.runtime().wall().0);
+            let (protection, now_ms) =
+                (fields.extension.protection, self.runtime().confirmed_wall().0);
             let state = VersionReplication::of(fields.metadata.clone());
             // Otherwise the retention has ended by the sender's clock only.
             let is_concurrent = state.stamps.protection() != seen.stamps.protection()
@@ -298,7 +299,7 @@ impl Objects {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let merge = |fields: &mut Fields, rules: Option<&Rules>| {
-                merge_into(fields, update, (rules, key), self.runtime().wall().0)
+                merge_into(fields, update, (rules, key), self.runtime().confirmed_wall().0)
             };
             self.change_replica(bucket, key, name_of(id)?, &merge).await?;
             self.make_latest_current(bucket, key).await

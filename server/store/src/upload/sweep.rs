@@ -126,7 +126,7 @@ impl Sweep<'_> {
     }
 
     fn has_rested(&self, record: &Record) -> bool {
-        let now = self.uploads.runtime().wall().0;
+        let now = self.uploads.runtime().confirmed_wall().0;
         let rested = Duration::from_millis(now.saturating_sub(record.modified_ms()));
         rested >= self.age
     }

@@ -63,6 +63,8 @@ pub(super) const KINDS: &[Kind] = &[
     store("revocation", 1, "rights_end_and_begin_everywhere_when_that_is_acknowledged"),
     store("set-outages", 2, "no_erasure_set_is_needed_for_the_keys_of_others"),
     store("services", 3, "lifecycle_and_replication_continue_without_one_node"),
+    store("clocks", 3, "one_wrong_clock_expires_nothing_early"),
+    store("copy", 1, "a_copy_changes_nothing_outside_until_it_is_activated"),
     store("events", 1, "events_are_delivered_without_one_node"),
     store("event-tables", 1, "a_table_of_objects_never_regains_a_deleted_row"),
     store("catalog", 3, "catalog_commits_are_linearizable"),
@@ -111,6 +113,7 @@ mod tests {
         let others = tests.filter(|test| KINDS.iter().all(|kind| kind.test != *test));
         let with_fixed_seeds = [
             "seeds_that_were_found_stay_good",
+            "a_node_that_trusts_its_wrong_clock_is_noticed",
             "mistakes_in_the_catalog_are_noticed",
             "a_change_that_does_not_bind_yet_is_noticed",
             "stale_caches_and_a_special_first_set_are_noticed",

@@ -47,6 +47,9 @@ impl Info {
             "{online} online, {offline} offline, EC:{}",
             backend["standardSCParity"].number()
         );
+        for (_, warning) in info["warnings"].as_object().into_iter().flatten() {
+            text += &format!("\nWarning: {}", warning.text());
+        }
         session.output.success(json!({ "info": info }), text);
         Ok(())
     }

@@ -68,7 +68,7 @@ pub struct SyncState {
 
 impl SyncState {
     async fn forget_changed(&mut self, sets: &ErasureSets, members: Members) {
-        let valid_for = (members, sets.runtime().wall().0 / DAY_MS);
+        let valid_for = (members, sets.runtime().confirmed_wall().0 / DAY_MS);
         let changed = self.feeds.poll(sets, &Vec::from_iter(sets.member_sets(members))).await;
         match (changed, std::mem::replace(&mut self.valid_for, valid_for) == valid_for) {
             (Changed::Ranges(ranges), true) => {
@@ -273,12 +273,12 @@ impl ClusterRecords {
     }
 
     fn is_removable(&self, key: &Key, copies: &[SetCopy]) -> bool {
-        let now_ms = self.runtime().wall().0;
+        let now_ms = self.runtime().confirmed_wall().0;
         let kept_ms = match is_tier_reference(key) {
             true => TIER_DELETION_KEPT_MS,
             false => DELETION_KEPT_MS,
         };
-        let is_old = |record: &Record| now_ms.abs_diff(record.modified_ms()) >= kept_ms;
+        let is_old = |record: &Record| now_ms.saturating_sub(record.modified_ms()) >= kept_ms;
         self.are_on_all_sets()
             && copies.len() == self.sets().indexes().count()
             && copies

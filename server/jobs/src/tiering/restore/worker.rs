@@ -11,17 +11,21 @@ use std::rc::Rc;
 use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{Key, SetIndex};
+use basalt_store::Span;
 use basalt_store::api::RestoreStatus;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::set_keys::SET_TIER_REFERENCES;
-use basalt_store::format::tier_stub::restore_of;
+use basalt_store::format::tier_stub::{Stub, restore_of};
 use basalt_store::payload::admission::Admission;
+use basalt_store::payload::tier::TierRequest;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::register::write::Write;
 use basalt_store::staging::Stager;
+use basalt_store::warnings::Warning;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::download::Download;
 use super::task::{self, RestoreTask};
@@ -34,6 +38,7 @@ const JOB: &str = "restore";
 /// The limits of one queue.
 const TASKS_IN_MEMORY: usize = 512;
 const TASKS_IN_FLIGHT: u64 = 8;
+const CHECKS_IN_FLIGHT: usize = 4;
 const WRITE_BUDGET_BYTES: u64 = 16 << 20;
 /// Below the size limit of a payload.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
@@ -187,17 +192,43 @@ impl Queue {
                         self.publish(TierEventKind::Restored, reference).await;
                     }
                 }
-                Some(RestoreStatus::Restored { expiry_ms }) if self.now_ms() < expiry_ms => {
+                Some(RestoreStatus::Restored { expiry_ms }) if self.confirmed_ms() < expiry_ms => {
                     return Ok(Some(task.expiry_key(expiry_ms)));
                 }
                 Some(RestoreStatus::Restored { .. }) => {
+                    Box::pin(self.check_tier_has(&reference.stub)).await?;
                     self.tiering.set_restore_status(reference, record.operation(), None).await?;
                     self.publish(TierEventKind::RestoreExpired, reference).await;
                     break;
                 }
             }
         }
+        self.tiering.store.sets().warnings().clear(Warning::KeptData, &subject_of(&reference.stub));
         Ok(None)
+    }
+
+    /// Fails unless the tier has every chunk. After a backup was restored, the local copy can be the
+    /// last one: the original may have deleted the version.
+    async fn check_tier_has(&self, stub: &Stub) -> Result<()> {
+        let (sets, payload_io) = (self.tiering.store.sets(), self.tiering.store.payload_io());
+        let fetch = async |number| {
+            let name = stub.tier_chunk_name(sets.deployment(), number);
+            let end = stub.stored_bytes() - number * stub.tier_chunk_bytes();
+            let end = end.min(stub.tier_chunk_bytes());
+            let last = TierRequest::Fetch { name, span: Span { start: end - 1, end } };
+            match payload_io.request_tier(&stub.tier, last).await?.len() {
+                1 => Ok(()),
+                _ => Err(Error::Tier { tier: stub.tier.clone(), reason: "a chunk is cut".into() }),
+            }
+        };
+        let fetches = stream::iter(0..stub.tier_chunks()).map(&fetch);
+        let checked = fetches.buffer_unordered(CHECKS_IN_FLIGHT).try_collect::<()>().await;
+        let text = "Restored objects are kept beyond their expiry, because their tier cannot return \
+                    them. The log names them. Repair the tier, or copy them.";
+        if checked.is_err() {
+            sets.warnings().raise(Warning::KeptData, &subject_of(stub), text.to_owned());
+        }
+        checked
     }
 
     /// The version's record; `None` if the version was deleted or replaced.
@@ -224,4 +255,13 @@ impl Queue {
     fn now_ms(&self) -> u64 {
         self.tiering.store.sets().runtime().wall().0
     }
+
+    fn confirmed_ms(&self) -> u64 {
+        self.tiering.store.sets().runtime().confirmed_wall().0
+    }
+}
+
+/// The subject of the warning about a restored copy that is kept.
+fn subject_of(stub: &Stub) -> String {
+    format!("restore {:032x}", stub.id.0)
 }

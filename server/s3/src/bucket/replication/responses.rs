@@ -106,6 +106,7 @@ impl ReplicationConfig {
         while runtime.now().since(began) < WAIT_MAX
             && let Ok(awaited) = self.target_summary(request.bucket()).await
             && !awaited.targets.is_empty()
+            && !self.store.sets().is_copy()
             && let Ok(Some(version)) = replication.pending_version(&awaited.bucket, request.key(), name).await
             && !version.pending.is_disjoint(&awaited.targets)
             // The failure may be that of an asynchronous target.

@@ -103,7 +103,8 @@ impl KeyReplication<'_> {
             None => was_bypassed,
             Some(_) => {
                 own != theirs
-                    && (was_bypassed || !weakens(theirs, own, self.store.runtime().wall().0))
+                    && (was_bypassed
+                        || !weakens(theirs, own, self.store.runtime().confirmed_wall().0))
             }
         };
         if !is_needed {

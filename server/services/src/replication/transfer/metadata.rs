@@ -51,7 +51,11 @@ impl KeyReplication<'_> {
         }
         // MinIO applies a replicated delete even to a locked version.
         let is_covered = |protection| {
-            removal.state.covers(protection, Stamps::default(), self.store.runtime().wall().0)
+            removal.state.covers(
+                protection,
+                Stamps::default(),
+                self.store.runtime().confirmed_wall().0,
+            )
         };
         let is_protected = match &presence {
             Presence::Version(head) => {
@@ -184,7 +188,7 @@ impl KeyReplication<'_> {
 
     /// Its retention, unless that is over.
     pub(super) fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
-        let now_ms = self.store.runtime().wall().0;
+        let now_ms = self.store.runtime().confirmed_wall().0;
         info.protection.retention.filter(|retention| now_ms < retention.until_ms)
     }
 

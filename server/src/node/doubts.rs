@@ -1,0 +1,53 @@
+//! Sets up what keeps a node from acting on doubtful evidence: its clock, and its state as a copy of
+//! another deployment.
+
+use basalt_cluster::activation;
+use basalt_cluster::clock::{lone, majority};
+use basalt_config::error::CommandError;
+use basalt_engine::node_clock::NodeClock;
+use basalt_engine::runtime::{CoreId, CoreRuntime};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_store::Store;
+use basalt_store::warnings::Warnings;
+
+use super::bootstrap::distributed;
+use super::{DriveSlot, NodeConfig, Shared};
+
+/// The warnings with which the node starts.
+pub(super) fn first_warnings(config: &NodeConfig) -> Result<Warnings, CommandError> {
+    let (warnings, drives) = (Warnings::default(), config.sets.iter().flatten());
+    let paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
+    match activation::restored_drive(paths) {
+        // The other nodes would not know that they belong to a copy.
+        Some(drive) if config.cluster.is_some() => Err(CommandError::usage(
+            "a restored backup cannot become a cluster yet",
+            format!("{} comes from a backup that is not activated", drive.display()),
+            "start this node alone, with the drives of the backup, and run `basalt admin activate ALIAS`",
+        )),
+        Some(_) => {
+            activation::hold(&warnings);
+            Ok(warnings)
+        }
+        None => Ok(warnings),
+    }
+}
+
+/// Makes this core use the node's clock.
+pub(super) fn use_clock(runtime: &CoreRuntime, shared: &Shared) {
+    let new: fn(_) -> NodeClock =
+        if shared.config.cluster.is_some() { majority::new_clock } else { lone::new_clock };
+    runtime.use_node_clock(shared.clock.get_or_init(|| new(runtime.times())).clone());
+}
+
+/// Starts the task that sets the node's clock, on the first core.
+pub(super) fn watch_clock(store: &Store, shared: &Shared) {
+    let runtime = store.runtime();
+    let Some(clock) = runtime.node_clock().filter(|_| runtime.core() == CoreId(0)) else { return };
+    let Some(cluster) = &shared.config.cluster else {
+        return runtime.spawn(lone::run(store.for_records(), clock));
+    };
+    let names = cluster.nodes.iter().map(ToString::to_string).collect();
+    let comparison = majority::Comparison::new(clock, cluster.this, names);
+    let nodes = distributed::nodes(&shared.config, cluster.this);
+    runtime.spawn(comparison.run(store.clone(), shared.reach.clone(), nodes));
+}

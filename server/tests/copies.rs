@@ -1,0 +1,129 @@
+//! A second server on a backup or a clone of a running deployment, whose tier is on a third.
+#![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
+
+use std::process::Command;
+
+use basalt_harness::{Cluster, SECRET, USER, server_program, text};
+use basalt_wire::admin::encryption::encrypt_admin_body_fast;
+use serde_json::json;
+
+const ORIGINAL: usize = 0;
+const COPY: usize = 1;
+const REMOTE: usize = 2;
+const OBJECTS: usize = 4;
+const RULES: &[u8] = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter></Filter>\
+    <Transition><Days>0</Days><StorageClass>COLD</StorageClass></Transition></Rule>\
+    </LifecycleConfiguration>";
+
+fn body(number: usize) -> Vec<u8> {
+    format!("object {number}, ").repeat(20_000).into_bytes()
+}
+
+/// Has objects on the tier in `early`, and local ones in `late`.
+fn start() -> Cluster {
+    let cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 3);
+    let mut cluster =
+        cluster.with(&[("BASALT_BROWSER", "off"), ("MINIO_SCANNER_SPEED", "fastest")]);
+    cluster.start_nodes(&[REMOTE], &["remote"]);
+    cluster.start_nodes(&[ORIGINAL], &["original"]);
+    cluster.client(REMOTE).put("/cold", b"");
+    let settings = json!({ "Endpoint": cluster.url(REMOTE), "AccessKey": USER, "SecretKey": SECRET, "Bucket": "cold" });
+    let tier = json!({ "Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": settings });
+    let client = cluster.client(ORIGINAL);
+    client
+        .put("/minio/admin/v3/tier", &encrypt_admin_body_fast(SECRET, tier.to_string().as_bytes()));
+    for bucket in ["early", "late"] {
+        client.put(&format!("/{bucket}"), b"");
+        (0..OBJECTS).for_each(|number| client.put(&format!("/{bucket}/{number}"), &body(number)));
+    }
+    transition(&cluster, ORIGINAL, "early");
+    cluster
+}
+
+fn is_on_tier(cluster: &Cluster, node: usize, bucket: &str) -> bool {
+    (0..OBJECTS).all(|number| {
+        let head = cluster.client(node).ask("HEAD", &format!("/{bucket}/{number}"), &[], b"");
+        head.header("x-amz-storage-class") == Some("COLD")
+    })
+}
+
+fn transition(cluster: &Cluster, node: usize, bucket: &str) {
+    cluster.client(node).put(&format!("/{bucket}?lifecycle="), RULES);
+    cluster.wait_until("the transitions", || is_on_tier(cluster, node, bucket));
+}
+
+#[track_caller]
+fn check_objects(cluster: &Cluster, node: usize, bucket: &str) {
+    for number in 0..OBJECTS {
+        let answer = cluster.client(node).exchange("GET", &format!("/{bucket}/{number}"), &[], b"");
+        assert!(answer.body == body(number), "{bucket}/{number} on node {node}: {}", answer.status);
+    }
+}
+
+fn chunks(cluster: &Cluster) -> usize {
+    text(&cluster.client(REMOTE).get("/cold")).matches("<Key>").count()
+}
+
+fn warning(cluster: &Cluster) -> Option<String> {
+    let health = cluster.client(COPY).exchange("GET", "/minio/health/cluster", &[], &[]);
+    health.header("x-basalt-copy").map(str::to_owned)
+}
+
+fn activate(cluster: &Cluster) -> String {
+    let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[COPY]);
+    let output = cluster.run(&["admin", "activate", "copy"], &[("MC_HOST_copy", &alias)]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stdout)
+}
+
+#[test]
+fn a_server_on_a_backup_leaves_the_tier_alone_until_it_is_activated() {
+    let mut cluster = start();
+    let backup = cluster.command(&["backup", &cluster.url(ORIGINAL), "--to", "monday"]).output();
+    assert!(backup.unwrap().status.success());
+    cluster.start_nodes(&[COPY], &["monday/drive1"]);
+    check_objects(&cluster, COPY, "early");
+    let copy = cluster.client(COPY);
+    copy.put("/late?lifecycle=", RULES);
+    (0..OBJECTS).for_each(|number| drop(copy.call("DELETE", &format!("/early/{number}"), b"")));
+
+    for (method, target) in [("GET", "tier/COLD"), ("PUT", "site-replication/remove")] {
+        let refusal = copy.exchange(method, &format!("/minio/admin/v3/{target}"), &[], b"");
+        assert!(text(&refusal.body).contains("admin activate"), "{}", text(&refusal.body));
+    }
+    // The removal of a tier first deletes the chunks that nothing needs.
+    assert_ne!(copy.exchange("DELETE", "/minio/admin/v3/tier/COLD", &[], b"").status, 204);
+
+    cluster.stop(COPY);
+    cluster.start_nodes(&[COPY], &["monday/drive1"]);
+    assert!(warning(&cluster).unwrap().contains("basalt admin activate"));
+    transition(&cluster, ORIGINAL, "late");
+    assert_eq!(chunks(&cluster), 2 * OBJECTS);
+    ["early", "late"].iter().for_each(|bucket| check_objects(&cluster, ORIGINAL, bucket));
+
+    cluster.stop(ORIGINAL);
+    assert!(activate(&cluster).contains("Activated"));
+    assert_eq!(warning(&cluster), None);
+    cluster.wait_until("the copy's transitions", || is_on_tier(&cluster, COPY, "late"));
+    cluster.wait_until("the copy's deletes", || chunks(&cluster) == 2 * OBJECTS);
+    cluster.stop(COPY);
+    cluster.start_nodes(&[COPY], &["monday/drive1"]);
+    assert_eq!(warning(&cluster), None);
+    assert!(activate(&cluster).contains("already active"));
+    check_objects(&cluster, COPY, "late");
+}
+
+#[test]
+fn a_clone_and_its_original_move_the_same_objects_to_different_names() {
+    let mut cluster = start();
+    cluster.stop(ORIGINAL);
+    let mut copy = Command::new("cp");
+    copy.args(["--recursive", "--sparse=always", "original", "clone"]);
+    assert!(copy.current_dir(cluster.path("")).status().unwrap().success());
+    cluster.start_nodes(&[ORIGINAL], &["original"]);
+    cluster.start_nodes(&[COPY], &["clone"]);
+    assert_eq!(warning(&cluster), None);
+    [ORIGINAL, COPY].iter().for_each(|node| transition(&cluster, *node, "late"));
+    [ORIGINAL, COPY].iter().for_each(|node| check_objects(&cluster, *node, "late"));
+    assert_eq!(chunks(&cluster), 3 * OBJECTS);
+}
