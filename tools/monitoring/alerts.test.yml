@@ -171,3 +171,39 @@ tests:
       - expr: count(ALERTS{alertname="BasaltEventsDropped",alertstate="firing"})
         eval_time: 64m
         exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_clock_offset_seconds', values: 2+0x60 -3600+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltClockWrong, eval_time: 61m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltClockWrong",alertstate="firing"})
+        eval_time: 63m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_warnings{kind="clock"}', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltClocksDisagree, eval_time: 65m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltClocksDisagree",alertstate="firing"})
+        eval_time: 67m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_warnings{kind="copy"}', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltCopyNotActivated, eval_time: 75m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltCopyNotActivated",alertstate="firing"})
+        eval_time: 77m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_warnings{kind="kept-data"}', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltDataKept, eval_time: 75m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltDataKept",alertstate="firing"})
+        eval_time: 77m
+        exp_samples: [{ labels: '{}', value: 1 }]

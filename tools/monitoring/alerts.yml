@@ -39,6 +39,30 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Drives on {{ $labels.server }} are offline or damaged. See that node's log for the cause."
+      - alert: BasaltClockWrong
+        expr: abs(max by (server) (basalt_node_clock_offset_seconds)) > 240
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.server }} is minutes or more off. Set it by NTP: see docs/operating/clocks.md."
+      - alert: BasaltClocksDisagree
+        expr: max by (job) (basalt_node_warnings{kind="clock"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A clock is ignored, or no majority has confirmed the time. Run basalt admin info to see which."
+      - alert: BasaltCopyNotActivated
+        expr: max by (server) (basalt_node_warnings{kind="copy"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server }} runs on a backup, so it replicates nothing and sends no events. If it replaces the original, run basalt admin activate."
+      - alert: BasaltDataKept
+        expr: max by (server) (basalt_node_warnings{kind="kept-data"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server }} keeps data that was due to be deleted, because nothing proves that it is unneeded. See that node's log."
       - alert: BasaltWrongShards
         expr: max by (server, drive) (basalt_drive_wrong_shards) > 0
         for: 1m

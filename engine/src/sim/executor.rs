@@ -56,6 +56,7 @@ impl Simulation {
         let state = State {
             seed,
             prng: Prng::new(seed),
+            secrets: Prng::new(!seed),
             now_ns: 0,
             poll_ns_max: POLL_NS_MAX,
             hash: seed,
@@ -170,6 +171,7 @@ pub(super) struct World {
 struct State {
     seed: u64,
     prng: Prng,
+    secrets: Prng,
     now_ns: u64,
     poll_ns_max: u64,
     hash: u64,
@@ -235,10 +237,9 @@ impl World {
         self.state.borrow_mut().groups[group].prng.next_u64()
     }
 
-    /// Follows from what has happened so far, and changes nothing of what is drawn afterwards.
+    /// Draws from a sequence of its own, which changes no other draw.
     pub(super) fn draw_secret(&self) -> [u8; 32] {
-        let state = self.state.borrow();
-        let mut prng = Prng::new(state.hash ^ state.now_ns);
+        let prng = &mut self.state.borrow_mut().secrets;
         std::array::from_fn(|_| prng.next_u64() as u8)
     }
 

@@ -1,5 +1,6 @@
-// The banner that every page shows while an erasure set is not healthy. The state is public, as in
-// the health checks. Users with admin:ServerInfo also see which sets it concerns.
+// The banner that every page shows while an erasure set is not healthy, or the node has warnings.
+// Both are public, as in the health checks.
+// Users with admin:ServerInfo also see which sets it concerns.
 
 import { TriangleAlert } from "lucide-preact";
 import { call, json, unless } from "../api/http";
@@ -27,11 +28,12 @@ const OUTAGES: Record<string, [tone: Tone, effect: string, runbook: string]> = {
   ],
 };
 
-async function loadState(): Promise<string | undefined> {
+const WARNINGS = ["x-basalt-copy", "x-basalt-clock", "x-basalt-kept-data"];
+
+async function loadHealth(): Promise<Record<string, string> | null> {
   const answer = call("GET", "health", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) });
   // A node of an earlier release lacks the call.
-  const headers = await json<Record<string, string>>(answer).catch(unless("NotImplemented", null));
-  return headers?.["x-basalt-state"];
+  return await json<Record<string, string>>(answer).catch(unless("NotImplemented", null));
 }
 
 /** For example "1 degraded, 2 healthy". */
@@ -92,10 +94,16 @@ function Outage({ state }: { state: string }) {
 }
 
 export function Banner() {
-  const { data: state, error } = useLoad(loadState, [], POLL_MS);
+  const { data: health, error } = useLoad(loadHealth, [], POLL_MS);
+  const state = health?.["x-basalt-state"];
   return (
     <section class="banner" aria-label="Cluster health" aria-live="polite">
       {state && state in OUTAGES && <Outage state={state} />}
+      {WARNINGS.filter((header) => health?.[header]).map((header) => (
+        <Note key={header} tone="warn">
+          <p>{health?.[header]}</p>
+        </Note>
+      ))}
       {error && (
         <Note tone="bad">
           <p>
