@@ -64,16 +64,15 @@ fn chunks(cluster: &Cluster) -> usize {
     text(&cluster.client(REMOTE).get("/cold")).matches("<Key>").count()
 }
 
-fn warning(cluster: &Cluster) -> Option<String> {
-    let health = cluster.client(COPY).exchange("GET", "/minio/health/cluster", &[], &[]);
+fn warning(cluster: &Cluster, node: usize) -> Option<String> {
+    let health = cluster.client(node).exchange("GET", "/minio/health/cluster", &[], &[]);
     health.header("x-basalt-copy").map(str::to_owned)
 }
 
-fn activate(cluster: &Cluster) -> String {
+fn activate(cluster: &Cluster) -> Result<String, String> {
     let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[COPY]);
     let output = cluster.run(&["admin", "activate", "copy"], &[("MC_HOST_copy", &alias)]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout)
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
 #[test]
@@ -96,20 +95,20 @@ fn a_server_on_a_backup_leaves_the_tier_alone_until_it_is_activated() {
 
     cluster.stop(COPY);
     cluster.start_nodes(&[COPY], &["monday/drive1"]);
-    assert!(warning(&cluster).unwrap().contains("basalt admin activate"));
+    assert!(warning(&cluster, COPY).unwrap().contains("basalt admin activate"));
     transition(&cluster, ORIGINAL, "late");
     assert_eq!(chunks(&cluster), 2 * OBJECTS);
     ["early", "late"].iter().for_each(|bucket| check_objects(&cluster, ORIGINAL, bucket));
 
     cluster.stop(ORIGINAL);
-    assert!(activate(&cluster).contains("Activated"));
-    assert_eq!(warning(&cluster), None);
+    assert!(activate(&cluster).unwrap().contains("Activated"));
+    assert_eq!(warning(&cluster, COPY), None);
     cluster.wait_until("the copy's transitions", || is_on_tier(&cluster, COPY, "late"));
     cluster.wait_until("the copy's deletes", || chunks(&cluster) == 2 * OBJECTS);
     cluster.stop(COPY);
     cluster.start_nodes(&[COPY], &["monday/drive1"]);
-    assert_eq!(warning(&cluster), None);
-    assert!(activate(&cluster).contains("already active"));
+    assert_eq!(warning(&cluster, COPY), None);
+    assert!(activate(&cluster).unwrap().contains("already active"));
     check_objects(&cluster, COPY, "late");
 }
 
@@ -122,8 +121,29 @@ fn a_clone_and_its_original_move_the_same_objects_to_different_names() {
     assert!(copy.current_dir(cluster.path("")).status().unwrap().success());
     cluster.start_nodes(&[ORIGINAL], &["original"]);
     cluster.start_nodes(&[COPY], &["clone"]);
-    assert_eq!(warning(&cluster), None);
+    assert_eq!(warning(&cluster, COPY), None);
     [ORIGINAL, COPY].iter().for_each(|node| transition(&cluster, *node, "late"));
     [ORIGINAL, COPY].iter().for_each(|node| check_objects(&cluster, *node, "late"));
     assert_eq!(chunks(&cluster), 3 * OBJECTS);
+}
+
+#[test]
+fn one_command_activates_all_marked_nodes_of_a_cluster() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 3);
+    cluster.drives = (0..3).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();
+    cluster.start(&[]);
+    cluster.stop_all();
+    (0..3).for_each(|node| {
+        std::fs::write(cluster.path(&format!("d{node}/basalt.copy")), "").unwrap()
+    });
+    cluster.start(&[]);
+    assert!((0..3).all(|node| warning(&cluster, node).is_some()));
+
+    cluster.stop(2);
+    let refusal = activate(&cluster).unwrap_err();
+    assert!(refusal.contains(&format!("{} is not activated", cluster.addresses[2])), "{refusal}");
+    cluster.start_nodes(&[2], &[]);
+    assert!(warning(&cluster, 2).is_some());
+    cluster.wait_until("the nodes are connected", || activate(&cluster).is_ok());
+    assert!((0..3).all(|node| warning(&cluster, node).is_none()));
 }

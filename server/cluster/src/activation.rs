@@ -5,18 +5,30 @@
 //! ([`basalt_store::ErasureSets::is_copy`]). Its own queues keep that work.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use basalt_engine::seam::SpawnBlocking;
 use basalt_store::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
+use futures_util::future::join_all;
 
 use crate::drives::copy;
+use crate::health::Overview;
 
 const SUBJECT: &str = "deployment";
+/// The name under which a peer asks this node to activate itself.
+pub const CALL: &str = "activate";
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The first of the `drives` that comes from a backup. It blocks.
-pub fn restored_drive<'a>(drives: impl IntoIterator<Item = &'a Path>) -> Option<&'a Path> {
-    drives.into_iter().find(|drive| copy::is_marked(drive))
+/// Whether `drive` comes from a backup. It blocks.
+pub fn is_restored(drive: &Path) -> bool {
+    copy::is_marked(drive)
+}
+
+/// Whether `drive` comes from the backup of a single node. Nodes that were added to it would not know
+/// that they belong to a copy. It blocks.
+pub fn must_stay_alone(drive: &Path) -> bool {
+    copy::is_of_one_node(drive)
 }
 
 /// Makes the node a copy. It must precede the start of all workers.
@@ -31,7 +43,30 @@ pub fn hold(warnings: &Warnings) {
     );
 }
 
-/// Lets the copy on these `drives` act as the original. Returns whether it was a copy.
+/// Activates every node. Returns whether any was a copy.
+pub async fn activate_all(
+    store: &Store,
+    Overview { nodes, places, .. }: &Overview,
+) -> Result<bool> {
+    let on_node = async |node| {
+        if node == places.this {
+            let own = places.drives.iter().flatten().filter(|drive| drive.node == node);
+            return activate(store, own.map(|drive| drive.path.clone().into()).collect()).await;
+        }
+        let answer = nodes.report_within(CALL_TIMEOUT, node, CALL).await;
+        answer.map(|was_copy| was_copy == "true").map_err(|cause| Error::Backup {
+            reason: format!(
+                "node {} is not activated: {cause}. Repeat the command when it runs this release",
+                places.endpoint(node)
+            ),
+            is_temporary: false,
+        })
+    };
+    let outcomes = join_all(places.all_nodes().map(&on_node)).await;
+    outcomes.into_iter().try_fold(false, |any, was_copy| Ok(any | was_copy?))
+}
+
+/// Lets the node on these `drives` act as the original. Returns whether it was a copy.
 pub async fn activate(store: &Store, drives: Vec<PathBuf>) -> Result<bool> {
     let unmark = move || {
         drives.iter().try_for_each(|drive| {

@@ -16,20 +16,20 @@ use super::{DriveSlot, NodeConfig, Shared};
 /// The warnings with which the node starts.
 pub(super) fn first_warnings(config: &NodeConfig) -> Result<Warnings, CommandError> {
     let (warnings, drives) = (Warnings::default(), config.sets.iter().flatten());
-    let paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
-    match activation::restored_drive(paths) {
-        // The other nodes would not know that they belong to a copy.
-        Some(drive) if config.cluster.is_some() => Err(CommandError::usage(
+    let mut paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
+    if config.cluster.is_some()
+        && let Some(drive) = paths.clone().find(|drive| activation::must_stay_alone(drive))
+    {
+        return Err(CommandError::usage(
             "a restored backup cannot become a cluster yet",
             format!("{} comes from a backup that is not activated", drive.display()),
             "start this node alone, with the drives of the backup, and run `basalt admin activate ALIAS`",
-        )),
-        Some(_) => {
-            activation::hold(&warnings);
-            Ok(warnings)
-        }
-        None => Ok(warnings),
+        ));
     }
+    if paths.any(activation::is_restored) {
+        activation::hold(&warnings);
+    }
+    Ok(warnings)
 }
 
 /// Makes this core use the node's clock.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::stream_source::ActivityFeed;
+use basalt_cluster::activation;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::initialize::BootstrapRound;
@@ -131,6 +132,9 @@ impl Service for RunningPeerService {
                     .map(|it| it.map_or_else(CallAnswer::Refused, CallAnswer::Report))
                     .boxed_local()
             }
+            Call::Report { name } if name == activation::CALL => {
+                self.clone().activate().boxed_local()
+            }
             Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {
                 self.witness.clone().poll(topic, after).map(CallAnswer::StreamBatch).boxed_local()
@@ -157,6 +161,14 @@ impl RunningPeerService {
             };
             report.map_or_else(CallAnswer::Refused, |json| CallAnswer::Report(json.to_string()))
         })
+    }
+
+    async fn activate(self) -> CallAnswer {
+        let drives = self.slots.iter().map(|(.., drive)| drive.path.clone()).collect();
+        match activation::activate(&self.store, drives).await {
+            Ok(was_copy) => CallAnswer::Report(was_copy.to_string()),
+            Err(error) => CallAnswer::Refused(error.to_string()),
+        }
     }
 
     async fn identify(

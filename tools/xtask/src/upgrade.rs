@@ -5,8 +5,8 @@
 //! The upgrade advances when the writers have run every kind of operation in the current state, not
 //! after a fixed time.
 //!
-//! The previous release is also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight,
-//! once with each [`Remedy`].
+//! Releases 0.4.0 and 0.3.0 are also upgraded on four nodes of four drives with TLS, with large [`transfers`] in flight,
+//! the latter once with each [`Remedy`].
 //!
 //! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
@@ -27,7 +27,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use self::load::{Balancer, PLAIN, ROUND, VERSIONED, Writer};
-use self::released::{FIRST, RELEASES};
+use self::released::{FIRST, NEEDS_REMEDIES, RELEASES};
 use self::transfers::Transfers;
 use crate::chaos::Ground;
 use crate::fleet::{Fleet, Shape};
@@ -48,6 +48,8 @@ enum Remedy {
     RaisedParity,
     /// Only upgraded nodes get requests while a node stops.
     PausedWrites,
+    /// Later releases need none.
+    Unneeded,
 }
 
 #[derive(Args)]
@@ -90,8 +92,12 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         verdict.check("the released server refuses the new format", refusal(&mut fleet, &old));
     }
     drop(fleet);
-    let remedies = [Remedy::RaisedParity, Remedy::PausedWrites];
-    for remedy in remedies.into_iter().filter(|_| options.release == RELEASES[0]) {
+    let remedies: &[Remedy] = match options.release.as_str() {
+        NEEDS_REMEDIES => &[Remedy::RaisedParity, Remedy::PausedWrites],
+        release if release == RELEASES[0] => &[Remedy::Unneeded],
+        _ => &[],
+    };
+    for &remedy in remedies {
         let place = folder.path().join(format!("{remedy:?}"));
         let mut fleet =
             Fleet::new(&old, &place, LARGE_SHAPE, Ground::of_ports(LARGE_SHAPE.nodes)?)?;

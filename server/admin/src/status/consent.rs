@@ -29,9 +29,6 @@ impl ClusterStatus {
     }
 
     pub(super) async fn activate(&self) -> Result<Value> {
-        let places = &self.overview.places;
-        let own = places.drives.iter().flatten().filter(|drive| drive.node == places.this);
-        let drives = own.map(|drive| drive.path.clone().into()).collect();
-        Ok(json!({ "wasCopy": activation::activate(&self.store, drives).await? }))
+        Ok(json!({ "wasCopy": activation::activate_all(&self.store, &self.overview).await? }))
     }
 }

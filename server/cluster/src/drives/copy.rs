@@ -2,7 +2,7 @@
 //! the original. All calls block.
 //!
 //! It takes the place of the backup's own file when a server first opens the drive. One of the two exists
-//! at every moment in between.
+//! at every moment in between. An operator marks any other copy of a drive with an empty file of that name.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,6 +23,13 @@ fn directory_of(drive: &Path) -> &Path {
 
 pub(crate) fn is_marked(drive: &Path) -> bool {
     [FILE, backup::FILE].iter().any(|name| directory_of(drive).join(name).exists())
+}
+
+/// Whether the drive comes from `basalt backup`, and so from a deployment of one node.
+pub(crate) fn is_of_one_node(drive: &Path) -> bool {
+    let directory = directory_of(drive);
+    directory.join(backup::FILE).exists()
+        || fs::read(directory.join(FILE)).is_ok_and(|text| text == TEXT.as_bytes())
 }
 
 /// Replaces the backup's file, whose lengths and checksums no longer hold once the drive is in use.

@@ -16,7 +16,9 @@ use crate::command;
 use crate::workspace::Build;
 
 /// The commits of all releases, newest first.
-pub(crate) const RELEASES: [&str; 4] = ["f242bdae", "9949999", "b811841", FIRST];
+pub(crate) const RELEASES: [&str; 5] = ["4b882521", NEEDS_REMEDIES, "9949999", "b811841", FIRST];
+/// Release 0.3.0, the last whose nodes fail writes when another node stops.
+pub(super) const NEEDS_REMEDIES: &str = "f242bdae";
 /// The release that has drive format 1.
 pub(super) const FIRST: &str = "6e64282";
 const RUSTC_WRAPPER: &str = r#"#!/bin/sh
