@@ -7,11 +7,13 @@
 use std::time::Duration;
 
 use basalt_engine::format::Extent;
+use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Random;
+use basalt_engine::seam::{Clock, Random};
 use basalt_engine::snapshot::{Answer, Step};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
+use basalt_store::placement::assignment::control::Decommission;
 use basalt_store::{Error, Result, StorageClass, Store};
 use futures_util::future::join_all;
 
@@ -19,6 +21,8 @@ use futures_util::future::join_all;
 /// found not to respond.
 const PAUSE_WITHIN: Duration = Duration::from_millis(500);
 const STEP_WITHIN: Duration = Duration::from_secs(90);
+/// How long a backup waits for the last step of a decommission.
+const REMOVAL_WITHIN: Duration = Duration::from_secs(10);
 
 type Position = (SetIndex, DriveIndex);
 
@@ -45,7 +49,9 @@ impl Backup {
     pub async fn begin(store: &Store) -> Result<(Self, Vec<DriveSnapshot>)> {
         let backup = Self::of(store, store.runtime().random_u64());
         backup.check_possible()?;
+        let removed = backup.await_recorded_removal().await?;
         let taken = backup.take().await;
+        let taken = backup.check_same_pools(removed).and(taken);
         if taken.is_err() {
             backup.end().await;
         }
@@ -67,6 +73,36 @@ impl Backup {
             return Ok(());
         };
         Err(Error::Backup { reason: reason.to_owned(), is_temporary: false })
+    }
+
+    /// Returns the pools that the backup leaves out. A node starts without a pool only if the other
+    /// drives record its removal, which they do a moment after the cores have stopped using it.
+    async fn await_recorded_removal(&self) -> Result<RemovedPools> {
+        let (runtime, registers) = (self.store.runtime(), self.store.registers());
+        let deadline = runtime.now().plus(REMOVAL_WITHIN);
+        loop {
+            let removed = self.store.sets().removed();
+            if removed.is_empty() {
+                return Ok(removed);
+            }
+            let assignment = registers.current_assignment().await?;
+            let is_gone = |one: &Decommission| removed.contains(SetIndex(one.sets.start));
+            if !assignment.decommission().is_some_and(is_gone) {
+                return Ok(removed);
+            }
+            if runtime.now() >= deadline {
+                return Err(pool_removal());
+            }
+            runtime.sleep(REMOVAL_WITHIN / 100).await;
+        }
+    }
+
+    fn check_same_pools(&self, removed: RemovedPools) -> Result<()> {
+        if self.store.sets().removed() == removed { Ok(()) } else { Err(pool_removal()) }
+    }
+
+    fn failure_to_read(&self, at: Position, reply: Option<Reply>) -> Error {
+        if self.store.sets().removed().contains(at.0) { pool_removal() } else { failure(at, reply) }
     }
 
     async fn take(&self) -> Result<Vec<DriveSnapshot>> {
@@ -124,7 +160,7 @@ impl Backup {
     ) -> Result<(Vec<Extent>, Option<BlockIndex>)> {
         match self.ask(at, Step::Extents(from), STEP_WITHIN).await {
             Some(Reply::Snapshot(Answer::Extents { extents, next })) => Ok((extents, next)),
-            other => Err(failure(at, other)),
+            other => Err(self.failure_to_read(at, other)),
         }
     }
 
@@ -132,7 +168,7 @@ impl Backup {
     pub async fn read(&self, at: Position, extents: Vec<Extent>) -> Result<(Vec<u8>, u64)> {
         match self.ask(at, Step::Read(extents), STEP_WITHIN).await {
             Some(Reply::Snapshot(Answer::Blocks { bytes, unreadable })) => Ok((bytes, unreadable)),
-            other => Err(failure(at, other)),
+            other => Err(self.failure_to_read(at, other)),
         }
     }
 
@@ -160,6 +196,11 @@ impl Backup {
             self.store.sets().poll(at.0, DriveSet::from_iter([at.1]), within, request).await;
         replies.pop().map(|(_, reply)| reply)
     }
+}
+
+fn pool_removal() -> Error {
+    let reason = "a pool is being removed. Take the backup again when its decommission is complete";
+    Error::Backup { reason: reason.to_owned(), is_temporary: true }
 }
 
 fn failure((set, drive): Position, reply: Option<Reply>) -> Error {
