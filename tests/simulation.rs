@@ -34,6 +34,8 @@ const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
 const RESHAPES: u64 = 60;
 const WIDENING: u64 = 30;
+/// Four for each kind of move.
+const BACKED_UP_MOVES: u64 = 24;
 const ROLLING: u64 = 20;
 const OVERFLOWS: u64 = 100;
 const POOLS: u64 = 120;
@@ -671,6 +673,12 @@ fn a_scrub_that_is_cut_off_keeps_its_findings() {
 #[test]
 fn a_backup_is_of_one_moment_whatever_clients_do() {
     hold("a_backup_is_of_one_moment_whatever_clients_do", SERVICES, basalt_world::backup::run);
+}
+
+#[test]
+fn backups_from_every_phase_of_a_move_are_restored() {
+    let run = basalt_world::backup::moves::run;
+    hold("backups_from_every_phase_of_a_move_are_restored", BACKED_UP_MOVES, run);
 }
 
 /// A user's access is granted and revoked while nodes fail.

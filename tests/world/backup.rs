@@ -2,6 +2,12 @@
 //! reused. Meanwhile a drive may be offline, an earlier backup may be abandoned, or the node may be
 //! killed. A node that starts on a complete copy must have each client's keys as of one moment
 //! during the backup's beginning.
+//!
+//! [`moves`] takes backups while data moves between pools or is coded again.
+
+mod contents;
+pub mod moves;
+mod progress;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

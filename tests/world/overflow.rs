@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::request::Reply;
 use basalt_engine::sim::Prng;
-use basalt_engine::units::{DriveIndex, Keyspace};
+use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
 use basalt_net::quorum::Quorums;
 use basalt_store::format::overflow::{self, Overflow};
 use basalt_store::format::upload::upload_key;
@@ -19,7 +19,7 @@ use super::node::Growth;
 use super::{Options, Ran, decommission};
 
 /// One bit for each set whose drives report no free space.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct FullSets(Cell<u64>);
 
 impl FullSets {
@@ -27,6 +27,10 @@ impl FullSets {
         if prng.below(8) == 0 {
             self.0.set(prng.below(1 << sets));
         }
+    }
+
+    pub(super) fn fill(&self, set: SetIndex) {
+        self.0.update(|full| full | 1 << set.0);
     }
 
     pub(super) fn clear(&self) {

@@ -78,6 +78,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("pending-revocation", 1, "revocations_are_finished_without_one_node"),
     store("conversion", 1, "conversion_continues_without_its_node"),
     store("backup", 1, "a_backup_is_of_one_moment_whatever_clients_do"),
+    store("backup-moves", 2, "backups_from_every_phase_of_a_move_are_restored"),
     store("scrub", 1, "a_scrub_that_is_cut_off_keeps_its_findings"),
     store("bit-rot", 1, "what_nobody_reads_is_mended"),
     sites("deployments", 6, "simulation::deployments_converge"),
