@@ -20,6 +20,8 @@ pub enum Error {
     /// The bucket is closing: it may be gone in a moment, or open again.
     #[error("bucket is being deleted; try again")]
     BucketClosing,
+    #[error("the record of a bucket cannot be decoded; the server's log names the bucket")]
+    BucketUnreadable,
     #[error("bucket already exists")]
     BucketExists,
     #[error("bucket is not empty")]

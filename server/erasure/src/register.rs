@@ -30,6 +30,7 @@ use version_cache::VersionCache;
 pub(crate) mod bucket_confirmation;
 mod bucket_lookup;
 pub mod bucket_record;
+pub mod bucket_scan;
 pub mod cluster;
 mod current;
 mod decided_write;

@@ -320,7 +320,9 @@ impl From<basalt_store::Error> for S3Error {
             E::LockNeedsVersions | E::ReplicationNeedsVersions => {
                 with_text(Code::InvalidBucketState)
             }
-            E::RulesUnreadable | E::ReplicationUnreadable => with_text(Code::InternalError),
+            E::BucketUnreadable | E::RulesUnreadable | E::ReplicationUnreadable => {
+                with_text(Code::InternalError)
+            }
             E::TagsTooLarge { .. } => with_text(Code::InvalidTag),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),

@@ -96,6 +96,11 @@ impl Value {
         }
     }
 
+    /// The first field, also of a record whose other fields cannot be decoded.
+    pub(crate) fn incarnation_in(record: &Record) -> Option<Incarnation> {
+        record.metadata().try_get_u64_le().ok().map(Incarnation)
+    }
+
     pub fn of(record: &Record) -> Option<Self> {
         let value = record.metadata();
         let (bytes, rest) = value.split_at_checked(VALUE_BYTES)?;

@@ -11,7 +11,7 @@ use basalt_net::cross_set::Ballot;
 use futures_util::future::join_all;
 
 use super::Registers;
-use super::cluster::{Consistency, Content, RecordRead, RecordScan, Stored};
+use super::cluster::{Consistency, Content, RecordRead, Stored};
 use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
@@ -76,14 +76,10 @@ impl Registers {
         Ok(BucketRead { bucket, ballot: read.ballot(), is_open: state == Some(State::Open) })
     }
 
+    /// Leaves out the buckets whose records cannot be decoded, so it does not prove that one was
+    /// deleted. [`Self::scan_buckets`] does.
     pub async fn read_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>> {
-        let (mut buckets, records) = (Vec::new(), self.cluster_records());
-        let mut scan = RecordScan::new(bucket_key(""), consistency);
-        while let Some((key, read)) = scan.next(&records).await? {
-            let name = String::from_utf8_lossy(&key.name()[NAME_PREFIX.len()..]).into_owned();
-            buckets.extend(read.live().and_then(Value::of).map(|value| value.bucket(&name)));
-        }
-        Ok(buckets)
+        Ok(self.scan_buckets(consistency).await?.buckets)
     }
 
     /// Makes all reachable drives accept writes to a bucket again, then marks it open in its
@@ -147,13 +143,13 @@ impl Registers {
 
     /// The name of the bucket with this incarnation, or `None` if it was deleted.
     pub async fn name_of_bucket(&self, incarnation: Incarnation) -> Result<Option<String>> {
-        for consistency in [Consistency::Acknowledged, Consistency::Linearizable] {
-            let mut buckets = self.read_buckets(consistency).await?.into_iter();
-            if let Some(bucket) = buckets.find(|bucket| bucket.incarnation == incarnation) {
-                return Ok(Some(bucket.name));
-            }
+        if let Ok(Some(name)) =
+            self.scan_buckets(Consistency::Acknowledged).await?.name_of(incarnation)
+        {
+            return Ok(Some(name.to_owned()));
         }
-        Ok(None)
+        let scan = self.scan_buckets(Consistency::Linearizable).await?;
+        Ok(scan.name_of(incarnation)?.map(str::to_owned))
     }
 
     /// Whether a bucket has been closing or opening for [`STALE_AFTER`], measured from the record's
@@ -174,6 +170,10 @@ impl Registers {
             read = records.read(&key, Consistency::Linearizable).await?;
         }
         let value = read.live().and_then(Value::of);
+        if value.is_none() && read.live().is_some() {
+            self.report_undecodable_bucket(name);
+            return Err(Error::BucketUnreadable);
+        }
         Ok((read, value))
     }
 

@@ -48,13 +48,16 @@ impl Purge {
             return Ok(());
         }
         // In this order: a bucket is closed after it was made.
-        let existing = match purger.store.registers().read_buckets(Consistency::Linearizable).await
+        let existing = match purger.store.registers().scan_buckets(Consistency::Linearizable).await
         {
             // The keys of this set can be purged without the others.
             Err(Error::Unavailable { set: other, .. }) if other != set => return Ok(()),
             existing => existing?,
         };
-        for bucket in existing {
+        if !existing.is_complete() {
+            return Ok(());
+        }
+        for bucket in existing.buckets {
             gone.remove(&bucket.incarnation);
         }
         // No drive was in a later generation while they were still there.

@@ -7,11 +7,13 @@ use std::ops::Range;
 use basalt_engine::generation::turned;
 use basalt_engine::request::{DriveStatus, Reply, Request};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Incarnation, Key, SetIndex};
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_store::error::{Error, Result};
 use basalt_store::format::forwarding::sealed;
 use basalt_store::placement::assignment::{Assignment, Move};
+use basalt_store::register::bucket_scan::BucketScan;
 use basalt_store::register::cluster::Consistency;
+use basalt_store::register::range::Range as KeyRange;
 use basalt_store::register::routing::assignment_key;
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -148,7 +150,8 @@ impl Rebalancer {
         mut progress: impl FnMut(LogMoveProgress),
     ) -> Result<LogMoveProgress> {
         let fenced = self.store.sets().install(one.from, &self.store.sets().map(one.from)).await?;
-        let partition_of = self.moving_partitions(one).await?;
+        let buckets = self.store.registers().scan_buckets(Consistency::Linearizable).await?;
+        let partition_of = self.moving_partitions(one, &buckets);
         let (mut counts, mut failed) = (BTreeMap::<u16, u64>::new(), BTreeSet::new());
         let unheard = self.store.sets().voting_drives(one.from) - fenced;
         let mut walked = LogMoveProgress { unheard, ..LogMoveProgress::default() };
@@ -179,6 +182,12 @@ impl Rebalancer {
                 None => break,
             }
         }
+        if let Some(key) = self.key_without_partition(one.from, &buckets).await? {
+            walked.failed += 1;
+            let registers = self.store.registers();
+            registers.report_skipped_key("rebalance", &key, &Error::BucketUnreadable).await;
+            return Ok(walked);
+        }
         let left = failed.first().zip(failed.last()).map_or(0..0, |(first, last)| *first..last + 1);
         if walked.unheard.is_empty() && self.end_move_except(one, &left).await? {
             walked.ended = walked.moving - counts.range(left).map(|(_, keys)| keys).sum::<u64>();
@@ -199,17 +208,34 @@ impl Rebalancer {
     }
 
     /// Maps a key to its partition, if that belongs to the move.
-    async fn moving_partitions(&self, one: &Move) -> Result<impl Fn(&Key) -> Option<u16>> {
-        let buckets =
-            self.store.registers().read_buckets(Consistency::Linearizable).await?.into_iter();
-        let buckets: BTreeMap<Incarnation, String> =
-            buckets.map(|bucket| (bucket.incarnation, bucket.name)).collect();
-        Ok(move |key: &Key| {
+    fn moving_partitions(&self, one: &Move, scan: &BucketScan) -> impl Fn(&Key) -> Option<u16> {
+        let buckets: BTreeMap<Incarnation, &str> = scan.names().collect();
+        move |key: &Key| {
             let partition = buckets
                 .get(&key.bucket())
                 .and_then(|bucket| self.store.registers().partition_of(bucket, key));
             Some(partition?.0).filter(|partition| one.partitions.contains(partition))
-        })
+        }
+    }
+
+    /// A live key whose bucket may be one whose record cannot be decoded. Without the bucket's name,
+    /// it may belong to any move.
+    async fn key_without_partition(&self, set: SetIndex, scan: &BucketScan) -> Result<Option<Key>> {
+        if scan.is_complete() {
+            return Ok(None);
+        }
+        let registers = self.store.registers();
+        for space in [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads] {
+            for bucket in self.store.sets().incarnations(set, &[space]).await? {
+                let mut keys = KeyRange::all(set, Key::new(space, bucket, b"")).with_markers();
+                if scan.name_of(bucket).is_err()
+                    && let Some((key, _)) = keys.next_here(&registers).await?
+                {
+                    return Ok(Some(key));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Begins the next move out of `from`, in a deployment that decommissions pools.
@@ -253,7 +279,11 @@ impl Rebalancer {
     /// Whether any drive of the destination still has a key from when the partitions were there before.
     /// Its forwarding record or tombstone would outrank the head that returns.
     async fn has_former_logs(&self, one: &Move) -> Result<bool> {
-        let (partition_of, set) = (self.moving_partitions(one).await?, one.to);
+        let buckets = self.store.registers().scan_buckets(Consistency::Linearizable).await?;
+        if self.key_without_partition(one.from, &buckets).await?.is_some() {
+            return Err(Error::BucketUnreadable);
+        }
+        let (partition_of, set) = (self.moving_partitions(one, &buckets), one.to);
         let mut next = Some(None);
         while let Some(after) = next {
             let page = self.scan_page(set, after).await?;

@@ -54,17 +54,16 @@ impl Uploads {
             if found.is_empty() {
                 return Ok(UploadSweepCounts::default());
             }
-            let buckets: BTreeMap<Incarnation, String> = self
-                .registers()
-                .read_buckets(Consistency::Linearizable)
-                .await?
-                .into_iter()
-                .map(|bucket| (bucket.incarnation, bucket.name))
-                .collect();
+            let scan = self.registers().scan_buckets(Consistency::Linearizable).await?;
+            let buckets: BTreeMap<Incarnation, &str> =
+                scan.buckets.iter().map(|it| (it.incarnation, it.name.as_str())).collect();
             let (mut swept, skip_log) =
                 (UploadSweepCounts::default(), &SkippedItems::new("upload sweep"));
             for incarnation in found {
-                let bucket = buckets.get(&incarnation).map(String::as_str);
+                let bucket = buckets.get(&incarnation).copied();
+                if bucket.is_none() && !scan.is_complete() {
+                    continue;
+                }
                 // Of a bucket that is gone nothing has to rest.
                 let age = if bucket.is_some() { age } else { Duration::ZERO };
                 let sweep = Sweep { uploads: self, set, bucket, incarnation, age, skip_log };

@@ -195,8 +195,8 @@ impl ClusterRecords {
             } else {
                 Consistency::Acknowledged
             };
-            let buckets = self.registers.read_buckets(consistency).await?;
-            state.buckets = buckets.into_iter().map(|bucket| bucket.incarnation).collect();
+            let buckets = self.registers.scan_buckets(consistency).await?;
+            state.buckets = buckets.names().map(|(incarnation, _)| incarnation).collect();
             state.in_sync.extend(is_in_sync.then_some(deployment));
         }
         for &bucket in &state.buckets {
