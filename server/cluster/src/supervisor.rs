@@ -13,6 +13,7 @@ mod damage;
 mod in_flight;
 mod index_repair;
 mod joining;
+mod last_shards;
 pub mod liveness;
 mod metrics;
 mod quorum_wait;
@@ -134,6 +135,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that was closed to be salvaged.
     to_salvage: Cell<Option<DriveId>>,
+    last_shards: last_shards::LastShards,
     rollback: RollbackCheck,
     /// Corrupt shards are being handed to healing.
     is_reporting: Cell<bool>,
@@ -190,6 +192,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             empty_since: Cell::new(None),
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
+            last_shards: Default::default(),
             rollback: RollbackCheck::default(),
             is_reporting: Cell::new(false),
             index_repair: Default::default(),
@@ -454,6 +457,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             self.fence_if_of_lost_set(&store).await;
             self.restore_records(&store);
             self.report_corrupt_shards(&store);
+            self.review_last_shards(&store);
             self.repair_index(&store, grace_period).await;
             match self.drive() {
                 Some(drive) => self.watch_open(&drive, &store, grace_period, &stalls).await,

@@ -3,6 +3,7 @@
 use basalt_store::Store;
 
 pub mod examine;
+mod last_shards;
 pub mod redundancy;
 
 /// Reports the redundancy of versions.

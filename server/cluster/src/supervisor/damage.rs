@@ -4,7 +4,8 @@
 //!
 //! If the damage persists and all other drives of the set are healthy and voting, the drive is
 //! salvaged: it becomes a learner, keeps its readable data and is healed. If two drives of a set
-//! are damaged, neither is salvaged.
+//! are damaged, neither is salvaged. Nor is one that may hold the last shards of an object
+//! ([`super::last_shards`]).
 
 use std::cell::Cell;
 use std::rc::{Rc, Weak};
@@ -83,6 +84,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 if supervisor.runtime.now().since(since) >= grace_period
                     && drive.has_room_for_salvage().await
                     && supervisor.can_be_spared(&store).await
+                    && supervisor.salvage_of_open_loses_nothing(&drive, &store).await
                 {
                     return supervisor.retire_for_salvage(&drive);
                 }
@@ -90,10 +92,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         });
     }
 
-    /// Closes the drive. The watch salvages it at its next look.
+    /// Closes a drive whose salvage loses nothing. The watch salvages it at its next look.
     pub(super) fn retire_for_salvage(&self, drive: &Rc<Drive<R, B::Storage>>) {
         if self.retire(drive, "it is damaged, and is being salvaged") {
             self.to_salvage.set(Some(drive.id()));
+            self.last_shards.cleared.set(Some(drive.id()));
         }
     }
 
@@ -108,7 +111,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Salvages the drive at this location if it was closed for salvage. Returns whether it did.
     pub(super) async fn salvage(&self, found: DriveId, store: &Store) -> Result<bool, Error> {
-        if self.to_salvage.take() != Some(found) || !self.can_be_spared(store).await {
+        let is_cleared = self.last_shards.cleared.take() == Some(found);
+        if self.to_salvage.take() != Some(found)
+            || !self.can_be_spared(store).await
+            || !(is_cleared || Box::pin(self.salvage_loses_nothing(store)).await)
+        {
             return Ok(false);
         }
         let (drive, set, began) = (self.location.name(), self.set.0, self.runtime.now());

@@ -137,6 +137,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             && others.parity() > 0
             && drive.has_room_for_salvage().await
             && others.are_healthy().await
+            && self.salvage_of_open_loses_nothing(drive, store).await
         {
             return Step::Salvage;
         }
