@@ -3,6 +3,7 @@
 
 use basalt_store::Store;
 
+mod arrivals;
 mod closing;
 pub(crate) mod commands;
 #[cfg(test)]

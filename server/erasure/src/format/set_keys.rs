@@ -20,6 +20,8 @@ pub(crate) const RECORD_MEMBERS: &str = "record-members";
 pub const RESTRICTIONS: &str = "record-members/restriction/";
 /// As [`RESTRICTIONS`].
 pub(crate) const OVERFLOW: &str = "record-members/overflow/";
+/// As [`RESTRICTIONS`].
+pub const RECEIPTS: &str = "record-members/receipt/";
 pub const REMOVALS: &str = "replication-removal/";
 /// Sorts after all other replication tasks.
 pub const REPEATED_REMOVALS: &str = "replication-verify-removal/";

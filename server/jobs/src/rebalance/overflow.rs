@@ -21,6 +21,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
 use super::Rebalancer;
+use super::arrivals::KEPT_AFTER_RESTORE;
 use super::open_uploads::MovedParts;
 use super::payloads::{KEPT_AFTER_LOSS, ReferencedPayloads};
 use crate::Jobs;
@@ -77,6 +78,9 @@ impl Rebalancer {
                     (done.ended, done.bytes) = (done.ended + 1, done.bytes + ended.record.size());
                 }
                 progress(done);
+            }
+            if done.records + skipped.count() == done.ended {
+                self.note_nothing_kept(JOB, set);
             }
             Ok(OverflowProgress { records: done.records + skipped.count(), ..done })
         })
@@ -254,12 +258,17 @@ impl Rebalancer {
         // Only a version with a payload on `home` is declared lost there.
         let may_be_of_lost = listed.has_lost && (is_part || home == set);
         let may_precede_loss = one.home != (home, first_term(self.store.sets().epoch(home)));
-        let doubt = match may_precede_loss && self.is_absent_after_loss(home, &object).await? {
-            true => Some(KEPT_AFTER_LOSS),
-            false => may_be_of_lost.then_some(KEPT_FOR_LOST),
-        };
-        if let Some(doubt) = doubt {
-            self.store.registers().report_skipped_key(JOB, &object, doubt).await;
+        if may_precede_loss && self.is_absent_after_loss(home, &object).await? {
+            self.report_kept(JOB, (set, &object), KEPT_AFTER_LOSS).await;
+            return Ok(true);
+        }
+        if may_be_of_lost {
+            self.store.registers().report_skipped_key(JOB, &object, KEPT_FOR_LOST).await;
+            return Ok(true);
+        }
+        let has_moved = one.home.0 != home;
+        if has_moved && Box::pin(self.may_be_lost_in_restore((home, home), &object)).await? {
+            self.report_kept(JOB, (set, &object), KEPT_AFTER_RESTORE).await;
             return Ok(true);
         }
         let orphan = Orphan {

@@ -197,6 +197,9 @@ impl Rebalancer {
 
     /// Returns whether this call changed the assignment.
     async fn end_move_except(&self, one: &Move, left: &Range<u16>) -> Result<bool> {
+        if *left != one.partitions {
+            Box::pin(self.note_arrival(one)).await?;
+        }
         let change = |now: &Assignment| {
             let applies = now.move_to(one.to) == Some(one) && *left != one.partitions;
             applies.then(|| match left.is_empty() {

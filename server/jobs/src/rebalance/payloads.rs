@@ -37,6 +37,7 @@ use basalt_store::version::{archived_in, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
+use super::arrivals::KEPT_AFTER_RESTORE;
 use super::open_uploads::MovedParts;
 use super::rewrite::copies_any;
 use super::room::Room;
@@ -174,6 +175,9 @@ impl Rebalancer {
         // What could not be listed may be seals, so the set is not at rest.
         followed.unread = skip_log.count();
         followed.seals += followed.unread;
+        if followed.failed + followed.unread == 0 {
+            self.note_nothing_kept(JOB, set);
+        }
         Ok(followed)
     }
 
@@ -301,7 +305,7 @@ impl Rebalancer {
         let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
         let (mut at_home, mut listed, mut parts) =
             (vec![None; seals.len()], None, MovedParts::default());
-        let (mut home, mut may_be_lost, mut waiting) = (None, false, WaitingVersions::default());
+        let (mut home, mut doubt, mut waiting) = (None, None, WaitingVersions::default());
         if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
             let assignment = self.store.registers().assignment().await?;
             let moving = assignment.move_of(partition);
@@ -335,7 +339,15 @@ impl Rebalancer {
                 let read = routed.store.registers().read_key(set, key).await?;
                 *at_home = read.head().map(|(_, record)| record.operation());
             }
-            may_be_lost = Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await?;
+            let absent = seals.iter().zip(&at_home).filter(|(_, at_home)| at_home.is_none());
+            let absent = absent.map(|(seal, _)| seal).find(|(_, seal)| seal.payload_count() > 0);
+            if Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await? {
+                doubt = Some(KEPT_AFTER_LOSS);
+            } else if let Some((key, seal)) = absent {
+                let via = sealed(seal).map_or(set, |sealed| sealed.to);
+                let may_be_lost = Box::pin(routed.may_be_lost_in_restore((via, set), key)).await?;
+                doubt = may_be_lost.then_some(KEPT_AFTER_RESTORE);
+            }
             if Box::pin(self.take_room_for_parts(room, set, seals)).await {
                 parts = Box::pin(routed.move_open_parts(set, seals)).await;
             }
@@ -364,8 +376,8 @@ impl Rebalancer {
         }
         let mut outcomes = Vec::new();
         for (seal, at_home) in seals.iter().zip(at_home) {
-            if may_be_lost && at_home.is_none() && seal.1.payload_count() > 0 {
-                self.store.registers().report_skipped_key(JOB, &seal.0, KEPT_AFTER_LOSS).await;
+            if let Some(doubt) = doubt.filter(|_| at_home.is_none() && seal.1.payload_count() > 0) {
+                self.report_kept(JOB, (set, &seal.0), doubt).await;
                 outcomes.push(SealOutcome::Failed);
                 continue;
             }

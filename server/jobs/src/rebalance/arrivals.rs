@@ -1,0 +1,157 @@
+//! Tells a key that was deleted and purged on its new set from one that the set lost when it was
+//! restored from a snapshot (`docs/internals/rebalancing.md`).
+//!
+//! Before a move ends, its destination stores a receipt, and then a cluster record lists that
+//! receipt. The other sets keep the cluster record current, so a set that lacks a listed receipt is
+//! older than the move.
+
+use std::ops::Range;
+
+use basalt_engine::record::Kind;
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_store::api::Condition;
+use basalt_store::error::{Error, Result};
+use basalt_store::format::epoch::first_term;
+use basalt_store::format::set_keys::RECEIPTS;
+use basalt_store::placement::assignment::Move;
+use basalt_store::register::write::Write;
+use basalt_store::set_name;
+use basalt_store::warnings::Warning;
+use bytes::{Buf, Bytes};
+
+use super::Rebalancer;
+use super::commands::ATTEMPTS;
+use super::payloads::object_of;
+
+pub(super) const KEPT_AFTER_RESTORE: &str = "it moved to an erasure set that was restored from an \
+    older snapshot and has no record of it, so its previous set keeps the data. Put the set's newer \
+    drives back, or write the object again and delete all its versions to free that data; see \
+    docs/runbooks/backup-and-restore.md";
+
+/// A move to one set.
+struct Arrival {
+    /// The number of the assignment under which all its logs were there.
+    number: u32,
+    partitions: Range<u16>,
+}
+
+impl Arrival {
+    fn encode(&self) -> Vec<u8> {
+        let Range { start, end } = self.partitions;
+        [&self.number.to_le_bytes()[..], &start.to_le_bytes(), &end.to_le_bytes()].concat()
+    }
+
+    fn take(bytes: &mut Bytes) -> Option<Self> {
+        let number = bytes.try_get_u32_le().ok()?;
+        let partitions = bytes.try_get_u16_le().ok()?..bytes.try_get_u16_le().ok()?;
+        Some(Self { number, partitions })
+    }
+
+    fn receipt(&self) -> Key {
+        let name = format!("{RECEIPTS}{}", self.number);
+        Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
+    }
+}
+
+fn list_name(set: SetIndex) -> String {
+    format!("arrivals/{}", set.0)
+}
+
+impl Rebalancer {
+    /// To be called when the destination has the logs of the move, and before the move ends.
+    pub(super) async fn note_arrival(&self, one: &Move) -> Result<()> {
+        let store = self.store.for_records();
+        let (registers, values) = (store.registers(), store.values());
+        let number = registers.assignment().await?.number;
+        let arrival = Arrival { number, partitions: one.partitions.clone() };
+        let before = registers.read_key_here(one.to, &arrival.receipt()).await?;
+        if before.head().is_none() {
+            let record = registers.system_record(Bytes::new());
+            let write = Write::staged(arrival.receipt(), record, Condition::None, &before, None);
+            registers.write_key(one.to, write).await?;
+        }
+        let (name, entry) = (list_name(one.to), arrival.encode());
+        for _ in 0..ATTEMPTS {
+            let list = values.get_for_update(&name).await?;
+            let earlier = list.bytes.clone().unwrap_or_default();
+            if earlier.ends_with(&entry) {
+                return Ok(());
+            }
+            match values.update(list, Some([&earlier[..], &entry].concat().into())).await {
+                Err(Error::Conflict) => {}
+                written => return written,
+            }
+        }
+        Err(Error::Conflict)
+    }
+
+    /// Whether `home`, or the set `via` which the key came there, is older than a move of the key.
+    /// What `home` lacks of the key's object may then never have been deleted, unless the object has
+    /// a tombstone.
+    pub(super) async fn may_be_lost_in_restore(
+        &self,
+        (via, home): (SetIndex, SetIndex),
+        key: &Key,
+    ) -> Result<bool> {
+        let registers = self.store.registers();
+        let Some((object, partition)) = object_of(key).zip(registers.partition_of_key(key).await?)
+        else {
+            return Ok(false);
+        };
+        let read = registers.read_key(home, &object).await?;
+        if read.head().is_some_and(|(_, record)| record.kind() == Kind::Tombstone) {
+            return Ok(false);
+        }
+        Ok(self.lacks_receipt(home, partition.0).await?
+            || via != home && self.lacks_receipt(via, partition.0).await?)
+    }
+
+    async fn lacks_receipt(&self, set: SetIndex, partition: u16) -> Result<bool> {
+        let store = self.store.for_records();
+        // A set that replaced a lost one has no receipts, and its epoch says so.
+        if store.sets().removed().contains(set) || first_term(store.sets().epoch(set)) > 0 {
+            return Ok(false);
+        }
+        let mut list = store.values().get(&list_name(set)).await?.unwrap_or_default();
+        while let Some(arrival) = Arrival::take(&mut list) {
+            if arrival.partitions.contains(&partition)
+                && store.registers().read_key_here(set, &arrival.receipt()).await?.head().is_none()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reports that `job` keeps data of `key` on `set`, because the key's new set has no record of it.
+    pub(super) async fn report_kept(
+        &self,
+        job: &'static str,
+        (set, key): (SetIndex, &Key),
+        reason: &str,
+    ) {
+        self.store.registers().report_skipped_key(job, key, reason).await;
+        let text = format!(
+            "Erasure {} keeps the data of objects whose records were lost with another set. The log \
+             names them.",
+            set_name::of(set)
+        );
+        if self.store.sets().warnings().raise(Warning::KeptData, &subject(job, set), text) {
+            tracing::warn!(
+                job,
+                set = set.0,
+                "this erasure set keeps the data of objects whose own set was restored or given \
+                 up, and has no record of them. The log names the objects, and what frees the data"
+            );
+        }
+    }
+
+    /// Withdraws the warning of [`Self::report_kept`].
+    pub(super) fn note_nothing_kept(&self, job: &str, set: SetIndex) {
+        self.store.sets().warnings().clear(Warning::KeptData, &subject(job, set));
+    }
+}
+
+fn subject(job: &str, set: SetIndex) -> String {
+    format!("{job} of set {}", set.0)
+}
