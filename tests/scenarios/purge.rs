@@ -386,8 +386,9 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
             delete(story, &size.to_string(), None).await;
         }
         story.pass(100 * SECOND).await;
-        // The map, the record membership, the bucket, the assignment and both rebalance totals.
-        assert_eq!(counts(story).await, [(6, 0, 0); 8]);
+        // The map, the record membership, the bucket, the assignment, both rebalance totals and the
+        // list of receipts. The added set also has the receipt of the move.
+        assert_eq!(counts(story).await, [[(7, 0, 0); 4], [(8, 0, 0); 4]].concat());
     });
 }
 
