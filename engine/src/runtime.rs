@@ -9,6 +9,7 @@
 //!   for sockets, timers and the core's [`doorbell`].
 //! - [`ring`] and [`storage`] are drive I/O, each drive's on threads of its own; other blocking
 //!   calls get separate threads, or those of a [`thread_pool`].
+//! - [`deletion`] is the only module that deletes or replaces files.
 //! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
 //!   cores.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] notices a
@@ -20,6 +21,7 @@ pub mod balancer;
 mod blocking;
 pub mod core_queue;
 pub mod cores;
+pub mod deletion;
 mod doorbell;
 mod event_loop;
 mod executor;

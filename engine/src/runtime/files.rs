@@ -23,6 +23,11 @@ use crate::format::Extent;
 use crate::seam::{Geometry, SpawnBlocking, Storage, WriteSync};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
+/// The first data file of a drive, in its directory.
+pub const DATA_FILE: &str = "basalt.data";
+/// Begins the names of the data files that a return to MinIO has set aside. They stay at the top of
+/// the drive, because MinIO would take a directory for a bucket.
+pub const SET_ASIDE_PREFIX: &str = "basalt.reverted-";
 /// Follows the name of the first file, and is followed by a block number.
 const FURTHER: &str = ".from-block-";
 /// The folder in a drive's directory that holds the old drive during a reshape.

@@ -1,4 +1,5 @@
 //! Files on the real kernel: contents, bounds, durability calls, dropped futures, lost paths.
+#![expect(clippy::disallowed_methods, reason = "the tests move and delete their own files")]
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
