@@ -1,8 +1,9 @@
 //! A node's part in a reshape (docs/internals/rebalancing.md, "Reshaping").
 //!
 //! A start reads the node's [`copies`] of the plan, chooses its layout ([`choice`]) and puts the data files
-//! where that has them ([`directories`]). While the node serves, each core has a [`Reshaper`]. It carries
-//! out the operator's commands ([`proposal`], [`status`]) and follows the plan ([`follow`]).
+//! where that has them ([`directories`]), unless they were [`restored`]. While the node serves, each core has
+//! a [`Reshaper`]. It carries out the operator's commands ([`proposal`], [`status`]), follows the plan
+//! ([`follow`]) and deletes the drives that it gives up ([`removal`]).
 
 mod choice;
 mod copies;
@@ -10,6 +11,8 @@ mod directories;
 mod follow;
 mod node_check;
 mod proposal;
+mod removal;
+mod restored;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -70,6 +73,8 @@ pub struct Layout {
     choice: Choice,
     /// The plan that the node had at its start.
     plan: Option<Reshape>,
+    /// The start found drives of a pool that the plan has removed.
+    has_removed: bool,
     /// It names a shared directory twice.
     pub topology: Topology,
     pub this: NodeIndex,
@@ -79,7 +84,7 @@ impl Layout {
     /// The layout of the command line, whatever the drives say.
     pub fn given(topology: Topology, this: NodeIndex) -> Self {
         let given = CommandLine { topology: topology.clone(), this };
-        Self { given, choice: Choice::Given, plan: None, topology, this }
+        Self { given, choice: Choice::Given, plan: None, has_removed: false, topology, this }
     }
 
     /// Chooses the layout by the newest plan in the `responding` directories, and arranges the data files
@@ -108,9 +113,11 @@ impl Layout {
             return Ok(self);
         }
         let given = self.given;
+        restored::check(&plan, &layouts, &given)?;
         let choice =
             choice::choose(&plan, &layouts, &given, directories::has_new_drive(&plan, &own))?;
-        directories::arrange(&plan, &layouts.combined, &given, choice == Choice::Combined)?;
+        directories::arrange(&plan, &layouts, &given, choice == Choice::Combined)?;
+        let has_removed = removal::is_due(&plan, &own);
         let topology = match choice {
             Choice::Given => given.topology.clone(),
             Choice::Combined => layouts.combined,
@@ -124,13 +131,22 @@ impl Layout {
                 "a reshape has outdated this node's list of drives; change it"
             );
         }
-        let is_obsolete =
-            plan.phase.is_finished() && choice == Choice::Given && !directories::has_previous(&own);
+        let is_obsolete = plan.phase.is_finished()
+            && choice == Choice::Given
+            && !has_removed
+            && !directories::has_previous(&own);
         if is_obsolete {
             copies::remove(own.iter().chain(responding));
         }
         let this = given.index_in(&topology).expect("the choice includes this node");
-        Ok(Self { given, choice, plan: Some(plan).filter(|_| !is_obsolete), topology, this })
+        Ok(Self {
+            given,
+            choice,
+            plan: Some(plan).filter(|_| !is_obsolete),
+            has_removed,
+            topology,
+            this,
+        })
     }
 
     /// The plan, if the node runs with both its pools.

@@ -4,20 +4,25 @@
 //! Invariant: a drive's first data file is moved or deleted last, so that its superblock identifies an
 //! interrupted step. No file is ever replaced.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, ErrorKind, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::runtime::files::{PREVIOUS_FOLDER, further_files};
-use basalt_engine::superblock::Copies;
+use basalt_engine::superblock::{Copies, REGION_END};
 use basalt_engine::units::BlockCount;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 
 use super::{DATA_FILE, Loss, REPLACE_MARKER_FILE, label, notice};
 use crate::format::{Identity, LocationContents};
 use crate::takeover::marker::MARKER_FILE;
+
+/// Where the new drive of a cancelled reshape waits for its deletion, if the old one needs its place.
+pub(crate) fn waiting_folder(directory: &Path) -> PathBuf {
+    directory.join(PREVIOUS_FOLDER).join("removed")
+}
 
 /// Whether `path` is the folder of an old drive.
 pub fn is_previous(path: &Path) -> bool {
@@ -31,19 +36,34 @@ pub(crate) fn holds_drive(directory: &Path) -> bool {
 /// What the data file in `path` is; `None` if there is none.
 pub(crate) fn look(path: &Path) -> Option<LocationContents> {
     let length = fs::symlink_metadata(path.join(DATA_FILE)).ok().filter(|it| it.is_file())?.len();
+    let is_only_file = || further_files(&path.join(DATA_FILE)).is_ok_and(|it| it.is_empty());
     let copies = match label::read_superblocks(path) {
         Ok(region) => Copies::in_region(&region),
-        Err(_) if length == 0 => return Some(LocationContents::Blank),
+        Err(_) if length == 0 && is_only_file() => return Some(LocationContents::Blank),
         Err(error) => return Some(LocationContents::Unusable(error.to_string())),
     };
-    let is_only_file = || further_files(&path.join(DATA_FILE)).is_ok_and(|it| it.is_empty());
+    let is_unused = || is_only_file() && is_journal_blank(path).unwrap_or(false);
     Some(match copies.chosen() {
         Some(superblock) => LocationContents::Ours(Identity::of(superblock)),
-        None if copies.is_blank_file(BlockCount::covering(length)) && is_only_file() => {
+        None if copies.is_blank_file(BlockCount::covering(length)) && is_unused() => {
             LocationContents::Blank
         }
         None => LocationContents::Unusable("it has no valid superblock".to_owned()),
     })
+}
+
+/// A short data file that has lost its superblocks may still have objects in its journal.
+fn is_journal_blank(path: &Path) -> io::Result<bool> {
+    let mut file = BufReader::with_capacity(1 << 20, File::open(path.join(DATA_FILE))?);
+    file.seek(SeekFrom::Start(REGION_END.offset_bytes()))?;
+    loop {
+        let bytes = file.fill_buf()?;
+        let length = bytes.len();
+        if length == 0 || bytes.iter().any(|byte| *byte != 0) {
+            return Ok(length == 0);
+        }
+        file.consume(length);
+    }
 }
 
 /// Creates the folder unless it exists. The operator's consent to a replacement applies to it too.
@@ -65,7 +85,7 @@ pub(crate) fn move_drive(from: &Path, to: &Path) -> io::Result<()> {
     let further = Vec::from_iter(further_files(&first)?.into_iter().map(|(_, path)| path));
     for files in [further, Vec::from_iter(first.exists().then_some(first))] {
         for file in &files {
-            rename(file, &to.join(file.file_name().expect("it is a file")))?;
+            deletion::rename(file, to.join(file.file_name().expect("it is a file")))?;
         }
         if !files.is_empty() {
             [to, from].into_iter().try_for_each(sync_directory)?;
@@ -74,22 +94,17 @@ pub(crate) fn move_drive(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        // The file system lacks the flag. The caller holds the directory's lock.
-        Err(Errno::INVAL) if !to.try_exists()? => fs::rename(from, to),
-        renamed => Ok(renamed?),
-    }
-}
-
 /// Deletes the drive in `path`. Its space is free even if a file is still open.
-pub(crate) fn delete_drive(path: &Path) -> io::Result<()> {
+pub(crate) fn delete_drive(path: &Path, grounds: Grounds) -> io::Result<()> {
     let first = path.join(DATA_FILE);
     for file in further_files(&first)?.into_iter().map(|(_, path)| path).chain([first]) {
         let open = OpenOptions::new().write(true).open(&file)?;
-        fs::remove_file(&file)?;
+        deletion::remove_file(&file, grounds)?;
         sync_directory(path)?;
-        open.set_len(0)?;
+        // Another name of the file may be someone's backup.
+        if open.metadata()?.nlink() == 0 {
+            open.set_len(0)?;
+        }
     }
     match holds_drive(path) {
         true => Ok(()),
@@ -104,15 +119,15 @@ pub(crate) fn remove_if_empty(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
     remove_files(&folder, &[notice::FILE, REPLACE_MARKER_FILE, MARKER_FILE])?;
-    match fs::remove_dir(&folder) {
-        Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(()),
-        removed => removed.and_then(|()| sync_directory(directory)),
+    for folder in [waiting_folder(directory), folder].into_iter().filter(|it| it.is_dir()) {
+        match deletion::remove_empty_directory(folder) {
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => return Ok(()),
+            removed => removed?,
+        }
     }
+    sync_directory(directory)
 }
 
 pub(crate) fn remove_files(directory: &Path, names: &[&str]) -> io::Result<()> {
-    names.iter().try_for_each(|name| match fs::remove_file(directory.join(name)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    })
+    names.iter().try_for_each(|name| deletion::remove_file(directory.join(name), Grounds::OwnFile))
 }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use basalt_config::error::CommandError;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_jobs::{Reshape, ReshapePhase};
@@ -130,7 +131,7 @@ pub(super) fn write(directory: &Path, plan: &Reshape) -> io::Result<()> {
     let mut file = File::create(&temporary)?;
     file.write_all(&serde_json::to_vec_pretty(plan)?)?;
     file.sync_all()?;
-    fs::rename(temporary, directory.join(RESHAPE_FILE))?;
+    deletion::replace(temporary, directory.join(RESHAPE_FILE), Grounds::OwnFile)?;
     sync_directory(directory)
 }
 

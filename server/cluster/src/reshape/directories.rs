@@ -1,24 +1,27 @@
-//! Puts the data files of a node's directories where its layout has them, and deletes the drives that a
-//! reshape has given up. All calls block, and may be repeated after a crash.
+//! Puts the data files of a starting node's directories where its layout has them. All calls block, and may
+//! be repeated after a crash.
 //!
-//! Invariant: a drive is deleted only if its superblock names the plan's deployment, and either a set that the
-//! plan has removed or a new set that was never formed. A data file that an interrupted format left blank goes too.
+//! Invariant: a start has only a copy of the plan, so it deletes no drive that ever held objects
+//! ([`super::removal`] does). It deletes those of a new set that was never formed, and blank data files.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use basalt_config::error::CommandError;
-use basalt_config::topology::{DriveEndpoint, Topology};
+use basalt_config::topology::DriveEndpoint;
+use basalt_config::topology::reshape::Layouts;
+use basalt_engine::runtime::deletion::Grounds;
+use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::runtime::files::PREVIOUS_FOLDER;
 use basalt_jobs::{Reshape, ReshapePhase};
 
-use super::choice::CommandLine;
+use super::choice::{self, CommandLine};
 use crate::drives::{self, hung, previous};
 use crate::format::{Identity, LocationContents};
 
 /// The drive in `path`, if it belongs to the plan's deployment.
-fn drive_in(plan: &Reshape, path: &Path) -> Option<Identity> {
+pub(super) fn drive_in(plan: &Reshape, path: &Path) -> Option<Identity> {
     match previous::look(path)? {
         LocationContents::Ours(drive) if drive.deployment.to_string() == plan.deployment => {
             Some(drive)
@@ -54,22 +57,24 @@ pub(super) fn has_new_drive(plan: &Reshape, directories: &[PathBuf]) -> bool {
 /// Fails only if another process uses a directory. One that cannot be arranged stays offline.
 pub(super) fn arrange(
     plan: &Reshape,
-    combined: &Topology,
+    layouts: &Layouts,
     given: &CommandLine,
     is_combined: bool,
 ) -> Result<(), CommandError> {
+    let combined = &layouts.combined;
     let Some(node) = given.index_in(combined) else { return Ok(()) };
     let mut directories = combined.directories_of(node);
     directories.retain(|directory| !hung::is_hung(directory) && directory.is_dir());
     let places = directories.iter().flat_map(|it| [it.clone(), it.join(PREVIOUS_FOLDER)]);
     let _locks = places.map(|place| drives::lock(&place)).collect::<Result<Vec<_>, _>>()?;
     let shared = combined.shared_directories();
+    let staying = given.directories_in(choice::outcome(plan, layouts));
     for path in directories {
         let directory = DriveEndpoint { node, path };
         let arranged = match is_combined {
             true if shared.contains(&directory) => make_room(plan, &directory.path),
             true => Ok(()),
-            false => leave_one_drive(plan, &directory.path),
+            false => leave_one_drive(plan, &directory.path, staying.contains(&directory.path)),
         };
         arranged.unwrap_or_else(|error| log_failure(&directory.path, &error));
     }
@@ -100,11 +105,10 @@ fn make_room(plan: &Reshape, directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Deletes the drive that is given up, and puts the other one in the usual place.
-fn leave_one_drive(plan: &Reshape, directory: &Path) -> io::Result<()> {
-    delete_removed(plan, directory)?;
+/// Puts the drive that stays in use in the usual place.
+fn leave_one_drive(plan: &Reshape, directory: &Path, stays: bool) -> io::Result<()> {
     if plan.phase == ReshapePhase::Complete {
-        return Ok(());
+        return tidy(directory);
     }
     let (folder, is_new) =
         (directory.join(PREVIOUS_FOLDER), |it: &Identity| plan.new.sets.contains(&it.set.0));
@@ -113,7 +117,14 @@ fn leave_one_drive(plan: &Reshape, directory: &Path) -> io::Result<()> {
         None => previous::look(directory) == Some(LocationContents::Blank),
     };
     if is_unformed {
-        previous::delete_drive(directory)?;
+        previous::delete_drive(directory, Grounds::NeverUsed)?;
+    }
+    let is_removed = |drive: Identity| plan.removed_sets().contains(&drive.set.0);
+    if stays && drive_in(plan, directory).is_some_and(is_removed) {
+        let waiting = previous::waiting_folder(directory);
+        fs::create_dir_all(&waiting)?;
+        [&folder, directory].into_iter().try_for_each(sync_directory)?;
+        previous::move_drive(directory, &waiting)?;
     }
     let is_free = match previous::holds_drive(directory) {
         true => previous::look(directory).is_none(),
@@ -126,19 +137,11 @@ fn leave_one_drive(plan: &Reshape, directory: &Path) -> io::Result<()> {
     previous::remove_if_empty(directory)
 }
 
-/// Deletes the drives of the sets that the plan has removed.
-pub(super) fn delete_removed(plan: &Reshape, directory: &Path) -> io::Result<()> {
+/// Removes the old drive's folder after a complete reshape, unless it holds a drive.
+pub(super) fn tidy(directory: &Path) -> io::Result<()> {
     let folder = directory.join(PREVIOUS_FOLDER);
-    for path in [&folder, directory] {
-        if drive_in(plan, path).is_some_and(|drive| plan.removed_sets().contains(&drive.set.0)) {
-            previous::delete_drive(path)?;
-        }
-    }
-    if plan.phase != ReshapePhase::Complete {
-        return Ok(());
-    }
     if previous::look(&folder) == Some(LocationContents::Blank) {
-        previous::delete_drive(&folder)?;
+        previous::delete_drive(&folder, Grounds::NeverUsed)?;
     }
     previous::remove_if_empty(directory)
 }

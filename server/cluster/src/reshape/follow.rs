@@ -1,5 +1,5 @@
-//! Follows the plan while the node serves: takes its steps, keeps the node's copies current, and deletes the
-//! drives of the pool that it removes.
+//! Follows the plan while the node serves: takes its steps, keeps the node's copies current, and closes the
+//! drives of the pool that it removes, for their [`super::removal`].
 //!
 //! Invariant: those drives are closed only after every core of every node that answers has stopped using their
 //! pool, and no download can still need them.
@@ -8,14 +8,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use basalt_engine::runtime::CoreId;
-use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, Reshape, ReshapePhase};
 use futures_util::future::join_all;
 
-use super::{
-    NodeReshape, NodeState, Reshaper, STATE_REPORT, directories, final_command_line, nodes_of,
-};
+use super::{NodeReshape, NodeState, Reshaper, STATE_REPORT, final_command_line, nodes_of};
 use crate::local_drives::CoreSupervisors;
 use crate::runner::Runner;
 
@@ -32,7 +30,7 @@ impl Reshaper {
         if runtime.core() == CoreId(0) {
             match plan {
                 Some(plan) => runtime.spawn(self.clone().advance(plan.id)),
-                None => runtime.spawn(self.clone().refresh_copies()),
+                None => runtime.spawn(self.clone().catch_up()),
             }
         }
         if let Some(plan) = plan {
@@ -49,13 +47,24 @@ impl Reshaper {
         self.store.runtime().sleep(STEP_INTERVAL).await;
     }
 
-    /// A node that was offline or replaced may have missed a command.
-    async fn refresh_copies(self) {
+    /// Waits until the cluster record can be read.
+    async fn committed_plan(&self) -> Option<Reshape> {
         loop {
-            self.pause().await;
-            if let Ok(plan) = self.store.rebalancer().reshape().await {
-                return self.note_obstacle(self.store_copies(plan).await.err());
+            match self.store.rebalancer().reshape().await {
+                Ok(plan) => return plan,
+                Err(_) => self.pause().await,
             }
+        }
+    }
+
+    /// A node that was offline or replaced may have missed a command, or the deletion of drives.
+    async fn catch_up(self) {
+        self.pause().await;
+        let committed = self.committed_plan().await;
+        self.note_obstacle(self.store_copies(committed.clone()).await.err());
+        if let Some(plan) = self.node.layout.plan.as_ref().filter(|_| self.node.layout.has_removed)
+        {
+            self.delete_drives(plan, committed.as_ref()).await;
         }
     }
 
@@ -121,7 +130,8 @@ impl Reshaper {
             supervisor.remove();
         }
         if NodeReshape::count_core(&self.node.closed_cores) == cores {
-            self.delete_drives(&plan).await;
+            // The node started with an unfinished plan, so this one has come from the cluster record.
+            self.delete_drives(&plan, Some(&plan)).await;
         }
     }
 
@@ -132,22 +142,6 @@ impl Reshaper {
             .into_iter()
             .flatten()
             .any(|it| it.runs_plan == Some(id) && it.progress.uses_both_pools)
-    }
-
-    async fn delete_drives(&self, plan: &Reshape) {
-        let (layout, runtime) = (&self.node.layout, self.overview.nodes.runtime());
-        let delete = async |directory: std::path::PathBuf| {
-            let (plan, path) = (plan.clone(), directory.clone());
-            let deleted = runtime.spawn_blocking(move || directories::delete_removed(&plan, &path));
-            deleted.await.flatten().inspect_err(|error| directories::log_failure(&directory, error))
-        };
-        let paths = layout.topology.directories_of(layout.this);
-        let outcomes = join_all(paths.into_iter().map(delete)).await;
-        let has_failed = outcomes.iter().any(Result::is_err);
-        self.node.update(|it| (it.has_deleted_drives, it.deletion_failed) = (true, has_failed));
-        if !has_failed {
-            tracing::info!("the reshape has deleted this node's drives of the removed pool");
-        }
     }
 }
 

@@ -2,12 +2,17 @@ use std::path::Path;
 
 use basalt_config::topology::Topology;
 use basalt_config::topology::reshape::LayoutChange;
+use basalt_engine::request::SetMap;
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_jobs::ReshapePhase::{self, Cancelled, Complete, Planned, Reverted, Reverting, Started};
 use basalt_jobs::{Reshape, ReshapeSide};
 use basalt_net::node::NodeIndex;
 
 use super::choice::{Choice, CommandLine, choose};
-use super::copies;
+use super::{copies, removal};
+use crate::drives::{DATA_FILE, previous};
+use crate::format::{Identity, LocationContents};
 
 /// Node 1 leaves, and node 5 is new.
 const OLD: &str = "http://n{1...4}/d{1...2}";
@@ -62,4 +67,44 @@ fn a_damaged_copy_is_ignored_and_none_is_replaced_by_an_older_one() {
     copies::write(&paths[1], &plan(Planned, 1)).unwrap();
     std::fs::write(paths[2].join(crate::drives::RESHAPE_FILE), "{\"revision\": 3,").unwrap();
     assert_eq!(copies::read_all(&paths), [plan(Planned, 1), plan(Started, 2)]);
+}
+
+#[test]
+fn only_the_committed_plan_lets_a_drive_of_its_own_time_be_deleted() {
+    let drive = |formed| Identity {
+        drive: DriveId(1),
+        deployment: DeploymentId(1),
+        set: SetIndex(0),
+        position: DriveIndex(0),
+        sets: SetCount::new(1, formed),
+        forming: false,
+        map: SetMap { epoch: Epoch(1), generation: 0, drives: Vec::new() },
+    };
+    let copy = plan(Complete, 3);
+    let is_deleted = |formed| removal::doubt(&copy, Some(&copy), &drive(formed)).is_none();
+    assert_eq!([1, 2, 3].map(is_deleted), [false, true, false]);
+    for committed in [
+        None,
+        Some(plan(Started, 2)),
+        Some(plan(Reverted, 4)),
+        Some(Reshape { id: 4, ..copy.clone() }),
+        Some(Reshape { deployment: "other".into(), ..copy.clone() }),
+    ] {
+        assert!(removal::doubt(&copy, committed.as_ref(), &drive(2)).is_some(), "{committed:?}");
+    }
+}
+
+#[test]
+fn a_data_file_without_a_superblock_is_blank_only_if_nothing_follows() {
+    let folder = tempfile::tempdir().unwrap();
+    let is_blank = |content: &[u8]| {
+        std::fs::write(folder.path().join(DATA_FILE), content).unwrap();
+        previous::look(folder.path()) == Some(LocationContents::Blank)
+    };
+    let mut content = vec![0; 4 << 20];
+    assert!(is_blank(&[]) && is_blank(&content));
+    content[3 << 20] = 1;
+    assert!(!is_blank(&content));
+    std::fs::write(folder.path().join("basalt.data.from-block-4096"), "objects").unwrap();
+    assert!(!is_blank(&[]));
 }
