@@ -24,6 +24,7 @@ use basalt_cluster::drives::{Drive, ROOT_CREDENTIALS_FILE, device, hung, is_moun
 use basalt_config::environment::{Environment, Variable, file};
 use basalt_config::error::CommandError;
 use basalt_config::topology::this_node::HostEnvironment;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
@@ -323,14 +324,11 @@ fn store(Credentials { user, secret, .. }: &Credentials, path: &Path) -> io::Res
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let temporary = PathBuf::from(temporary);
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    deletion::remove_file(&temporary, Grounds::OwnFile)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&temporary, path)?;
+    deletion::replace(&temporary, path, Grounds::OwnFile)?;
     sync_directory(path.parent().unwrap_or(Path::new("/")))
 }
 

@@ -1,5 +1,6 @@
 //! Retires hardware under real processes: decommissions pools while nodes are killed, renames a node,
 //! and moves drives between nodes.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};

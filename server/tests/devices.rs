@@ -1,5 +1,6 @@
 //! Tests the binary on block devices, using loop devices over temporary files. Creating them
 //! requires root; without it, each test reports that it is skipped.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -4,6 +4,7 @@
 //!
 //! `drives.tar.gz` contains the drives and `answers.ndjson` the expected responses. The server was
 //! killed with one drive lagging, after a pool was added and a drive replaced.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

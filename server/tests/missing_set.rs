@@ -2,7 +2,7 @@
 //! before and after a restart of all nodes, and that the set serves again when it returns.
 //!
 //! Objects are versioned and encrypted. Their user has only a bucket policy, and never retries.
-
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 #![cfg(test)]
 
 use std::fs;

@@ -1,5 +1,6 @@
 //! Tests `basalt server --rescue` and `basalt export` with real processes. The seeded tests of the
 //! crate `basalt-rescue` cover the kinds of damage.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
 //! Reshapes real processes with `basalt admin reshape`, and changes the parity of existing objects.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 use std::fs;

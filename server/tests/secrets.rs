@@ -3,6 +3,7 @@
 //!
 //! They decrypt only the deployment's wrapped keys, so the test searches the drives for those, both
 //! as stored and under each drive key. One drive is offline during the change.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 #[path = "secrets/manual.rs"]
 mod manual;

@@ -1,4 +1,5 @@
 //! The built binary on drives that changed places, that were truncated, and that have several data files.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};

@@ -1,5 +1,6 @@
 //! Tests common typing and file encoding mistakes: the binary either does what was intended or
 //! reports the mistake.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,5 +1,6 @@
 //! The built binary, without any flag, on the volumes that containers get: tmpfs, ramfs, overlay
 //! and FUSE. The mounts need root, and FUSE needs `bindfs`, which supports no fallocate.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::deletion;
 use crate::error::{Context, Error, Result};
 
 const VARIABLE_PREFIX: &str = "MC_HOST_";
@@ -144,8 +145,7 @@ impl Aliases {
         let mut file = tempfile::NamedTempFile::new_in(&self.directory)?;
         file.write_all(&serde_json::to_vec_pretty(config)?)?;
         file.as_file().sync_all()?;
-        file.persist(self.file())?;
-        Ok(())
+        deletion::replace_own(file, &self.file())
     }
 }
 

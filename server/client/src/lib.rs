@@ -9,14 +9,15 @@
 //! | `transfer`, `compare`, `removal` | Copy, compare and delete many files and objects |
 //! | `session`, `listing`, `location` | What an argument names, and what is there |
 //! | `remote`, `aliases` | Requests to one S3 store, with retries |
+//! | `deletion` | The only calls that delete or replace a local file |
 //! | `input`, `output`, `error`, `units` | Text for and from the user |
 //!
 //! All I/O blocks, and transfers use threads. No server code runs in a client's process.
-#![expect(clippy::disallowed_methods, reason = "a client runs in real time and is never simulated")]
 
 mod aliases;
 mod commands;
 mod compare;
+mod deletion;
 mod error;
 mod input;
 mod listing;

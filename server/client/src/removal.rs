@@ -1,10 +1,10 @@
 //! Deletes listed files, objects, versions and uploads, in batches where the store allows it.
 
-use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::deletion;
 use crate::error::{Context, Error, Result};
 use crate::listing::Subject;
 use crate::location::{Location, RemotePath};
@@ -128,9 +128,11 @@ impl<'a> Removal<'a> {
 
 /// Also removes the directories below `root` that become empty.
 fn remove_file(root: &Path, name: &str) -> Result<()> {
-    fs::remove_file(root.join(name))?;
+    deletion::remove_requested(&root.join(name))?;
     let parents = Path::new(name).ancestors().skip(1).filter(|it| !it.as_os_str().is_empty());
     // The first one that is not empty ends this.
-    let _ = parents.into_iter().try_for_each(|parent| fs::remove_dir(root.join(parent)));
+    let _ = parents
+        .into_iter()
+        .try_for_each(|parent| deletion::remove_empty_directory(&root.join(parent)));
     Ok(())
 }

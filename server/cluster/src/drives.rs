@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::drive::announced_bytes;
+use basalt_engine::runtime::deletion;
 use basalt_engine::runtime::file_system::{Space, sync_directory};
 use basalt_engine::runtime::files::{PREVIOUS_FOLDER, capacity_bytes, held_bytes};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
@@ -40,6 +41,7 @@ use rustix::fs::Access;
 use contents::{Contents, permission_remedy};
 use device::Device;
 
+pub use basalt_engine::runtime::files::DATA_FILE;
 pub use label::Label;
 pub use marker::Loss;
 pub use mounts::is_mounted;
@@ -47,8 +49,6 @@ pub(crate) use notice::FILE as NOTICE_FILE;
 pub use previous::is_previous;
 pub use volume::Volume;
 
-/// The first data file of a drive, in its directory.
-pub const DATA_FILE: &str = "basalt.data";
 /// The marker file in an empty directory that declares its previous drive permanently lost.
 pub const REPLACE_MARKER_FILE: &str = "basalt.replace";
 /// Generated root credentials, on a drive that is a container's volume.
@@ -152,7 +152,7 @@ pub fn file_max(environment: &Environment) -> Result<Option<BlockCount>, Command
 
 /// Removes a directory that this start created.
 pub fn remove_created_directory(path: &Path) -> io::Result<()> {
-    fs::remove_dir(path)
+    deletion::remove_empty_directory(path)
 }
 
 /// The current state of a drive location. Creates nothing.

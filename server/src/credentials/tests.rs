@@ -1,3 +1,5 @@
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
+
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;

@@ -1,4 +1,5 @@
 //! Takeovers in which empty directories replace drives of MinIO that still exist.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::process::Command;

@@ -2,6 +2,7 @@
 //! with format 6 was killed during conversion. Never regenerate it.
 //!
 //! With `BASALT_NEW_IMAGE=PATH`, the test writes and checks a new image, for a new format.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,5 @@
 //! Takeovers of generated drives: pools, failing drives, reverts and full drives.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::path::PathBuf;

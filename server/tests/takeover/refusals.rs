@@ -1,4 +1,5 @@
 //! Takeovers that must be refused, by the check and by the server, before anything is changed.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs::{self, File};
 

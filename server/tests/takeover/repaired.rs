@@ -4,6 +4,7 @@
 //! killed during conversion. Each of its `BUCKETS` has the same keys: a multipart object with a CRC32
 //! and its copies, encrypted objects with a CRC32 and their copies, an object with `x-minio-meta-*`,
 //! and six versions from tar uploads with one time. Never regenerate it.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::path::Path;
 use std::process::Command;

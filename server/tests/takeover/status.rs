@@ -1,4 +1,5 @@
 //! The used space and the health that a deployment reports until its conversion has ended.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 

@@ -6,6 +6,7 @@
 //! version with a restored copy and its tier reference, and a copy with its source's composite checksum.
 //!
 //! With `BASALT_NEW_IMAGE=FOLDER`, the test writes and checks new images, for a new format.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,12 +1,12 @@
 //! `rm`
 
-use std::fs;
 use std::path::Path;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
+use crate::deletion;
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entries, Entry, Listing, Subject};
 use crate::location::Location;
@@ -111,7 +111,7 @@ impl Rm {
         removal.flush();
         if target.is_local() && target.name().is_empty() && !self.dry_run {
             // It stays if it still has entries.
-            let _ = fs::remove_dir(target.path());
+            let _ = deletion::remove_empty_directory(Path::new(target.path()));
         }
         Ok(())
     }

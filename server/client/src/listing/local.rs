@@ -196,6 +196,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test deletes its own files")]
     fn a_file_may_vanish_during_the_walk_but_not_its_directory() {
         let home = tempfile::tempdir().unwrap();
         let root = home.path().join("root");

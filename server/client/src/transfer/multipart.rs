@@ -4,7 +4,7 @@
 //! a part only if the store lists it with the checksum of the bytes that the source has now.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -22,6 +22,7 @@ use super::parts::Parts;
 use super::source::Object;
 use super::upload::{Checksums, may_refuse_crc};
 use crate::aliases::Aliases;
+use crate::deletion;
 use crate::error::{Error, Result};
 use crate::location::RemotePath;
 use crate::output::Field;
@@ -166,7 +167,7 @@ impl<'a> Upload<'a> {
         }
         if let Some(StateFile(_, path)) = &self.state_file {
             // A later run would find that the upload has ended.
-            let _ = fs::remove_file(path);
+            let _ = deletion::remove_own(path);
         }
         outcome
     }

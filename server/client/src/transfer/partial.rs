@@ -21,6 +21,7 @@ use super::checksum::{self, Crc, Expected};
 use super::chunk::read_range;
 use super::parts::Parts;
 use super::source::Source;
+use crate::deletion;
 use crate::error::{Error, Result};
 use crate::listing::{PARTIAL_SUFFIX, is_partial};
 
@@ -178,7 +179,7 @@ impl Partial {
         let is_large = self.file.metadata().is_ok_and(|it| it.len() > super::parts::PART_BYTES);
         if !(error.is_transient() && is_large) {
             // The error that ended the download is the one to report.
-            let _ = fs::remove_file(&self.path);
+            let _ = deletion::remove_own(&self.path);
         }
     }
 
@@ -190,7 +191,7 @@ impl Partial {
                 self.file.set_permissions(replaced.permissions())?;
             }
             attributes.map_or(Ok(()), |attributes| attributes::restore(&self.file, attributes))?;
-            fs::rename(&self.path, &self.target)
+            deletion::replace_requested(&self.path, &self.target)
         };
         commit().map_err(Error::from).inspect_err(|error| self.abandon(error))
     }

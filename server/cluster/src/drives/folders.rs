@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::deletion;
 use basalt_engine::runtime::file_system::sync_directory;
 
 use super::contents::Contents;
@@ -48,7 +49,7 @@ pub fn remove(drive: &Path, name: &str) -> io::Result<()> {
         None => vec![path],
     };
     for folder in folders {
-        match fs::remove_dir(folder) {
+        match deletion::remove_empty_directory(folder) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::runtime::CoreRuntime;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
@@ -394,11 +395,8 @@ fn refused(path: &Path, reason: String, remedy: &str) -> Error {
 }
 
 fn note_use(path: &Path) {
-    match fs::remove_file(path.join(REPLACE_MARKER_FILE)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(drive = %path.display(), %error, "cannot remove {REPLACE_MARKER_FILE}");
-        }
-        _ => {}
+    if let Err(error) = deletion::remove_file(path.join(REPLACE_MARKER_FILE), Grounds::OwnFile) {
+        tracing::warn!(drive = %path.display(), %error, "cannot remove {REPLACE_MARKER_FILE}");
     }
     if let Err(error) = fs::remove_file(path.join(super::backup::FILE))
         && error.kind() != ErrorKind::NotFound
@@ -460,7 +458,7 @@ fn has_data_file(path: &Path) -> Result<bool, Error> {
 
 fn remove_data_file(path: &Path) -> Result<(), Error> {
     let data_file = path.join(DATA_FILE);
-    fs::remove_file(&data_file).map_err(|error| {
+    deletion::remove_file(&data_file, Grounds::NeverUsed).map_err(|error| {
         refused(&data_file, format!("cannot be replaced: {error}"), "Check the drive")
     })
 }

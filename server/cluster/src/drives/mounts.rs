@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
@@ -70,10 +71,7 @@ pub(crate) fn remember(directory: &Path) -> io::Result<()> {
     let directory = fs::canonicalize(directory)?;
     let note = note_beside(&directory);
     if !is_mounted(&directory) {
-        return match fs::remove_file(&note) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
+        return deletion::remove_file(&note, Grounds::OwnFile);
     }
     let mut file = match OpenOptions::new().write(true).create_new(true).open(&note) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(()),

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 
 use super::DATA_FILE;
@@ -36,10 +37,7 @@ pub(crate) fn ensure_notice(directory: &Path) -> io::Result<()> {
     file.write_all(TEXT.as_bytes())?;
     file.sync_all()?;
     sync_directory(directory)?;
-    match std::fs::remove_file(former) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    deletion::remove_file(former, Grounds::OwnFile)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use basalt_config::error::CommandError;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::runtime::files::further_files;
 use basalt_minio::format::{self, Format};
@@ -15,12 +16,11 @@ use basalt_minio::format::{self, Format};
 use super::marker::{MARKER_FILE, Marker, NEW_MARKER_FILE, Stage, if_present, replace_file};
 use crate::drives::{DATA_FILE, NOTICE_FILE, REPLACE_MARKER_FILE};
 
+pub use basalt_engine::runtime::files::SET_ASIDE_PREFIX;
+
 pub const SYSTEM_DIRECTORY: &str = basalt_minio::SYSTEM_BUCKET;
 pub(super) const FORMAT_FILE: &str = format::PATH;
 const NEW_FORMAT_NAME: &str = "format.json.basalt";
-/// Begins the names of the data files that a revert has set aside. They stay at the top of the
-/// drive, because MinIO would take a directory for a bucket.
-pub const SET_ASIDE_PREFIX: &str = "basalt.reverted-";
 
 pub(super) fn read_format(directory: &Path) -> io::Result<Option<Format>> {
     let bytes = if_present(fs::read(directory.join(FORMAT_FILE)))?;
@@ -49,7 +49,7 @@ pub(super) fn set_fenced(directory: &Path, is_fenced: bool) -> io::Result<()> {
     let (path, system) = (directory.join(FORMAT_FILE), directory.join(SYSTEM_DIRECTORY));
     let Some(old) = if_present(fs::read(&path))? else { return Ok(()) };
     if Format::parse(&old).map_err(io::Error::other)?.is_fenced == is_fenced {
-        if_present(fs::remove_file(system.join(NEW_FORMAT_NAME)))?;
+        deletion::remove_file(system.join(NEW_FORMAT_NAME), Grounds::OwnFile)?;
         // An interrupted attempt may have renamed the file without flushing the directory.
         return sync_directory(&system);
     }
@@ -116,19 +116,24 @@ pub fn finish_revert(directories: &[PathBuf]) -> Result<bool, CommandError> {
 
 fn give_back(directory: &Path, marker: &Marker) -> io::Result<()> {
     set_fenced(directory, false)?;
+    set_aside(directory, &marker.deployment)?;
+    for name in [NOTICE_FILE, REPLACE_MARKER_FILE, NEW_MARKER_FILE] {
+        deletion::remove_file(directory.join(name), Grounds::OwnFile)?;
+    }
+    sync_directory(directory)?;
+    deletion::remove_file(directory.join(MARKER_FILE), Grounds::OwnFile)?;
+    sync_directory(directory)
+}
+
+fn set_aside(directory: &Path, deployment: &str) -> io::Result<()> {
     let first = directory.join(DATA_FILE);
     let further = further_files(&first)?.into_iter().map(|(_, path)| path);
     for path in further.chain([first.clone()]) {
         let name = path.file_name().unwrap_or_default().display();
-        let aside = format!("{SET_ASIDE_PREFIX}{}-{name}", marker.deployment);
-        if_present(fs::rename(&path, directory.join(aside)))?;
+        let aside = format!("{SET_ASIDE_PREFIX}{deployment}-{name}");
+        if_present(deletion::replace(&path, directory.join(aside), Grounds::Requested))?;
     }
-    for name in [NOTICE_FILE, REPLACE_MARKER_FILE, NEW_MARKER_FILE] {
-        if_present(fs::remove_file(directory.join(name)))?;
-    }
-    sync_directory(directory)?;
-    fs::remove_file(directory.join(MARKER_FILE))?;
-    sync_directory(directory)
+    Ok(())
 }
 
 /// Takes the lock that a server holds while it uses the drive.

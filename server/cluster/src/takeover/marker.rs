@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +82,7 @@ pub(super) fn replace_file(
     like: Option<&Metadata>,
 ) -> io::Result<()> {
     let temporary = directory.join(temporary);
-    if_present(fs::remove_file(&temporary))?;
+    deletion::remove_file(&temporary, Grounds::OwnFile)?;
     let mut file = File::create_new(&temporary)?;
     file.write_all(content)?;
     if let Some(like) = like {
@@ -93,7 +94,7 @@ pub(super) fn replace_file(
         }
     }
     file.sync_all()?;
-    fs::rename(temporary, directory.join(name))?;
+    deletion::replace(temporary, directory.join(name), Grounds::OwnFile)?;
     sync_directory(directory)
 }
 

@@ -10,10 +10,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use basalt_minio::KeyFiles;
 use bytes::{Buf, BufMut, Bytes};
-use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, fsync, openat2, syncfs, unlinkat};
+use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use rustix::io::Errno;
 
 use super::marker::if_present;
@@ -34,7 +35,7 @@ pub(super) fn remove_keys(directory: &Path, keys: &[KeyFiles]) -> io::Result<()>
             let named = |error| io::Error::other(format!("{}: {error}", path.escape_ascii()));
             check_path(path).map_err(named)?;
             emptied.insert(split(path).0);
-            match (!path.ends_with(b"/")).then(|| unlink(&root, path, AtFlags::empty())) {
+            match (!path.ends_with(b"/")).then(|| unlink(&root, path, remove_converted)) {
                 // A directory with the file's name belongs to another key.
                 None | Some(Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::ISDIR)) => Ok(()),
                 Some(Err(error)) => Err(named(error.into())),
@@ -44,7 +45,7 @@ pub(super) fn remove_keys(directory: &Path, keys: &[KeyFiles]) -> io::Result<()>
     }
     // A directory sorts before its contents.
     while let Some(path) = emptied.pop_last() {
-        let removed = is_in_bucket(path).then(|| unlink(&root, path, AtFlags::REMOVEDIR));
+        let removed = is_in_bucket(path).then(|| unlink(&root, path, remove_emptied));
         match removed {
             Some(Ok(()) | Err(Errno::NOENT | Errno::NOTDIR)) => drop(emptied.insert(split(path).0)),
             None | Some(Err(Errno::NOTEMPTY | Errno::EXIST)) => drop(changed.insert(path)),
@@ -64,7 +65,7 @@ pub(super) fn remove_keys(directory: &Path, keys: &[KeyFiles]) -> io::Result<()>
 pub(super) fn remove_uploads(directory: &Path) -> io::Result<()> {
     let system = directory.join(super::fence::SYSTEM_DIRECTORY);
     for name in ["multipart", "tmp"] {
-        if_present(fs::remove_dir_all(system.join(name)))?;
+        if_present(deletion::remove_tree(system.join(name), Grounds::Unneeded))?;
     }
     sync_directory(&system)
 }
@@ -75,7 +76,7 @@ pub(super) fn remove_empty_directories(directory: &Path, bucket: &[u8]) -> io::R
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 prune(&entry.path());
-                _ = fs::remove_dir(entry.path());
+                _ = deletion::remove_empty_directory(entry.path());
             }
         }
     }
@@ -107,9 +108,22 @@ fn split(path: &[u8]) -> (&[u8], &[u8]) {
     (&path[..slash], &path[slash + 1..])
 }
 
-fn unlink(root: &File, path: &[u8], flags: AtFlags) -> Result<(), Errno> {
+fn unlink(
+    root: &File,
+    path: &[u8],
+    remove: fn(OwnedFd, &OsStr) -> io::Result<()>,
+) -> Result<(), Errno> {
     let (parent, name) = split(path);
-    unlinkat(open_directory(root, parent)?, name, flags)
+    let removed = remove(open_directory(root, parent)?, OsStr::from_bytes(name));
+    removed.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::INVAL))
+}
+
+fn remove_converted(directory: OwnedFd, name: &OsStr) -> io::Result<()> {
+    deletion::remove_file_at(directory, name, Grounds::Unneeded)
+}
+
+fn remove_emptied(directory: OwnedFd, name: &OsStr) -> io::Result<()> {
+    deletion::remove_empty_directory_at(directory, name)
 }
 
 fn open_directory(root: &File, path: &[u8]) -> Result<OwnedFd, Errno> {

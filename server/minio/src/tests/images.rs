@@ -1,5 +1,6 @@
 //! Compares the reader with drives that MinIO wrote. `BASALT_MINIO_IMAGES` names the directory of
 //! their archives, each of which has a `want.json` with what MinIO itself served.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
 //! A drive in a real directory: paths stay inside it, and a missing drive is not an empty one.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::fs;
 use std::os::unix::fs::symlink;

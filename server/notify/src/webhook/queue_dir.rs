@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use bytes::Bytes;
 
@@ -37,7 +38,7 @@ pub(super) fn check_queue_dir(folder: &Path) -> io::Result<()> {
     let path = folder.join("trial");
     File::create(&path)?;
     // Another core may have tried it at the same time.
-    let _ = fs::remove_file(path);
+    let _ = deletion::remove_file(path, Grounds::OwnFile);
     Ok(())
 }
 
@@ -61,7 +62,7 @@ pub(super) fn write_queue_file(
     }
     file.write_all(&lines)?;
     file.sync_all()?;
-    fs::rename(&unfinished, &path)?;
+    deletion::replace(&unfinished, &path, Grounds::OwnFile)?;
     sync_directory(folder)?;
     Ok(QueueFile { number, documents: documents_count, bytes: lines.len() - documents_count, path })
 }
@@ -111,6 +112,6 @@ impl QueueFile {
     }
 
     pub(super) fn remove(&self) -> io::Result<()> {
-        fs::remove_file(&self.path)
+        deletion::remove_file(&self.path, Grounds::OwnFile)
     }
 }

@@ -6,9 +6,11 @@
 //! first sets aside a file that was touched since, which may have been a later version.
 
 use std::cmp;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,11 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use basalt_config::error::CommandError;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::units::DeploymentId;
 use bytes::Bytes;
-use rustix::fs::{
-    AtFlags, Dir, FileType, Mode, OFlags, mkdirat, openat, renameat, statat, syncfs, unlinkat,
-};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, mkdirat, openat, statat, syncfs};
 use rustix::io::Errno;
 
 use super::names::{Naming, RelativePath};
@@ -144,10 +145,7 @@ fn make_directory(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
 
 /// Replaces the file, so that nothing is written through a link of either kind.
 fn create(directory: impl AsFd, name: &str) -> io::Result<File> {
-    match unlinkat(&directory, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => {}
-        Err(error) => return Err(error.into()),
-    }
+    deletion::remove_file_at(&directory, name, Grounds::OwnFile)?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(directory, name, flags, 0o666.into())?.into())
 }
@@ -186,8 +184,10 @@ impl Directory {
             statat(&own, DEPLOYMENT_FILE.to_uppercase(), AtFlags::SYMLINK_NOFOLLOW).is_ok();
         let partial = make_directory(&own, PARTIAL)?;
         for entry in Dir::read_from(&partial)? {
+            let entry = entry?;
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
             // This fails for `.` and `..`. Any other file that stays is replaced when its name is used.
-            let _ = unlinkat(&partial, entry?.file_name(), AtFlags::empty());
+            let _ = deletion::remove_file_at(&partial, name, Grounds::OwnFile);
         }
         let naming = if ignores_case { Naming::Portable } else { Naming::Exact };
         let is_free = |run: &u32| {
@@ -253,7 +253,11 @@ impl Directory {
         partial.file.sync_all()?;
         let parent = self.descend(path, |parent, name| make_directory(parent, name))?;
         let name = path.file.as_deref().expect("only a file is committed");
-        Ok(renameat(&partial.directory, &partial.name, parent, name)?)
+        deletion::replace_at(
+            (&partial.directory, &partial.name),
+            (parent, name),
+            Grounds::Requested,
+        )
     }
 
     /// Moves a file into a directory for this run, and returns its new path.
@@ -263,13 +267,13 @@ impl Directory {
         aside.directories.splice(..0, [OWN, REPLACED, &self.run.to_string()].map(str::to_owned));
         let from = self.descend(path, |parent, name| open_directory(parent, name))?;
         let to = self.descend(&aside, |parent, name| make_directory(parent, name))?;
-        Ok(renameat(from, name, to, name).map(|()| aside)?)
+        deletion::rename_at((from, name), (to, name)).map(|()| aside)
     }
 
     /// Makes the names of all files durable.
     pub(super) fn flush(&self) -> io::Result<()> {
         // An empty directory that stays does no harm.
-        let _ = unlinkat(&self.own, PARTIAL, AtFlags::REMOVEDIR);
+        let _ = deletion::remove_empty_directory_at(&self.own, PARTIAL);
         Ok(syncfs(&self.root)?)
     }
 }
@@ -283,6 +287,6 @@ impl PartialFile {
 impl Drop for PartialFile {
     fn drop(&mut self) {
         // A committed file has left this name, and the next run removes one that stays.
-        let _ = unlinkat(&self.directory, &self.name, AtFlags::empty());
+        let _ = deletion::remove_file_at(&self.directory, &self.name, Grounds::OwnFile);
     }
 }
