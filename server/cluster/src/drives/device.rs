@@ -301,7 +301,7 @@ fn set_marked_ms(block: &[u8]) -> Option<u64> {
     clippy::disallowed_methods,
     reason = "devices are not simulated, and a command marks them"
 )]
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
