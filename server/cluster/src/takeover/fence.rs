@@ -125,13 +125,23 @@ fn give_back(directory: &Path, marker: &Marker) -> io::Result<()> {
     sync_directory(directory)
 }
 
+/// Renames the data files. If those of an earlier revert have the names, these get a number.
 fn set_aside(directory: &Path, deployment: &str) -> io::Result<()> {
     let first = directory.join(DATA_FILE);
     let further = further_files(&first)?.into_iter().map(|(_, path)| path);
-    for path in further.chain([first.clone()]) {
+    let files = Vec::from_iter(further.chain([first]));
+    let aside = |path: &Path, number: u32| {
         let name = path.file_name().unwrap_or_default().display();
-        let aside = format!("{SET_ASIDE_PREFIX}{deployment}-{name}");
-        if_present(deletion::replace(&path, directory.join(aside), Grounds::Requested))?;
+        directory.join(match number {
+            1 => format!("{SET_ASIDE_PREFIX}{deployment}-{name}"),
+            _ => format!("{SET_ASIDE_PREFIX}{deployment}-{number}-{name}"),
+        })
+    };
+    // The first file moves last, so a repetition after a crash finds the same number.
+    let is_free = |number: &u32| files.iter().all(|path| !aside(path, *number).exists());
+    let number = (1..u32::MAX).find(is_free).unwrap_or(1);
+    for path in &files {
+        if_present(deletion::rename(path, aside(path, number)))?;
     }
     Ok(())
 }
@@ -156,4 +166,23 @@ fn not_returned(directory: &Path, error: &io::Error) -> CommandError {
         "check the drive, then run `basalt minio revert --offline` with this node's directories, \
          as the user that the server runs as",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_revert_keeps_the_data_files_of_the_first() {
+        let drive = tempfile::tempdir().unwrap();
+        let further = "basalt.data.from-block-4096";
+        for (content, names) in [("1", &[DATA_FILE][..]), ("2", &[DATA_FILE, further]), ("", &[])] {
+            names.iter().for_each(|name| fs::write(drive.path().join(name), content).unwrap());
+            set_aside(drive.path(), "id").unwrap();
+        }
+        let read =
+            |name| fs::read_to_string(drive.path().join(format!("{SET_ASIDE_PREFIX}{name}")));
+        let names = ["id-basalt.data", "id-2-basalt.data", "id-2-basalt.data.from-block-4096"];
+        assert_eq!(names.map(|name| read(name).unwrap_or_default()), ["1", "2", "2"]);
+    }
 }
