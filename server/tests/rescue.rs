@@ -248,6 +248,13 @@ fn the_report_names_what_is_lost_or_may_be_out_of_date() {
     assert_export(&cluster, &["old1", "old2", "--to", "mixed"], 0, "is moved to");
     assert!(large("mixed/_basalt/replaced/1") == body("newer", 200_000));
 
+    // The object is newer than this edit.
+    fs::write(cluster.path("mixed/data/a/large"), "edited").unwrap();
+    let edited = SystemTime::UNIX_EPOCH + Duration::new(1_000_000_000, 1);
+    File::open(cluster.path("mixed/data/a/large")).unwrap().set_modified(edited).unwrap();
+    assert_export(&cluster, &["d1", "d3", "--to", "mixed"], 0, "is moved to");
+    assert_eq!(large("mixed/_basalt/replaced/2"), b"edited");
+
     let mut other = filled("d");
     other.stop(0);
     let foreign = other.path("d").display().to_string();

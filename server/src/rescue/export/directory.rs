@@ -3,7 +3,7 @@
 //! Invariants: no symbolic link below the directory is followed. A file gets its name only once it
 //! is complete and flushed, with its object's modification time. A later run therefore keeps a file
 //! that has the object's size and time, or that holds a later version, and replaces any other. It
-//! first sets aside a file that was touched since, which may have been a later version.
+//! first sets aside a file that was touched since, which may be edited or a later version.
 
 use std::cmp;
 use std::ffi::OsStr;
@@ -229,8 +229,8 @@ impl Directory {
         match modified_ms.cmp(&stamp.modified_ms.into()) {
             cmp::Ordering::Equal if u64::try_from(found.st_size) == Ok(stamp.bytes) => Held::Object,
             cmp::Ordering::Greater if is_unchanged => Held::LaterVersion,
-            cmp::Ordering::Greater => Held::Touched,
-            _ => Held::Other,
+            cmp::Ordering::Less if is_unchanged => Held::Other,
+            _ => Held::Touched,
         }
     }
 
