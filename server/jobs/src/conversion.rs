@@ -6,6 +6,7 @@
 mod batch;
 pub(crate) mod changes;
 mod copy;
+mod evidence;
 pub(crate) mod kept;
 mod key;
 mod limits;

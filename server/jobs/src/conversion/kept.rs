@@ -75,14 +75,16 @@ impl SetConversion {
 
     async fn retry(&self, bucket: &str, key: &Bytes, finding: Finding) -> Result<bool> {
         let (converter, minio) = (&self.converter, self.converter.store.minio());
-        let files = if finding == Finding::Unremovable {
+        if is_too_long(key) {
+            return self.forget_if_gone(bucket, key).await;
+        }
+        let source = converter.source_bucket(bucket).await?;
+        let found = minio.deployment()?.inspect(bucket, key).await;
+        let files = if finding == Finding::Unremovable
+            && Box::pin(converter.is_still_converted((&source, key), &found)).await?
+        {
             minio.deployment()?.files_of(bucket, key).await?
         } else {
-            if is_too_long(key) {
-                return self.forget_if_gone(bucket, key).await;
-            }
-            let source = converter.source_bucket(bucket).await?;
-            let found = minio.deployment()?.inspect(bucket, key).await;
             let outcome = converter.convert_key((&source, key), found, (&self.throttle, u64::MAX));
             let Outcome::Removable(found) = outcome.await? else { return Ok(false) };
             if !found.files.is_empty() {

@@ -200,11 +200,16 @@ impl KeyConversion<'_> {
             self.home.import_versions(self.bucket, &self.key, read, versions).await?;
             self.throttle.note_import(versions);
         } else if read.head().is_none()
-            && self.converter.store.minio().finding((&self.bucket.name, self.key.name())).await?
-                == Some(Finding::DoubtfulData)
+            && self
+                .converter
+                .store
+                .minio()
+                .finding((&self.bucket.name, self.key.name()))
+                .await?
+                .is_some()
         {
-            // Conversion could not have ended without this key's log, so its tombstone was purged.
-            return Ok(true);
+            // The purge spares the tombstone of a kept key, so the log may have been lost.
+            return Err(self.converter.keep_without_copy());
         }
         let (mut lacks_any, mut damage) = (false, None);
         for version in versions {
@@ -213,6 +218,9 @@ impl KeyConversion<'_> {
                 Err(error) if error.is_of_minio_data() => damage = Some(error),
                 Err(error) => return Err(error),
             }
+        }
+        if lacks_any && self.converter.has_replaced_lost_set(self.home.place.set) {
+            return Err(self.converter.keep_without_copy());
         }
         damage.map_or(Ok(lacks_any), Err)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{OBJECT_KEY_BYTES_MAX, SetIndex};
 use basalt_minio::{After, Entry, ListQuery, Object};
-use basalt_store::api::DAY_MS;
+use basalt_store::api::{DAY_MS, ListUploads, ListedUpload};
 use basalt_store::error::{Error, Result};
 use basalt_store::minio::usage::from_array;
 use basalt_store::minio::{Phase, Removal, Takeover, is_too_long};
@@ -282,6 +282,9 @@ impl SetConversion {
     async fn clean_up(&mut self, takeover: Takeover) -> Result<Duration> {
         let (minio, runtime) = (self.converter.store.minio(), self.converter.store.runtime());
         if !self.has_removed_uploads && runtime.wall().0 > takeover.uploads_expire_ms() {
+            if Box::pin(self.has_resumed_upload(&takeover)).await? {
+                return self.review_kept().await;
+            }
             for drive in minio.deployment()?.drives_of(self.set.0) {
                 self.remove_from(drive, Removal::Uploads).await?;
             }
@@ -293,10 +296,31 @@ impl SetConversion {
         self.review_kept().await
     }
 
+    /// Whether an upload that began on MinIO, and that a client has named since, is still open.
+    async fn has_resumed_upload(&self, takeover: &Takeover) -> Result<bool> {
+        let store = &self.converter.store;
+        let is_resumed = |entry: &ListedUpload| matches!(entry, ListedUpload::Upload(upload) if upload.begun_ms == takeover.started_ms);
+        for bucket in store.buckets().list().await? {
+            let mut next =
+                (bucket.incarnation == store.minio().incarnation(&bucket.name)).then_some(None);
+            while let Some(after) = next {
+                let (bucket, prefix) = (bucket.name.clone(), Bytes::new());
+                let list = ListUploads { bucket, prefix, delimiter: None, after, limit: 1000 };
+                let page = store.uploads().list(list).await?;
+                if page.entries.iter().any(is_resumed) {
+                    return Ok(true);
+                }
+                next = page.next.map(Some);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns how long to wait before the next retry, which may read all the kept data again.
     async fn review_kept(&mut self) -> Result<Duration> {
         let began = self.converter.store.runtime().now();
         let remaining = if self.set.0 == 0 { self.retry_kept().await? } else { 0 };
+        self.converter.clear_warning_unless_kept().await?;
         let now = self.converter.store.runtime().now();
         let rest = (now.since(began) * 100).max(6 * RETRY_MIN);
         self.kept_due = now.plus(rest);

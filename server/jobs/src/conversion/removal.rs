@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
 use super::Converter;
-use super::key::SourceBucket;
+use super::key::{Outcome, SourceBucket};
 use super::passes::SetConversion;
 use super::progress::{Progress, Removing};
 
@@ -75,9 +75,17 @@ impl SetConversion {
         let Some(Removing { mut after, hashes }) = progress.removing.take() else { return Ok(()) };
         let (minio, bucket, mut unremovable) =
             (self.converter.store.minio(), progress.bucket.as_str(), Vec::new());
+        let (converter, limits) = (&self.converter, (&self.throttle, u64::MAX));
+        let source = converter.source_bucket(bucket).await?;
         loop {
             let (keys, next) = self.page(bucket, after.as_deref()).await?;
-            for (key, _) in keys.into_iter().filter(|(key, _)| hashes.contains(&hash(key))) {
+            for (key, found) in keys.into_iter().filter(|(key, _)| hashes.contains(&hash(key))) {
+                let at = (&source, &key);
+                if !Box::pin(converter.is_still_converted(at, &found)).await?
+                    && let Outcome::Kept { .. } = converter.convert_key(at, found, limits).await?
+                {
+                    continue;
+                }
                 let files = minio.deployment()?.files_of(bucket, &key).await?;
                 if let Err(error) = self.remove(files).await {
                     if unremovable.len() == UNREMOVABLE_KEYS_MAX {

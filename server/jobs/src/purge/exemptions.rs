@@ -6,6 +6,7 @@
 //!   distinguish the payloads from orphans.
 //! - For a day, the tombstone of an object that may have been lost with its set. The set that still
 //!   has the object's data must see it (`docs/internals/lost-sets.md`).
+//! - The tombstone of a key whose MinIO files are kept. Only it proves that they may be removed.
 //!
 //! Invariant: a key is kept if its check fails.
 
@@ -54,6 +55,7 @@ impl Purger {
         Ok(match (first.space(), object_key(first)) {
             (Keyspace::Objects, _) => {
                 let mut kept = self.being_completed(set, first, last).await?;
+                kept.extend(Box::pin(self.store.minio().kept_keys(first.bucket())).await?);
                 if self.store.sets().may_lack_moved_keys(set) {
                     kept.extend(Box::pin(self.recently_deleted_while_absent(set, group)).await);
                 }

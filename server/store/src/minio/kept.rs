@@ -1,10 +1,13 @@
 //! The keys whose files conversion does not remove, with the reasons. Each is a cluster record, which
 //! lasts as long as the files do.
 
+use std::collections::BTreeSet;
+
+use basalt_engine::units::{Incarnation, Key, Keyspace};
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::{Minio, derived_id, from_json};
+use super::{Minio, derived_id, from_json, is_too_long};
 use crate::error::{Error, Result};
 
 pub const FOLDER: &str = "minio/kept/";
@@ -67,6 +70,22 @@ impl Minio {
             };
             self.update(&name_of(at), store).await
         })
+    }
+
+    /// The kept keys of a bucket.
+    pub async fn kept_keys(&self, of: Incarnation) -> Result<BTreeSet<Key>> {
+        let (values, mut keys) = (self.values(), BTreeSet::new());
+        if !self.is_attached() {
+            return Ok(keys);
+        }
+        let mut scan = values.scan(FOLDER);
+        while let Some((name, bytes)) = scan.next(&values).await? {
+            let Stored { bucket, key, .. } = from_json(&name, &bytes)?;
+            if self.incarnation(&bucket) == of && !is_too_long(&key) {
+                keys.insert(Key::new(Keyspace::Objects, of, &key));
+            }
+        }
+        Ok(keys)
     }
 
     /// Whether any of MinIO's metadata may remain, which can name objects on tiers.

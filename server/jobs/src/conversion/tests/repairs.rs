@@ -1,15 +1,21 @@
 //! Damaged files, and files that an operator repairs after the takeover.
 
+use basalt_engine::request::SetMap;
 use basalt_engine::units::SetIndex;
 use basalt_minio::testing::{Health, Put, layout, plain_layout};
 use basalt_minio::{DriveId, TierObject};
 use basalt_store::Error;
+use basalt_store::format::epoch;
 use basalt_store::minio::Phase;
+use basalt_store::minio::kept::Finding;
 use basalt_store::testing::minio::{list_all, list_all_versions, object_files, put, read};
 use basalt_store::testing::settle_all;
+use basalt_store::warnings::Warning;
 
 use super::{PLAIN, TakenOver, VERSIONED, content, name, run, run_on};
-use crate::{Jobs, Purge};
+use crate::conversion::progress::Removing;
+use crate::conversion::removal::hash;
+use crate::{Jobs, Purge, SetConversion};
 
 #[test]
 fn a_version_that_was_restored_after_the_import_does_not_count_as_deleted() {
@@ -104,13 +110,79 @@ fn a_corrupt_object_that_is_deleted_and_purged_is_no_longer_kept() {
         (0..4).for_each(|drive| assert!(test.drive(drive).corrupt(&part, 40)));
         assert_eq!(test.try_to_convert().await.kept_keys, 1);
         test.delete(PLAIN, "key", None).await;
-        settle_all(&test.store).await;
-        let mut purge = Purge::new(&test.store.purger(), SetIndex(0));
-        for _ in 0..4 {
-            purge.round().await.unwrap();
-        }
-        assert!(test.store.minio().read_log(PLAIN, b"key").await.unwrap().head().is_none());
+        assert!(!is_purged(&test).await, "only the tombstone proves the delete");
         test.convert().await;
+        assert!(is_purged(&test).await);
+    });
+}
+
+/// Runs the purge, and returns whether the log of `key` is gone.
+async fn is_purged(test: &TakenOver) -> bool {
+    settle_all(&test.store).await;
+    let mut purge = Purge::new(&test.store.purger(), SetIndex(0));
+    for _ in 0..4 {
+        purge.round().await.unwrap();
+    }
+    test.store.minio().read_log(PLAIN, b"key").await.unwrap().head().is_none()
+}
+
+/// Converts `key`, and gives it files and a finding again after `lose_copy`.
+fn assert_files_stay(finding: Finding, lose_copy: impl AsyncFnOnce(&TakenOver) + 'static) {
+    run(async move |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new(content(9_000)));
+        test.convert().await;
+        test.delete(PLAIN, "key", None).await;
+        lose_copy(&test).await;
+        test.minio.put(PLAIN, "key", &Put::new(content(9_000)));
+        let files = test.files("");
+        test.store.minio().keep((PLAIN, b"key"), &Error::Busy, finding).await.unwrap();
+        test.try_to_convert().await;
+        assert_eq!((test.kept().await.len(), test.files("")), (1, files));
+        let warnings = test.store.sets().warnings();
+        assert_eq!(warnings.count(Warning::KeptData), 1);
+        (0..4).for_each(|drive| _ = test.drive(drive).remove_tree("plain/key"));
+        test.convert().await;
+        assert_eq!(warnings.count(Warning::KeptData), 0);
+    });
+}
+
+#[test]
+fn doubtful_files_stay_if_their_key_has_no_log() {
+    assert_files_stay(Finding::DoubtfulData, async |test| assert!(is_purged(test).await));
+}
+
+#[test]
+fn unremovable_files_stay_if_their_key_has_no_log() {
+    assert_files_stay(Finding::Unremovable, async |test| assert!(is_purged(test).await));
+}
+
+#[test]
+fn files_stay_if_their_version_may_have_been_lost_with_its_set() {
+    for finding in [Finding::DoubtfulData, Finding::Unremovable] {
+        assert_files_stay(finding, async |test| replace_set(test));
+    }
+}
+
+/// Gives the set the epoch of one that has replaced a lost set.
+fn replace_set(test: &TakenOver) {
+    let (set, sets) = (SetIndex(0), test.store.sets());
+    let epoch = epoch::with_records(epoch::of_replacement(3));
+    let map = SetMap { epoch, ..sets.map(set) };
+    sets.learn_map(set, map);
+}
+
+#[test]
+fn an_interrupted_removal_converts_a_key_again_whose_copy_is_gone() {
+    run(async |mut test| {
+        test.minio.put(PLAIN, "key", &Put::new(content(9_000)));
+        test.store.minio().start_conversion(None).await.unwrap();
+        let mut progress = test.store.converter().progress(SetIndex(0)).await.unwrap();
+        progress.bucket = PLAIN.to_owned();
+        progress.removing = Some(Removing { after: None, hashes: vec![hash(b"key")] });
+        let worker = SetConversion::new(test.store.converter(), SetIndex(0)).unwrap();
+        worker.resume_removal(&mut progress).await.unwrap();
+        assert!(read(&test.store, PLAIN, "key", None).await.unwrap().1 == content(9_000));
+        assert_eq!(test.files(""), 0);
     });
 }
 

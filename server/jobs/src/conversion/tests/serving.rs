@@ -1,5 +1,7 @@
 //! What clients see of MinIO's versions, before and after conversion.
 
+use std::time::Duration;
+
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{OperationId, SetIndex};
 use basalt_minio::testing::{Encryption, Put};
@@ -231,6 +233,24 @@ fn an_upload_that_began_on_minio_is_continued_once() {
         for id in [&id, &aborted] {
             assert_eq!(uploads.info(PLAIN, key, id).await.err(), Some(Error::NoSuchUpload));
         }
+    });
+}
+
+#[test]
+fn the_files_of_a_resumed_upload_outlast_the_day() {
+    run(async |mut test| {
+        let id = test.minio.upload(PLAIN, "key", &Put::multipart(vec![(1, content(20_000))]));
+        test.convert().await;
+        let (uploads, key) = (test.store.uploads(), &"key".into());
+        let parts = uploads.list_parts(PLAIN, key, &id, 0, 9).await.unwrap().parts;
+        test.store.runtime().sleep(Duration::from_secs(25 * 3600)).await;
+        test.work(1, |_| false).await;
+        let named = [PartName { number: 1, etag: parts[0].etag.to_string(), checksums: vec![] }];
+        let checks = Default::default();
+        uploads.complete(PLAIN, key, &id, &named, Condition::None, &checks).await.unwrap();
+        assert!(read(&test.store, PLAIN, "key", None).await.unwrap().1 == content(20_000));
+        test.work(1, |_| false).await;
+        assert!(!test.store.minio().deployment().unwrap().has_uploads(0).await.unwrap());
     });
 }
 
