@@ -419,6 +419,29 @@ fn a_node_that_missed_the_end_of_a_cancellation_deletes_the_new_drives() {
 }
 
 #[test]
+fn a_node_that_is_restored_to_the_middle_of_a_reshape_catches_up_with_its_peers() {
+    let mut cluster = cluster(4);
+    cluster.drives = urls(&cluster, 0..4, 1);
+    cluster.start_nodes(&[0, 1, 2, 3], &[]);
+    let (kept, wider) = (Kept::write(&cluster.client(0)), urls(&cluster, 0..4, 2));
+    reshape(&cluster, "start", &wider).unwrap();
+    cluster.stop_all();
+    cluster.drives = wider;
+    cluster.start_nodes(&[0, 1, 2, 3], &[]);
+    cluster.wait_until("the move", || cluster.logs().contains("rebalancing started"));
+    cluster.stop(3);
+    shell(&cluster, "cp -a n3 middle");
+    cluster.start_nodes(&[3], &[]);
+    await_phase(&cluster, "complete");
+    cluster.stop(3);
+    shell(&cluster, "rm -r n3 && mv middle n3");
+    assert!(holds_drive(&cluster, "n3/d1/basalt.previous"));
+    cluster.start_nodes(&[3], &[]);
+    cluster.wait_until("the deletion", || !cluster.path("n3/d1/basalt.previous").exists());
+    kept.check(&cluster.client(3));
+}
+
+#[test]
 fn a_single_drive_adds_a_pool_and_is_decommissioned() {
     let mut cluster = cluster(1);
     let single = directories(&cluster, 0..=2).remove(0);
