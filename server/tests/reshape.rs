@@ -377,6 +377,7 @@ fn a_restore_from_the_middle_of_a_reshape_outlasts_a_later_plan() {
     let parts = ["n0/d1/basalt.previous/basalt.data may hold objects", "Move all files out of"];
     assert_refused(&cluster, &five, &parts);
     shell(&cluster, "mkdir away && mv n0/d5/* away/");
+    assert!(cluster.run(&["replace", &five[4]], &[]).status.success());
     restart_alone(&mut cluster, &five);
     kept.check(&cluster.client(0));
     await_phase(&cluster, "complete");

@@ -106,7 +106,7 @@ fn from_during(drive: &Path, own: &[PathBuf]) -> CommandError {
         ),
         format!(
             "restore {} from one moment, with or without {RESHAPE_FILE} as they were then. Move all \
-             files out of a directory that the backup lacks",
+             files out of a directory that the backup lacks, and run `basalt replace` on it",
             names(own)
         ),
     )
