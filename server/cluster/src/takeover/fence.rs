@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use basalt_config::error::CommandError;
+use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 use basalt_engine::runtime::files::further_files;
 use basalt_minio::format::{self, Format};
@@ -15,12 +16,11 @@ use basalt_minio::format::{self, Format};
 use super::marker::{MARKER_FILE, Marker, NEW_MARKER_FILE, Stage, if_present, replace_file};
 use crate::drives::{DATA_FILE, NOTICE_FILE, REPLACE_MARKER_FILE};
 
+pub use basalt_engine::runtime::files::SET_ASIDE_PREFIX;
+
 pub const SYSTEM_DIRECTORY: &str = basalt_minio::SYSTEM_BUCKET;
 pub(super) const FORMAT_FILE: &str = format::PATH;
 const NEW_FORMAT_NAME: &str = "format.json.basalt";
-/// Begins the names of the data files that a revert has set aside. They stay at the top of the
-/// drive, because MinIO would take a directory for a bucket.
-pub const SET_ASIDE_PREFIX: &str = "basalt.reverted-";
 
 pub(super) fn read_format(directory: &Path) -> io::Result<Option<Format>> {
     let bytes = if_present(fs::read(directory.join(FORMAT_FILE)))?;
@@ -49,7 +49,7 @@ pub(super) fn set_fenced(directory: &Path, is_fenced: bool) -> io::Result<()> {
     let (path, system) = (directory.join(FORMAT_FILE), directory.join(SYSTEM_DIRECTORY));
     let Some(old) = if_present(fs::read(&path))? else { return Ok(()) };
     if Format::parse(&old).map_err(io::Error::other)?.is_fenced == is_fenced {
-        if_present(fs::remove_file(system.join(NEW_FORMAT_NAME)))?;
+        deletion::remove_file(system.join(NEW_FORMAT_NAME), Grounds::OwnFile)?;
         // An interrupted attempt may have renamed the file without flushing the directory.
         return sync_directory(&system);
     }
@@ -116,19 +116,34 @@ pub fn finish_revert(directories: &[PathBuf]) -> Result<bool, CommandError> {
 
 fn give_back(directory: &Path, marker: &Marker) -> io::Result<()> {
     set_fenced(directory, false)?;
-    let first = directory.join(DATA_FILE);
-    let further = further_files(&first)?.into_iter().map(|(_, path)| path);
-    for path in further.chain([first.clone()]) {
-        let name = path.file_name().unwrap_or_default().display();
-        let aside = format!("{SET_ASIDE_PREFIX}{}-{name}", marker.deployment);
-        if_present(fs::rename(&path, directory.join(aside)))?;
-    }
+    set_aside(directory, &marker.deployment)?;
     for name in [NOTICE_FILE, REPLACE_MARKER_FILE, NEW_MARKER_FILE] {
-        if_present(fs::remove_file(directory.join(name)))?;
+        deletion::remove_file(directory.join(name), Grounds::OwnFile)?;
     }
     sync_directory(directory)?;
-    fs::remove_file(directory.join(MARKER_FILE))?;
+    deletion::remove_file(directory.join(MARKER_FILE), Grounds::OwnFile)?;
     sync_directory(directory)
+}
+
+/// Renames the data files. If those of an earlier revert have the names, these get a number.
+fn set_aside(directory: &Path, deployment: &str) -> io::Result<()> {
+    let first = directory.join(DATA_FILE);
+    let further = further_files(&first)?.into_iter().map(|(_, path)| path);
+    let files = Vec::from_iter(further.chain([first]));
+    let aside = |path: &Path, number: u32| {
+        let name = path.file_name().unwrap_or_default().display();
+        directory.join(match number {
+            1 => format!("{SET_ASIDE_PREFIX}{deployment}-{name}"),
+            _ => format!("{SET_ASIDE_PREFIX}{deployment}-{number}-{name}"),
+        })
+    };
+    // The first file moves last, so a repetition after a crash finds the same number.
+    let is_free = |number: &u32| files.iter().all(|path| !aside(path, *number).exists());
+    let number = (1..u32::MAX).find(is_free).unwrap_or(1);
+    for path in &files {
+        if_present(deletion::rename(path, aside(path, number)))?;
+    }
+    Ok(())
 }
 
 /// Takes the lock that a server holds while it uses the drive.
@@ -151,4 +166,23 @@ fn not_returned(directory: &Path, error: &io::Error) -> CommandError {
         "check the drive, then run `basalt minio revert --offline` with this node's directories, \
          as the user that the server runs as",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_revert_keeps_the_data_files_of_the_first() {
+        let drive = tempfile::tempdir().unwrap();
+        let further = "basalt.data.from-block-4096";
+        for (content, names) in [("1", &[DATA_FILE][..]), ("2", &[DATA_FILE, further]), ("", &[])] {
+            names.iter().for_each(|name| fs::write(drive.path().join(name), content).unwrap());
+            set_aside(drive.path(), "id").unwrap();
+        }
+        let read =
+            |name| fs::read_to_string(drive.path().join(format!("{SET_ASIDE_PREFIX}{name}")));
+        let names = ["id-basalt.data", "id-2-basalt.data", "id-2-basalt.data.from-block-4096"];
+        assert_eq!(names.map(|name| read(name).unwrap_or_default()), ["1", "2", "2"]);
+    }
 }
