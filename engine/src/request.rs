@@ -616,6 +616,6 @@ pub struct DriveStatus {
     pub corrupt: u64,
     /// Pages of the index that cannot be read. The drive fails the requests that need one, and serves all others.
     pub unreadable_pages: u64,
-    /// The drive is a torn copy, and is still being checked or has lost shards. Only a drive without peers finds that.
+    /// The drive is a torn or partial copy, and is still being checked or has lost shards. Only a drive without peers finds that.
     pub is_torn: bool,
 }

@@ -1,14 +1,19 @@
 //! `basalt backup`: copies the drives of a running one-node deployment, as of one moment, to a
-//! directory or as a tar archive to standard output. [`source`] reads the server's snapshots, and
-//! [`target`] writes them.
+//! directory or as a tar archive to standard output. [`source`] reads the server's snapshots,
+//! [`target`] writes them, and [`readability`] finds the objects that they cannot give back.
 
+pub(crate) mod digest;
+mod readability;
 mod source;
 mod target;
+pub(crate) mod unnamed;
 
+use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use basalt_admin::status::backup::{Blocks, Plan};
+use basalt_cluster::drives::backup::{Complete, FileRecord, Marker, Record};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::topology::capacity;
@@ -20,20 +25,31 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::cli::GlobalFlags;
 use crate::progress::{self, Progress};
+use digest::Digest;
 use source::Source;
 use target::{Archive, DataFile, Directory, Target};
 
 const NOTES: &str = "\
-The backup holds every version, user and setting, and a server starts on it. Clients pause for less
-than a second. Keep the root credentials and any master key with it: they are not part of it.
+The backup holds every version, user and setting; `basalt restore` puts it back. Clients pause for
+less than a second. Keep the root credentials and any master key with it: they are not part of it.
+After the copy, the server reads every version once more, and the command names the unreadable ones.
 
 The root credentials come from BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, or from AWS_ACCESS_KEY_ID
-and AWS_SECRET_ACCESS_KEY. For HTTPS, the system's CAs and those in CAs/ under --certs-dir are trusted.
+and AWS_SECRET_ACCESS_KEY. While root's access is off, use those of a user with the policy
+consoleAdmin. For HTTPS, the system's CAs and those in CAs/ under --certs-dir are trusted.
+
+Exit codes: 0 the backup is whole, 1 it failed, or is written but lacks something, 2 invalid arguments.
 
 Examples:
   basalt backup http://127.0.0.1:9000 --to /backup/monday
   basalt backup http://127.0.0.1:9000 --to - | zstd > monday.tar.zst";
 
+/// The last step of a restore.
+pub(crate) const ACTIVATION: &str = "\
+A server on a backup writes nothing to tiers, replication targets, sites or event targets. Once it
+replaces the original, run:
+  basalt admin activate ALIAS
+";
 const FAILED: &str = "the backup failed";
 /// A copy continues in a further data file after this many blocks, because ext4 allows 16 TiB.
 const FILE_BLOCKS_MAX: u64 = 8 << 40 >> 12;
@@ -71,75 +87,120 @@ pub fn run(
         false => Box::new(Directory::prepare(&backup.to)?),
     };
     let (mut source, plan) = Source::begin(&cluster)?;
-    let copied = copy(&mut source, &plan, &mut *target, !global.quiet)?;
+    let names = Vec::from_iter((1..=plan.drives.len()).map(|number| format!("drive{number}")));
+    let (copied, files) = copy(&mut source, (&plan, &names), &mut *target, !global.quiet)?;
+    source.end();
+    // A copy whose check fails is still worth having.
+    let checked = readability::check(&mut source, copied, !global.quiet);
+    let unreadable_versions = checked.as_ref().ok().and_then(|it| it.recorded());
+    target.finish(&markers((&plan, &names), files, unreadable_versions)).map_err(unwritable)?;
     if !global.quiet {
-        let directory = if is_archive { PathBuf::new() } else { backup.to.clone() };
-        let arguments = arguments(&plan)
-            .map(|it| basalt_config::shell::quoted(&directory.join(it).to_string_lossy()));
+        let name = basalt_config::shell::quoted(&backup.to.to_string_lossy());
         progress::show(&format!(
-            "Backed up {} as of {}. To restore it, start on a copy of it:\n  basalt server {}\n",
+            "Backed up {} as of {}. Its drives are {}. To restore it:\n  basalt restore {} DRIVES...\n\
+             {ACTIVATION}",
             capacity::text(copied),
             moment(&plan),
-            Vec::from_iter(arguments).join(" ")
+            Vec::from_iter(arguments(&plan)).join(" "),
+            if is_archive { "ARCHIVE" } else { &name },
         ));
     }
+    verdict(&plan, source.unreadable(), checked)
+}
+
+/// Fails unless the written backup is whole.
+fn verdict(
+    plan: &Plan,
+    unreadable_blocks: u64,
+    checked: Result<readability::Outcome, CommandError>,
+) -> Result<(), CommandError> {
     let missing = plan.drives.iter().filter_map(|it| Some(&it.path).zip(it.missing.as_ref()));
     let mut gaps =
         Vec::from_iter(missing.map(|(path, why)| format!("drive {path} is left out ({why})")));
-    if let blocks @ 1.. = source.unreadable() {
-        gaps.push(format!("{blocks} unreadable blocks are zeros in the copy"));
+    if unreadable_blocks > 0 {
+        gaps.push(format!("{unreadable_blocks} unreadable blocks are zeros in the copy"));
     }
-    if gaps.is_empty() {
-        return Ok(());
-    }
+    let (what, finding, remedy) = match checked.map(|it| it.summary()) {
+        Ok(None) if gaps.is_empty() => return Ok(()),
+        Ok(None) => ("lacks data that only parity can replace", None, "check the drives"),
+        Ok(summary) => (
+            "holds objects that cannot be read",
+            summary,
+            "write them again or delete them (docs/runbooks/unrecoverable-object.md)",
+        ),
+        Err(error) => (
+            "its objects could not all be checked",
+            Some(error.cause),
+            "check `mc admin info` and the server's log",
+        ),
+    };
     Err(CommandError::machine(
-        "the backup is written, but lacks data that only parity can replace",
-        gaps.join("; "),
-        "keep the previous backup too, and check the drives",
+        format!("the backup is written, but {what}"),
+        Vec::from_iter(finding.into_iter().chain(gaps)).join("; "),
+        format!("keep the previous backup too, and {remedy}"),
     ))
 }
 
-/// Returns the number of bytes.
+/// Returns the number of bytes, and the files of each drive that is not left out.
 fn copy(
     source: &mut Source,
-    plan: &Plan,
+    (plan, names): (&Plan, &[String]),
     target: &mut dyn Target,
     shows_progress: bool,
-) -> Result<u64, CommandError> {
-    let named =
-        plan.drives.iter().zip(1..).map(|(drive, number)| (drive, format!("drive{number}")));
-    let mut drives = Vec::new();
+) -> Result<(u64, Vec<Vec<FileRecord>>), CommandError> {
+    let (mut drives, mut sizes) = (Vec::new(), Vec::new());
     // The server keeps the heads in memory until the other extents are listed.
-    for (drive, name) in named.filter(|(drive, _)| drive.missing.is_none()) {
+    for (drive, name) in plan.drives.iter().zip(names) {
+        if drive.missing.is_some() {
+            sizes.push(0);
+            continue;
+        }
         let head = reads_of(&drive.head).into_iter().map(|extents| source.read(drive, &extents));
-        drives.push((
-            drive,
-            name,
-            head.collect::<Result<Vec<_>, _>>()?.concat(),
-            source.extents(drive)?,
-        ));
+        let head = head.collect::<Result<Vec<_>, _>>()?.concat();
+        let extents = [&drive.head[..], &source.extents(drive)?].concat();
+        sizes.push(extents.iter().map(|(_, blocks)| blocks * BLOCK_BYTES as u64).sum());
+        drives.push((drive, name.as_str(), head, extents));
     }
-    let names = Vec::from_iter(drives.iter().map(|(_, name, ..)| name.as_str()));
-    target.begin(&names, plan.taken_ms / 1000).map_err(unwritable)?;
-    let all = drives.iter().flat_map(|(drive, .., extents)| drive.head.iter().chain(extents));
-    let total = all.map(|(_, blocks)| blocks * BLOCK_BYTES as u64).sum();
-    let mut progress = Progress::new("backing up", total, shows_progress);
+    let (total, marker) = (sizes.iter().sum(), Marker::Incomplete(Some(sizes)));
+    let markers = Vec::from_iter(drives.iter().map(|(_, name, ..)| (*name, marker.clone())));
+    target.begin(&markers, plan.taken_ms / 1000).map_err(unwritable)?;
+    let (mut progress, mut all) = (Progress::new("backing up", total, shows_progress), Vec::new());
     for (drive, name, head, extents) in &drives {
-        for file in data_files(drive.length_blocks, &[&drive.head[..], extents].concat()) {
+        let mut records = Vec::new();
+        for file in data_files(drive.length_blocks, extents) {
             target.begin_file(name, &file).map_err(unwritable)?;
+            let (mut digest, mut ranges) = (Digest::default(), VecDeque::from_iter(file.ranges()));
             let mut write = |bytes: &[u8]| {
                 progress.advance(bytes.len() as u64);
+                digest.add_along(&mut ranges, bytes);
                 target.write(bytes).map_err(unwritable)
             };
             let in_head = if file.start == 0 { drive.head.len() } else { 0 };
             write(if in_head > 0 { head } else { &[] })?;
             source.read_ahead(drive, reads_of(&file.extents[in_head..]), &mut write)?;
+            records.push(digest.finish(file.name(), file.blocks * BLOCK_BYTES as u64));
         }
+        all.push(records);
     }
-    let details =
-        format!("Taken at {}. Drives: {}", moment(plan), Vec::from_iter(arguments(plan)).join(" "));
-    target.finish(&names, &details).map_err(unwritable)?;
-    Ok(total)
+    Ok((total, all))
+}
+
+/// The final markers of the drives that were copied, which have these `files`.
+fn markers<'a>(
+    (plan, names): (&Plan, &'a [String]),
+    files: Vec<Vec<FileRecord>>,
+    unreadable_versions: Option<u64>,
+) -> Vec<(&'a str, Marker)> {
+    let (left_out, copied): (Vec<usize>, Vec<usize>) =
+        (1..=names.len()).partition(|number| plan.drives[number - 1].missing.is_some());
+    let (taken, arguments) = (moment(plan), Vec::from_iter(arguments(plan)).join(" "));
+    let marker = |(drive, files): (usize, _)| {
+        let left_out = left_out.clone();
+        let record = Some(Record { id: plan.id, drive, left_out, unreadable_versions, files });
+        let complete = Complete { taken: taken.clone(), arguments: arguments.clone(), record };
+        (names[drive - 1].as_str(), Marker::Complete(complete))
+    };
+    copied.into_iter().zip(files).map(marker).collect()
 }
 
 /// Divides a drive of `length` blocks and its ascending `extents` into data files.

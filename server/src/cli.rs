@@ -70,6 +70,8 @@ pub enum Command {
     Ready(crate::ready::Ready),
     /// Copy a running one-node deployment as of one moment
     Backup(crate::backup::Backup),
+    /// Put a backup onto the drives of a stopped server, or verify it
+    Restore(crate::restore::Restore),
     /// Show the contents of a drive that is not in use
     Inspect(Inspect),
     /// Copy the objects on stopped or damaged drives into a directory

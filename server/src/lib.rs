@@ -21,5 +21,6 @@ mod progress;
 pub mod ready;
 pub mod replace;
 pub mod rescue;
+pub mod restore;
 pub mod start;
 mod version;

@@ -14,7 +14,7 @@ use basalt_server::client::{self, Outcome};
 use basalt_server::config::Settings;
 use basalt_server::node::systemd;
 use basalt_server::{
-    bench, doctor, inspect, io_backend, manual, minio, ready, replace, rescue, start,
+    bench, doctor, inspect, io_backend, manual, minio, ready, replace, rescue, restore, start,
 };
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
@@ -62,6 +62,7 @@ fn run(cli: &Cli) -> Result<(), CommandError> {
         Command::Backup(options) => {
             basalt_server::backup::run(options, &cli.global, &environment?)?
         }
+        Command::Restore(options) => restore::run(options, &cli.global)?,
         Command::Inspect(inspect) => inspect::run(inspect)?,
         Command::Export(export) => {
             let server =

@@ -28,6 +28,11 @@ impl Progress {
         Self { title, done_bytes: 0, total_bytes, began: Instant::now(), due, is_terminal }
     }
 
+    /// For work whose size is learnt on the way.
+    pub(crate) fn set_total(&mut self, total_bytes: u64) {
+        self.total_bytes = total_bytes;
+    }
+
     pub(crate) fn advance(&mut self, bytes: u64) {
         self.done_bytes += bytes;
         let elapsed = self.began.elapsed();
@@ -65,4 +70,9 @@ pub(crate) fn speed(rate: u64, left_bytes: u64) -> String {
 pub(crate) fn show(text: &str) {
     // A closed standard error must not stop the work.
     let _ = io::stderr().write_all(text.as_bytes());
+}
+
+/// Shows a line in place of any progress on a terminal.
+pub(crate) fn show_line(line: &str) {
+    show(&format!("{}{line}\n", if io::stderr().is_terminal() { CLEAR_LINE } else { "" }));
 }

@@ -181,6 +181,10 @@ impl Status {
         let problem = match (answer.header("x-basalt-maintenance"), answer.header("x-basalt-state"))
         {
             (Some(reason), _) => reason.to_owned(),
+            (None, _) if number("x-basalt-torn-drives") > 0 => format!(
+                "status {}, a drive is a torn or partial copy; see the server's log",
+                answer.status
+            ),
             (None, Some(state)) => format!("status {}, erasure sets {state}", answer.status),
             (None, None) => format!("status {}", answer.status),
         };

@@ -39,6 +39,7 @@ pub fn prepare(mut settings: Settings) -> Result<ServerConfig, CommandError> {
     let (this, paths) = local_paths(&settings)?;
     let file_max = drives::file_max(&settings.environment)?;
     let mut responding = responding_paths(&settings.topology, &paths)?;
+    drives::restored::check(&responding)?;
     let probe = |paths: &[PathBuf]| responding_paths(&settings.topology, paths).map(drop);
     let layout = Layout::given(settings.topology.clone(), this).prepare(&responding, probe)?;
     let (this, given_paths) = (layout.this, paths);

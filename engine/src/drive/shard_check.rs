@@ -44,6 +44,10 @@ impl ShardCheck {
         if cut.is_none() && (all.is_empty() || !may_be_torn) {
             return drive.shard_check.is_checked.set(true);
         }
+        // No other drive can heal what a partial copy of a lone drive lacks.
+        let is_partial =
+            drive.map().drive_count() == 1 && cut.as_ref().is_some_and(|cut| !cut.is_empty());
+        drive.shard_check.was_torn.set(is_partial);
         let weak = Rc::downgrade(drive);
         drive.spawn_contained(async move {
             let is_torn = match may_be_torn {
@@ -52,7 +56,7 @@ impl ShardCheck {
             };
             let Some(is_torn) = is_torn else { return };
             if let Some(drive) = weak.upgrade() {
-                drive.shard_check.was_torn.set(is_torn);
+                drive.shard_check.was_torn.set(is_torn || is_partial);
             }
             let suspect = if is_torn { Some(all) } else { cut };
             let is_needed = suspect.is_some();

@@ -50,6 +50,7 @@ use crate::bench::Probes;
 use crate::calls::streams::StreamView;
 use crate::calls::{self, providers};
 use crate::route::AdminRoute;
+use crate::status::backup;
 use crate::status::reshape::ReshapeCall;
 use crate::status::takeover::TakeoverCall;
 use crate::status::usage_cache::UsageCache;
@@ -221,15 +222,16 @@ impl AdminApi {
                 asking.check(StatusQuery::Reshape(call.clone()).actions())?;
                 Ok(response::json(Box::pin(self.reshape(call)).await?))
             }
-            // A backup holds every object and secret, which no policy can grant.
-            AdminRoute::Backup(_) if !asking.is_root || asking.is_bound => {
+            AdminRoute::Backup(_)
+                if !backup::is_allowed(&asking, self.auth.authenticator.permits_root()) =>
+            {
                 Err(AdminError::from(Reason::AccessDenied).into())
             }
             AdminRoute::Backup("begin") => {
                 Ok(response::json((self.admin)(StatusQuery::BeginBackup).await?))
             }
             AdminRoute::Backup(operation) => {
-                Box::pin(crate::status::backup::serve(&self.store, operation, &target.query)).await
+                Box::pin(backup::serve(&self.store, operation, &target.query)).await
             }
             AdminRoute::Bench(call) => {
                 asking.check(&[Action::HealthInfo])?;

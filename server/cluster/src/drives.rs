@@ -18,7 +18,9 @@ pub mod location;
 mod marker;
 mod mounts;
 mod notice;
+pub mod own_files;
 pub(crate) mod previous;
+pub mod restored;
 pub mod unmounted;
 mod volume;
 
@@ -310,7 +312,7 @@ fn holds_drive(path: &Path) -> bool {
 }
 
 /// Locks a directory against other processes, until the file is dropped. `None` if it cannot be locked.
-pub(crate) fn lock(path: &Path) -> Result<Option<File>, CommandError> {
+pub fn lock(path: &Path) -> Result<Option<File>, CommandError> {
     let Ok(directory) = Directory::open(path) else { return Ok(None) };
     Ok(directory.lock()?.then_some(directory.file))
 }
@@ -420,6 +422,11 @@ pub fn check_vacant(path: &Path) -> Result<(), CommandError> {
              name only the other drives. To replace the drive, put an empty disk in its place first",
         ))),
     }
+}
+
+/// Why nothing may be written to a directory without a drive: its file system is not mounted.
+pub fn missing_mount(path: &Path) -> Option<Fault> {
+    mounts::missing(path).map(|missing| Fault::new(missing.to_string(), missing.remedy()))
 }
 
 fn in_use(path: &Path, who: &str) -> CommandError {

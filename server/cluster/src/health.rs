@@ -191,10 +191,12 @@ pub async fn poll_forever(
 /// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
 fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
     let state = State::of_all(sets);
+    let torn = sets.iter().flat_map(|set| &set.drives).filter(|(_, it)| it.is_torn).count();
     let is_good = match question {
         Health::Live => true,
         Health::Ready => !sets.is_empty() && !sets.iter().any(|set| set.is_cut_off),
-        Health::Cluster | Health::ClusterWithoutNode => state.can_write(),
+        // Unlike other degraded sets, a torn one has lost objects that no healing brings back.
+        Health::Cluster | Health::ClusterWithoutNode => state.can_write() && torn == 0,
         Health::ClusterRead => state.can_read(),
     };
     let most = |number: fn(&SetState) -> usize| {
@@ -222,6 +224,9 @@ fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> 
     if healing > 0 {
         headers.push(("x-minio-healing-drives", healing.to_string()));
     }
+    if torn > 0 {
+        headers.push(("x-basalt-torn-drives", torn.to_string()));
+    }
     let pending: u64 = sets.iter().filter(|set| set.has_backlog).map(SetState::unsettled).sum();
     if pending > 0 {
         headers.push(("x-basalt-pending-heal", pending.to_string()));
@@ -239,7 +244,7 @@ pub enum Health {
     Live,
     /// It can take requests, and is not cut off from the other nodes.
     Ready,
-    /// Every set can be written.
+    /// Every set can be written, and none is on a torn copy.
     Cluster,
     /// Every set can be written, and every object read, without this node.
     ClusterWithoutNode,

@@ -3,6 +3,7 @@
 use basalt_store::Store;
 
 pub mod examine;
+pub mod readability;
 pub mod redundancy;
 
 /// Reports the redundancy of versions.

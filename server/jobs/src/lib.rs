@@ -26,7 +26,7 @@ pub use conversion::changes::{Change, ChangeKind};
 pub use conversion::kept::KeptKey;
 pub use conversion::passes::{ConversionStep, SetConversion};
 pub use conversion::status::{ConversionStatus, Unconverted};
-pub use inspect::{Inspector, examine, redundancy};
+pub use inspect::{Inspector, examine, readability, redundancy};
 pub use lifecycle::tables::{TableFiles, TableUse, TableUses};
 pub use lifecycle::{ExpiryCounts, Lifecycle, LifecyclePass, LifecycleStep};
 pub use purge::{Purge, Purged, Purger};

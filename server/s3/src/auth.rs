@@ -255,6 +255,10 @@ impl Authenticator {
         self.users.permits_root.set(is_permitted);
     }
 
+    pub fn permits_root(&self) -> bool {
+        self.users.permits_root.get()
+    }
+
     /// Verifies the signature and identifies the caller.
     pub fn authenticate(&self, head: &AuthHead<'_>, now_ms: u64) -> Result<Authenticated, S3Error> {
         match Kind::of(head) {

@@ -4,6 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use basalt_admin::status::backup::check::Checked;
 use basalt_admin::status::backup::{
     Blocks, CHECKSUM_HEADER, ExtentPage, Plan, PlannedDrive, UNREADABLE_HEADER,
 };
@@ -110,6 +111,36 @@ impl Source {
         })
     }
 
+    /// Frees the space that the snapshots hold.
+    pub(super) fn end(&mut self) {
+        // Otherwise the lease ends it.
+        let _ = call(&mut self.client, "end", &[("id", &self.id)], 1);
+    }
+
+    /// One step of the check of all versions. `None` from a server of release 0.4.0.
+    pub(super) fn check(
+        &mut self,
+        operation: &str,
+        marker: &str,
+    ) -> Result<Option<Checked>, CommandError> {
+        let (path, query) = (path_of(operation), [("id", self.id.as_str()), ("marker", marker)]);
+        let request = Request::new("POST", "minio", &path).query(&query);
+        match send(&mut self.client, &request, ATTEMPTS)? {
+            answer if answer.status == 501 => Ok(None),
+            answer => parse(&accepted(answer)?).map(Some),
+        }
+    }
+
+    /// A page of the versions that the server knows to lack shards.
+    pub(super) fn degraded<T: DeserializeOwned>(
+        &mut self,
+        marker: &str,
+    ) -> Result<T, CommandError> {
+        let query = [("marker", marker)];
+        let request = Request::new("GET", "minio", "admin/v3/degraded-objects").query(&query);
+        parse(&accepted(send(&mut self.client, &request, ATTEMPTS)?)?)
+    }
+
     /// `first` sorts before the other parameters.
     fn ask(
         &mut self,
@@ -126,35 +157,44 @@ impl Source {
 
 impl Drop for Source {
     fn drop(&mut self) {
-        // Otherwise the lease ends it.
-        let _ = call(&mut self.client, "end", &[("id", &self.id)], 1);
+        self.end();
     }
 }
 
-/// Repeats the call while the server answers that it is unavailable, and a few times if it does not answer.
+fn path_of(operation: &str) -> String {
+    format!("admin/v3/backup/{operation}")
+}
+
 fn call(
     client: &mut Client,
     operation: &str,
     query: &[(&str, &str)],
     attempts: u64,
 ) -> Result<Answer, CommandError> {
-    let path = format!("admin/v3/backup/{operation}");
-    let request = Request::new("POST", "minio", &path).query(query);
-    let mut outcome = client.call(&request);
+    let path = path_of(operation);
+    accepted(send(client, &Request::new("POST", "minio", &path).query(query), attempts)?)
+}
+
+/// Repeats the request while the server answers that it is unavailable, and a few times if it does not answer.
+fn send(client: &mut Client, request: &Request, attempts: u64) -> Result<Answer, CommandError> {
+    let mut outcome = client.call(request);
     for attempt in 1..attempts {
         if outcome.as_ref().map_or(attempt >= ATTEMPTS, |answer| answer.status != 503) {
             break;
         }
         thread::sleep(RETRY_INTERVAL);
-        outcome = client.call(&request);
+        outcome = client.call(request);
     }
-    let answer = outcome.map_err(|error| {
+    outcome.map_err(|error| {
         let cause =
             format!("no response from {}: {}", client.address(), std::io::Error::from(error));
         let remedy = "check the URL and the server, and repeat the command. For a private CA, put its \
                       certificate into CAs/ under --certs-dir";
         CommandError::machine(FAILED, cause, remedy)
-    })?;
+    })
+}
+
+fn accepted(answer: Answer) -> Result<Answer, CommandError> {
     if answer.status == 200 {
         return Ok(answer);
     }
@@ -162,7 +202,10 @@ fn call(
     let remedy = match answer.status {
         400 if error.is_null() => "if the server uses TLS, write https:// in the URL",
         400 => "see docs/runbooks/backup-and-restore.md",
-        403 => "use the root credentials, with `api root_access=on`",
+        403 => {
+            "use the root credentials. While `api root_access` is off, set AWS_ACCESS_KEY_ID and \
+             AWS_SECRET_ACCESS_KEY to those of a user with the policy consoleAdmin"
+        }
         500 | 503 => "check `mc admin info` and the server's log, and repeat the command",
         _ => OTHER_SERVER,
     };

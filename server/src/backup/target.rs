@@ -6,18 +6,20 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufWriter, ErrorKind, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use basalt_admin::status::backup::Blocks;
-use basalt_cluster::drives::{DATA_FILE, backup};
+use basalt_cluster::drives::DATA_FILE;
+use basalt_cluster::drives::backup::{self, Marker};
 use basalt_config::error::CommandError;
 use basalt_engine::runtime::files::further_file_name;
 use basalt_engine::units::{BLOCK_BYTES, BlockIndex};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use tar_core::builder::EntryBuilder;
 use tar_core::{EntryType, HEADER_SIZE, SparseEntry};
+
+use super::unnamed;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -29,7 +31,7 @@ pub(super) struct DataFile {
 }
 
 impl DataFile {
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         match self.start {
             0 => DATA_FILE.to_owned(),
             start => further_file_name(DATA_FILE, BlockIndex(start)),
@@ -37,19 +39,22 @@ impl DataFile {
     }
 
     /// The offset and length of each extent within the file, in bytes.
-    fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         self.extents.iter().map(|(at, blocks)| ((at - self.start) * BLOCK, blocks * BLOCK))
     }
 }
 
+/// The name of each drive's directory, and its marker.
+pub(super) type Markers<'a> = [(&'a str, Marker)];
+
 pub(super) trait Target {
     /// Makes the directories of the `drives`. `modified` is in seconds since 1970.
-    fn begin(&mut self, drives: &[&str], modified: u64) -> io::Result<()>;
+    fn begin(&mut self, drives: &Markers, modified: u64) -> io::Result<()>;
     fn begin_file(&mut self, drive: &str, file: &DataFile) -> io::Result<()>;
     /// Takes the next bytes of the file's extents.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
     /// Makes the backup durable and complete.
-    fn finish(&mut self, drives: &[&str], details: &str) -> io::Result<()>;
+    fn finish(&mut self, drives: &Markers) -> io::Result<()>;
 }
 
 /// Its data files get their names last, so even a killed backup leaves no data behind. On a file
@@ -90,7 +95,9 @@ impl Directory {
         let held = Vec::from_iter(
             entries.iter().map(fs::DirEntry::path).filter(|it| !it.ends_with("lost+found")),
         );
-        if let Some(other) = held.iter().find(|it| it.is_symlink() || !backup::is_incomplete(it)) {
+        let is_interrupted =
+            |drive: &Path| matches!(Marker::read(drive, backup::FILE), Some(Marker::Incomplete(_)));
+        if let Some(other) = held.iter().find(|it| it.is_symlink() || !is_interrupted(it)) {
             return Err(CommandError::usage(
                 &what,
                 format!("it holds {}", other.display()),
@@ -102,8 +109,8 @@ impl Directory {
         Ok(Self { path: path.to_owned(), _lock: lock, files, unwritten, is_complete: false })
     }
 
-    fn mark(&self, drives: &[&str], text: &str) -> io::Result<()> {
-        for drive in drives.iter().map(|drive| self.path.join(drive)) {
+    fn mark(&self, drives: &Markers) -> io::Result<()> {
+        for (drive, text) in drives.iter().map(|(drive, it)| (self.path.join(drive), it.text())) {
             let mut marker = File::create(drive.join(backup::FILE))?;
             marker.write_all(text.as_bytes())?;
             marker.sync_all()?;
@@ -126,20 +133,18 @@ fn remove_incomplete(drive: &Path) -> io::Result<()> {
 }
 
 impl Target for Directory {
-    fn begin(&mut self, drives: &[&str], _: u64) -> io::Result<()> {
-        drives
-            .iter()
-            .try_for_each(|drive| DirBuilder::new().mode(0o700).create(self.path.join(drive)))?;
-        self.mark(drives, backup::INCOMPLETE)
+    fn begin(&mut self, drives: &Markers, _: u64) -> io::Result<()> {
+        drives.iter().try_for_each(|(drive, _)| {
+            DirBuilder::new().mode(0o700).create(self.path.join(drive))
+        })?;
+        self.mark(drives)
     }
 
     fn begin_file(&mut self, drive: &str, file: &DataFile) -> io::Result<()> {
         assert!(self.unwritten.is_empty(), "the previous file is written whole");
-        let (directory, flags) =
-            (self.path.join(drive), OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC);
+        let directory = self.path.join(drive);
         let path = directory.join(file.name());
-        let unnamed = rustix::fs::open(&directory, flags, Mode::from(0o600)).map(File::from).ok();
-        let (opened, is_named) = match unnamed.filter(|it| link_of(it).exists()) {
+        let (opened, is_named) = match unnamed::create(&directory) {
             Some(unnamed) => (unnamed, false),
             None => {
                 (OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?, true)
@@ -165,16 +170,16 @@ impl Target for Directory {
         Ok(())
     }
 
-    fn finish(&mut self, drives: &[&str], details: &str) -> io::Result<()> {
+    fn finish(&mut self, drives: &Markers) -> io::Result<()> {
         assert!(self.unwritten.is_empty(), "the last file is written whole");
         self.files.iter().try_for_each(|(file, ..)| file.sync_all())?;
         for (file, path, is_named) in self.files.iter_mut().filter(|(.., is_named)| !is_named) {
-            rustix::fs::linkat(CWD, link_of(file), CWD, &*path, AtFlags::SYMLINK_FOLLOW)?;
+            unnamed::link(file, path)?;
             *is_named = true;
         }
-        drives.iter().try_for_each(|drive| File::open(self.path.join(drive))?.sync_all())?;
+        drives.iter().try_for_each(|(drive, _)| File::open(self.path.join(drive))?.sync_all())?;
         self.is_complete = true;
-        self.mark(drives, &backup::complete(details))
+        self.mark(drives)
     }
 }
 
@@ -187,10 +192,6 @@ impl Drop for Directory {
             let _ = fs::remove_file(path);
         }
     }
-}
-
-fn link_of(file: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 /// In GNU tar's format, whose sparse files have no size limit.
@@ -217,8 +218,9 @@ impl Archive {
         Ok(entry)
     }
 
-    fn mark(&mut self, drives: &[&str], text: &str) -> io::Result<()> {
-        for drive in drives {
+    fn mark(&mut self, drives: &Markers) -> io::Result<()> {
+        for (drive, marker) in drives {
+            let text = marker.text();
             let mut entry =
                 self.entry(&format!("{drive}/{}", backup::FILE), 0o600, text.len() as u64)?;
             self.out.write_all(&entry.finish_bytes())?;
@@ -231,13 +233,13 @@ impl Archive {
 }
 
 impl Target for Archive {
-    fn begin(&mut self, drives: &[&str], modified: u64) -> io::Result<()> {
+    fn begin(&mut self, drives: &Markers, modified: u64) -> io::Result<()> {
         self.modified = modified;
-        for drive in drives {
+        for (drive, _) in drives {
             let mut entry = self.entry(&format!("{drive}/"), 0o700, 0)?;
             self.out.write_all(&entry.entry_type(EntryType::Directory).finish_bytes())?;
         }
-        self.mark(drives, backup::INCOMPLETE)
+        self.mark(drives)
     }
 
     fn begin_file(&mut self, drive: &str, file: &DataFile) -> io::Result<()> {
@@ -253,8 +255,8 @@ impl Target for Archive {
         self.out.write_all(bytes)
     }
 
-    fn finish(&mut self, drives: &[&str], details: &str) -> io::Result<()> {
-        self.mark(drives, &backup::complete(details))?;
+    fn finish(&mut self, drives: &Markers) -> io::Result<()> {
+        self.mark(drives)?;
         self.out.write_all(&[0; 2 * HEADER_SIZE])?;
         self.out.flush()?;
         match self.out.get_ref().sync_all() {

@@ -1,9 +1,13 @@
-//! The admin routes of `basalt backup`, which only root may call. The command drives the backup:
-//! it begins one, lists and reads each drive's extents, and ends it.
+//! The admin routes of `basalt backup`, and who may call them. The command drives the backup: it
+//! begins one, lists and reads each drive's extents, ends it, and has the objects [`check`]ed.
+
+pub mod check;
 
 use basalt_engine::format::Extent;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
+use basalt_iam::admin_caller::AdminCaller;
+use basalt_iam::policy::Action;
 use basalt_jobs::{Backup, DriveSnapshot};
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
@@ -51,6 +55,14 @@ pub struct ExtentPage {
     pub next: Option<u64>,
 }
 
+/// A backup holds every object and secret, so only root may take one. While root's access is off,
+/// an administrator may whose rights already reach all of that.
+pub(crate) fn is_allowed(caller: &AdminCaller<'_>, permits_root: bool) -> bool {
+    let needed = [Action::SiteReplicationAdd, Action::ExportIam, Action::ConfigUpdate];
+    let stands_in = !permits_root && needed.into_iter().all(|action| caller.may(action));
+    !caller.is_bound && (caller.is_root || stands_in)
+}
+
 impl ClusterStatus {
     pub(super) async fn begin_backup(&self) -> Result<String> {
         let (places, taken_ms) = (&self.overview.places, self.store.runtime().wall().0);
@@ -91,6 +103,10 @@ pub(crate) async fn serve(
     match operation {
         "renew" => backup.renew().await,
         "end" => backup.end().await,
+        "check" => return Ok(response::json(json!(check::page(store, query).await?).to_string())),
+        "check-version" => {
+            return Ok(response::json(json!(check::part(store, query).await?).to_string()));
+        }
         "extents" => {
             let (extents, next) =
                 backup.extents(drive()?, BlockIndex(number(query, "from")?)).await?;
@@ -126,4 +142,30 @@ fn number<T: std::str::FromStr>(query: &Query, name: &str) -> std::result::Resul
 
 fn invalid(name: &str) -> S3Error {
     S3Error::new(Code::InvalidArgument, format!("The parameter {name} is missing or invalid."))
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_iam::policy::Verdict;
+
+    use super::*;
+
+    #[test]
+    fn a_full_administrator_stands_in_only_while_root_is_off() {
+        let allowed = |lacks: Option<Action>, is_bound, permits_root| {
+            let verdict = |action, _| match Some(action) == lacks {
+                true => Verdict::Silent,
+                false => Verdict::Allowed,
+            };
+            let (access_key, user, federated_user, verdict) = ("key", "user", None, &verdict);
+            let caller =
+                AdminCaller { access_key, user, federated_user, is_root: false, is_bound, verdict };
+            is_allowed(&caller, permits_root)
+        };
+        assert!(allowed(None, false, false));
+        assert!(!allowed(None, false, true) && !allowed(None, true, false));
+        for action in [Action::SiteReplicationAdd, Action::ExportIam, Action::ConfigUpdate] {
+            assert!(!allowed(Some(action), false, false), "{action}");
+        }
+    }
 }

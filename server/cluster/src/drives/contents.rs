@@ -23,7 +23,7 @@ use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTO
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
 
 /// Made by mkfs in the root of an ext4 file system.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 pub(super) struct Contents<'a> {
     directory: &'a Path,
@@ -66,6 +66,7 @@ impl<'a> Contents<'a> {
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
                 backup::FILE if kind.is_file() => contents.is_backup = true,
+                backup::COPY_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
                 RESHAPE_FILE | NEW_RESHAPE_FILE if kind.is_file() => {}
                 PREVIOUS_FOLDER if previous::holds_drive(directory) => contents.has_previous = true,
@@ -133,8 +134,8 @@ impl<'a> Contents<'a> {
         if let Some(fault) = self.foreign().filter(|_| !self.has_previous) {
             return Err(fault);
         }
-        if let Some(missing) = mounts::missing(self.directory) {
-            return Err(Fault::new(missing.to_string(), missing.remedy()));
+        if let Some(fault) = super::missing_mount(self.directory) {
+            return Err(fault);
         }
         self.check_access(self.directory, access)?;
         Ok(State::Blank)

@@ -93,6 +93,17 @@ fn the_endpoints_answer_by_the_state() {
 }
 
 #[test]
+fn the_cluster_endpoint_fails_on_a_torn_copy_that_still_serves() {
+    let (map, mut answers) = testing::answers(0, 1, &[0], &[]);
+    answers.statuses[0].1.is_torn = true;
+    let sets = [SetState::new(SET, 0, &map, answers)];
+    let ask = |question| health(&sets, &places(1), question);
+    assert!(!ask(Health::Cluster).is_good);
+    assert!(ask(Health::Cluster).headers.contains(&("x-basalt-torn-drives", "1".to_owned())));
+    assert!(ask(Health::ClusterRead).is_good && ask(Health::Ready).is_good);
+}
+
+#[test]
 fn a_set_is_degraded_from_the_loss_of_a_drive_until_its_objects_are_healed() {
     simulate(async |store| {
         let mut backlog = Backlog::new();
