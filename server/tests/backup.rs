@@ -193,6 +193,93 @@ fn a_backup_needs_root_and_overwrites_nothing() {
     }
 }
 
+#[test]
+fn an_administrator_takes_a_backup_while_the_access_of_root_is_off() {
+    let mut cluster = start("d");
+    cluster.stop(0);
+    cluster.set("BASALT_API_ROOT_ACCESS", "off");
+    cluster.start(&["d"]);
+    let said = cluster.refusal(&["backup", &cluster.url(0), "--to", "copy"], &ROOT).1;
+    let keys = [("AWS_ACCESS_KEY_ID", APP.0), ("AWS_SECRET_ACCESS_KEY", APP.1)];
+    succeed(backup(&cluster, "copy").envs(keys));
+    assert!(said.contains("a user with the policy consoleAdmin"), "{said}");
+    cluster.stop(0);
+    cluster.start(&["copy/drive1"]);
+    check_objects(&cluster.client(0).signing_as(APP), 0..OBJECTS);
+}
+
+/// Changes every stored copy of `needle` on a stopped drive.
+fn corrupt(drive: &Path, needle: &str) {
+    let path = drive.join("basalt.data");
+    let (bytes, file) = (fs::read(&path).unwrap(), File::options().write(true).open(path).unwrap());
+    let found = bytes.windows(needle.len()).enumerate().filter(|(_, it)| *it == needle.as_bytes());
+    let changed = found.map(|(at, _)| file.write_all_at(b"?", at as u64).unwrap()).count();
+    assert!(changed > 0, "{needle} is not on {}", drive.display());
+}
+
+/// The server has not read the damaged blocks since its start.
+#[test]
+fn a_backup_with_unreadable_versions_is_written_names_them_and_fails() {
+    let mut cluster = start("d");
+    let client = cluster.client(0);
+    let with_needle =
+        |name: &str, bytes| [vec![7; bytes], format!("needle of {name}").into()].concat();
+    client.put("/zoo", b"");
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    client.put("/zoo?versioning=", enabled.as_bytes());
+    // The damaged versions are on the second page of the second bucket.
+    (0..130).for_each(|number| client.put(&format!("/zoo/{number}"), b"sound"));
+    client.put("/zoo/large", &with_needle("large", 5 << 20));
+    client.put("/zoo/older", &with_needle("older", 300 << 10));
+    client.put("/zoo/older", b"sound");
+    client.call("DELETE", "/zoo/older", b"");
+    let id = text_of(&client.call("POST", "/zoo/parts?uploads=", b""), "UploadId").remove(0);
+    let part = |number, bytes: &[u8]| {
+        let target = format!("/zoo/parts?partNumber={number}&uploadId={id}");
+        let tag = client.ask("PUT", &target, &[], bytes).header("etag").unwrap().to_owned();
+        format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>")
+    };
+    let parts = part(1, &vec![7; 5 << 20]) + &part(2, &with_needle("parts", 1 << 20));
+    let parts = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+    client.call("POST", &format!("/zoo/parts?uploadId={id}"), parts.as_bytes());
+    succeed(&mut backup(&cluster, "sound"));
+    cluster.stop(0);
+    let damaged = ["large", "older", "parts"];
+    damaged.iter().for_each(|name| corrupt(&cluster.path("d"), &format!("needle of {name}")));
+    cluster.start(&["d"]);
+    for to in ["copy", "-"] {
+        let output = backup(&cluster, to).arg("--quiet").output().unwrap();
+        let said = text(&output.stderr);
+        assert_eq!(
+            (output.status.code(), said.matches("unreadable: ").count()),
+            (Some(1), 3),
+            "{said}"
+        );
+        assert!(
+            damaged.iter().all(|name| said.contains(&format!("unreadable: zoo/{name} "))),
+            "{said}"
+        );
+    }
+    cluster.stop(0);
+    let said = cluster.refusal(&["restore", "--verify", "copy"], &[]).1;
+    assert!(said.contains("3 versions were damaged"), "{said}");
+    assert!(succeed(&mut cluster.command(&["restore", "copy", "new"])).contains("3 versions"));
+    cluster.start(&["new"]);
+    check_objects(&cluster.client(0), 0..OBJECTS);
+}
+
+#[test]
+fn a_backup_is_whole_while_another_drive_has_what_one_has_lost() {
+    let mut cluster = start("d{1...2}");
+    let runs = [&b"needle one"[..], &vec![7; 3 << 20], b"needle two"].concat();
+    cluster.client(0).put("/lake/runs", &runs);
+    cluster.stop(0);
+    corrupt(&cluster.path("d1"), "needle one");
+    corrupt(&cluster.path("d2"), "needle two");
+    cluster.start(&["d{1...2}"]);
+    succeed(&mut backup(&cluster, "copy"));
+}
+
 /// The copy has the start of the data file from before, and the rest from after, the reuse of space.
 #[test]
 fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
@@ -216,9 +303,10 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
         // The state follows from the finding, not from a backlog that builds up later.
         cluster.await_line(0, &["erasure set degraded", "1 of them damaged"]);
         cluster.wait_until("the state degraded", || {
-            let health = cluster.client(0).ask("GET", "/minio/health/cluster", &[], b"");
+            let health = cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"");
             health.header("x-basalt-state") == Some("degraded")
         });
+        assert_eq!(cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"").status, 503);
         cluster.stop(0);
     }
 }

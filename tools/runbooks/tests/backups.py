@@ -36,19 +36,28 @@ def copy_and_restore_objects(lab: Lab, page: Text) -> None:
         node.verify("store/photos")
 
 
-@procedure(f"{PAGE}#back-up-one-node", f"{PAGE}#restore-one-node", skips=["basalt backup"])
-def back_up_and_restore_one_node(lab: Lab, backup: Text, restore: Text) -> None:
+@procedure(
+    f"{PAGE}#back-up-one-node",
+    f"{PAGE}#verify-a-backup",
+    f"{PAGE}#restore-one-node",
+    f"{PAGE}#restore-by-hand",
+    skips=["basalt backup"],
+)
+def back_up_and_restore_one_node(lab: Lab, backup: Text, verify: Text, restore: Text, by_hand: Text) -> None:
     node = lab.server()
     node.upload("store/photos")
     node.run("mc admin user add store alice alice-secret")
     node.run(backup("--to /backup/monday"))
     node.run(backup("--to -"))
-    for is_archive in [False, True]:
+    assert "Every file matches" in node.run(verify("--verify") + " 2>&1")
+    unpack_and_copy = "\n".join(["rm -r /backup/monday", by_hand("tar --extract"), by_hand("cp --sparse")])
+    for command in [restore("restore /backup/monday"), restore("restore - "), unpack_and_copy]:
         node.run("mc rm --recursive --force store/photos; mc admin user remove store alice")
         node.run("echo later | mc pipe store/photos/later")
-        node.run("rm -r /backup/monday; " + restore("tar --extract") if is_archive else "systemctl stop basalt")
-        node.run(restore("cp --sparse"))
+        node.run(restore("systemctl stop"))
+        node.run(command)
         assert node.run(restore("basalt_wait")).endswith("healthy")
+        node.run(restore("admin activate"))
         node.verify("store/photos")
         node.run("mc admin user info store alice")
 
