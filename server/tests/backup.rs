@@ -208,6 +208,52 @@ fn an_administrator_takes_a_backup_while_the_access_of_root_is_off() {
     check_objects(&cluster.client(0).signing_as(APP), 0..OBJECTS);
 }
 
+#[test]
+fn objects_that_are_encrypted_on_a_tier_or_being_overwritten_are_not_called_unreadable() {
+    let (tier, mut cluster) = (start("d"), start("d{1...4}"));
+    cluster.stop(0);
+    cluster.set("MINIO_SCANNER_SPEED", "fastest");
+    cluster.set("MINIO_COMPRESSION_ENABLE", "on");
+    cluster.set("MINIO_KMS_SECRET_KEY", "first:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=");
+    cluster.start(&["d{1...4}"]);
+    let client = cluster.client(0);
+    client.put("/lake/empty", b"");
+    client.put("/lake/compressed.txt", &body(2).repeat(4));
+    let encrypted = [("x-amz-server-side-encryption", "AES256")];
+    assert_eq!(client.ask("PUT", "/lake/encrypted", &encrypted, &body(2)).status, 200);
+    let place = serde_json::json!({
+        "Endpoint": tier.url(0), "AccessKey": APP.0, "SecretKey": APP.1, "Bucket": "lake", "Prefix": "cold/",
+    });
+    let cold =
+        serde_json::json!({ "Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": place });
+    client
+        .put("/minio/admin/v3/tier", &encrypt_admin_body_fast(SECRET, cold.to_string().as_bytes()));
+    client.put("/old", b"");
+    client.put("/old/object", &body(2).repeat(3));
+    let rule = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter></Filter><Transition>\
+        <Days>0</Days><StorageClass>COLD</StorageClass></Transition></Rule></LifecycleConfiguration>";
+    client.put("/old?lifecycle=", rule.as_bytes());
+    cluster.wait_until("the transition", || {
+        client.ask("HEAD", "/old/object", &[], b"").header("x-amz-storage-class") == Some("COLD")
+    });
+    let is_done = AtomicBool::new(false);
+    let outputs = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::SeqCst) {
+                client.put("/lake/1", &body(1));
+                client.put("/lake/2", &body(2));
+                client.call("DELETE", "/lake/1", b"");
+            }
+        });
+        let outputs = ["a", "b", "c"].map(|to| backup(&cluster, to).output());
+        is_done.store(true, Ordering::SeqCst);
+        outputs
+    });
+    for output in outputs.map(Result::unwrap) {
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    }
+}
+
 /// Changes every stored copy of `needle` on a stopped drive.
 fn corrupt(drive: &Path, needle: &str) {
     let path = drive.join("basalt.data");
@@ -306,7 +352,10 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
             let health = cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"");
             health.header("x-basalt-state") == Some("degraded")
         });
-        assert_eq!(cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"").status, 503);
+        assert_eq!(
+            cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"").status,
+            503
+        );
         cluster.stop(0);
     }
 }

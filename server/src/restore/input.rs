@@ -264,7 +264,9 @@ mod tests {
         let mut windows = Windows::of(&entry);
         while let Some((at, blocks)) = windows.next(&mut Ones).unwrap() {
             for (from, run) in runs_of_data(blocks) {
-                assert!(run.len() % BLOCK_BYTES == 0 && !run.chunks(BLOCK_BYTES).any(is_zero));
+                assert!(
+                    run.len().is_multiple_of(BLOCK_BYTES) && !run.chunks(BLOCK_BYTES).any(is_zero)
+                );
                 written[(at + from) as usize..][..run.len()].copy_from_slice(run);
             }
         }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use basalt_cluster::drives::backup::Marker;
 use basalt_cluster::drives::device;
 use basalt_cluster::drives::own_files::Role;
-use basalt_config::error::CommandError;
+use basalt_config::error::{CommandError, Kind};
 use basalt_config::topology::capacity;
 
 use super::drive::{Drive, refusal};
@@ -39,7 +39,6 @@ impl Replacement {
         is_confirmed: bool,
     ) -> Result<Self, CommandError> {
         paths.iter().try_for_each(|path| check_place(path, backup))?;
-        // Its `Drop` removes what is made here, innermost first.
         let mut made = Made(Vec::new());
         for path in paths {
             made.0.push(Drive::make(path)?);
@@ -220,7 +219,7 @@ fn lineage(path: &Path) -> Vec<(u64, u64)> {
 
 fn check_place(path: &Path, backup: &[PathBuf]) -> Result<(), CommandError> {
     let refused =
-        |cause, remedy| Err(CommandError::usage(refusal(path, "", "").what, cause, remedy));
+        |cause, remedy| Err(CommandError { kind: Kind::Usage, ..refusal(path, cause, remedy) });
     if device::is_device_path(path) {
         return refused(
             "it is a block device, and a backup is restored only to directories",
