@@ -64,6 +64,8 @@ fn a_backup_that_fits_only_in_place_is_verified_first_and_never_taken_from_a_pip
         return skip("root, to mount a tmpfs");
     }
     let _mount = AbortGuard::new(|| drop(shell(&cluster, "umount --lazy small")));
+    // The comparisons below need the directory and the archive to be of one moment.
+    succeed(&cluster, "rm -r monday/*; tar -xf monday.tar -C monday");
     succeed(&cluster, "basalt restore monday small; cp -r monday flipped");
     flip_a_bit(&cluster.path("flipped/drive1/basalt.data"));
     let restore = |backup: &str| format!("basalt restore {backup} small --confirm data-loss");

@@ -35,7 +35,7 @@ pub enum Marker {
     /// With the [`Complete::identity`] of the backup, or an empty text.
     Restoring(String),
     Complete(Complete),
-    /// It has the first line of a complete one, and the rest cannot be read.
+    /// It was changed after it was written.
     Damaged,
 }
 
@@ -83,11 +83,17 @@ impl Marker {
         if let Some(rest) = text.strip_prefix(COMPLETE) {
             return Complete::parse(rest).map_or(Self::Damaged, Self::Complete);
         }
-        match text.strip_prefix(RESTORING) {
-            Some(identity) => Self::Restoring(identity.trim().to_owned()),
-            None => Self::Incomplete(
-                text.strip_prefix(INCOMPLETE).and_then(|rest| serde_json::from_str(rest).ok()),
-            ),
+        if let Some(identity) = text.strip_prefix(RESTORING) {
+            return Self::Restoring(identity.trim().to_owned());
+        }
+        if let Some(rest) = text.strip_prefix(INCOMPLETE) {
+            return Self::Incomplete(serde_json::from_str(rest).ok());
+        }
+        // A crash while it was written leaves its start, or zeros.
+        let written = text.trim_end_matches('\0');
+        match INCOMPLETE.starts_with(written) || COMPLETE.starts_with(written) {
+            true => Self::Incomplete(None),
+            false => Self::Damaged,
         }
     }
 
@@ -142,9 +148,9 @@ pub fn is_data_file(name: &str) -> bool {
     name == DATA_FILE || further_file_start(DATA_FILE, name).is_some()
 }
 
-/// Whether `directory` holds a drive of an interrupted backup or restore.
+/// Whether `directory` has a marker that does not show a complete copy.
 pub fn is_incomplete(directory: &Path) -> bool {
-    matches!(Marker::read(directory, FILE), Some(Marker::Incomplete(_) | Marker::Restoring(_)))
+    !matches!(Marker::read(directory, FILE), None | Some(Marker::Complete(_)))
 }
 
 /// Refuses a directory with the marker, unless it holds the whole copy of a drive. It reads little:
@@ -258,9 +264,11 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_record_and_a_foreign_name_are_damage() {
+    fn a_cut_record_an_edit_and_a_foreign_name_are_damage() {
         let text = with_file(FileRecord { name: DATA_FILE.into(), ..FileRecord::default() }).text();
-        for damaged in [&text[..text.len() - 9], &text[..40], &text.replace(DATA_FILE, "../x")] {
+        let (edited, foreign) = (text.replace('\n', "\r\n"), text.replace(DATA_FILE, "../x"));
+        assert_eq!(Marker::parse(b""), Marker::Incomplete(None));
+        for damaged in [&text[..text.len() - 9], &text[..40], &edited, &foreign] {
             assert_eq!(Marker::parse(damaged.as_bytes()), Marker::Damaged, "{damaged}");
         }
     }
