@@ -618,4 +618,6 @@ pub struct DriveStatus {
     pub unreadable_pages: u64,
     /// The drive is a torn or partial copy, and is still being checked or has lost shards. Only a drive without peers finds that.
     pub is_torn: bool,
+    /// It is still finding out whether it is a torn copy.
+    pub is_comparing: bool,
 }

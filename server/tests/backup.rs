@@ -344,7 +344,9 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
     cluster.stop(0);
     for _ in 0..2 {
         cluster.start(&["torn"]);
+        let first = cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"").status;
         cluster.await_line(0, &["it is a torn copy"]);
+        assert_eq!(first, 503, "the first answer already has the finding");
         cluster.await_line(0, &["the torn drive was checked"]);
         // The state follows from the finding, not from a backlog that builds up later.
         cluster.await_line(0, &["erasure set degraded", "1 of them damaged"]);

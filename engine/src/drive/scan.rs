@@ -276,6 +276,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             corrupt: self.scrubber.corrupt(),
             unreadable_pages: state.index.tree.losses.count() as u64,
             is_torn: self.shard_check.is_torn(&state),
+            is_comparing: self.shard_check.is_comparing(),
         }
     }
 }

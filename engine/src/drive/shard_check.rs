@@ -28,6 +28,7 @@ const RETRY: Duration = Duration::from_secs(10);
 pub(super) struct ShardCheck {
     is_checked: Cell<bool>,
     was_torn: Cell<bool>,
+    is_comparing: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
     /// Corrupt shards that no local record references. They are reported as scrub results, and the
@@ -48,6 +49,7 @@ impl ShardCheck {
         let is_partial =
             drive.map().drive_count() == 1 && cut.as_ref().is_some_and(|cut| !cut.is_empty());
         drive.shard_check.was_torn.set(is_partial);
+        drive.shard_check.is_comparing.set(may_be_torn);
         let weak = Rc::downgrade(drive);
         drive.spawn_contained(async move {
             let is_torn = match may_be_torn {
@@ -57,6 +59,7 @@ impl ShardCheck {
             let Some(is_torn) = is_torn else { return };
             if let Some(drive) = weak.upgrade() {
                 drive.shard_check.was_torn.set(is_torn || is_partial);
+                drive.shard_check.is_comparing.set(false);
             }
             let suspect = if is_torn { Some(all) } else { cut };
             let is_needed = suspect.is_some();
@@ -164,6 +167,10 @@ impl ShardCheck {
     /// The next lost shard that no local record references, for the scrub to report.
     pub(super) fn next_part(&self) -> Option<CorruptShard> {
         self.parts.borrow_mut().pop_front()
+    }
+
+    pub(super) fn is_comparing(&self) -> bool {
+        self.is_comparing.get()
     }
 
     pub(super) fn is_torn(&self, state: &State) -> bool {

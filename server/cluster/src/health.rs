@@ -105,6 +105,7 @@ impl Overview {
                 let _ = looks.post(CoreId(core), Arc::clone(&sets));
             }
         };
+        probe::await_comparisons(&store).await;
         poll_forever(store, takeover, self.places, self.nodes.connectivity(), publish).await;
     }
 

@@ -491,6 +491,7 @@ impl Open for ArchivedStatus {
             corrupt: self.corrupt.to_native(),
             // A drive that another node asks has peers.
             is_torn: false,
+            is_comparing: false,
         })
     }
 }

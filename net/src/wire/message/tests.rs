@@ -197,6 +197,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         journal_used_bytes: 0,
         unreadable_pages: 5,
         is_torn: false,
+        is_comparing: false,
         payload_bytes: 6,
         scrubbed_bytes: 7,
         corrupt: 8,

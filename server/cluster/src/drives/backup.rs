@@ -170,7 +170,10 @@ pub(super) fn check(directory: &Path, has_data: bool) -> Result<(), Fault> {
             ));
         }
         Some(Marker::Damaged) => {
-            return Err(Fault::new(format!("its {FILE} is damaged"), RESTORE_AGAIN));
+            return Err(Fault::new(
+                format!("its backup marker is damaged: {FILE} was cut or edited"),
+                RESTORE_AGAIN,
+            ));
         }
         Some(Marker::Complete(complete)) => complete.record,
         None => None,

@@ -2,6 +2,7 @@
 //! counts as offline.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
@@ -21,6 +22,24 @@ use crate::supervisor::liveness;
 
 /// How long drives may take to answer: a second in which the core listens.
 const TIMEOUT_POLLS: u32 = 4;
+/// A larger drive goes on comparing while it serves, so that a start after a crash stays short.
+const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(3);
+const COMPARISON_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Gives drives without peers time to find out that they are torn copies, before the first look
+/// calls them healthy.
+pub(super) async fn await_comparisons(store: &Store) {
+    let (sets, clock) = (store.sets(), store.runtime());
+    let deadline = clock.now().plus(COMPARISON_WAIT_MAX);
+    let is_lone = |set: &SetIndex| sets.is_in_use(*set) && sets.mailbox().drive_count(*set) == 1;
+    for set in sets.indexes().filter(is_lone) {
+        while clock.now() < deadline
+            && ask(store, set, DriveSet::all(1)).await.statuses.iter().any(|it| it.1.is_comparing)
+        {
+            clock.sleep(COMPARISON_POLL_INTERVAL).await;
+        }
+    }
+}
 
 /// The drives of a set as they are now, without regard to objects pending heal.
 pub(super) async fn drives(store: &Store, places: &DeploymentInventory, set: SetIndex) -> SetState {

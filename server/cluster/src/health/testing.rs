@@ -39,6 +39,7 @@ pub(super) fn answers(
             corrupt: 1,
             unreadable_pages: 0,
             is_torn: false,
+            is_comparing: false,
         };
         (DriveIndex(*position), status)
     };
