@@ -12,6 +12,7 @@ use basalt_store::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
 use futures_util::future::join_all;
 
+use crate::drives::backup::COPY_FILE;
 use crate::drives::copy;
 use crate::health::Overview;
 
@@ -77,7 +78,7 @@ pub async fn activate(store: &Store, drives: Vec<PathBuf>) -> Result<bool> {
     unmarked.unwrap_or_else(|error| Err(error.to_string())).map_err(|cause| Error::Backup {
         reason: format!(
             "{} cannot be removed from {cause}. Make the directory writable, and repeat the command",
-            copy::FILE
+            COPY_FILE
         ),
         is_temporary: false,
     })?;

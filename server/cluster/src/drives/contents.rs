@@ -16,14 +16,14 @@ use rustix::process::{getegid, geteuid};
 use super::folders::{is_empty_folder, is_placeholder};
 use super::{
     DATA_FILE, DriveRequirements, Fault, NEW_RESHAPE_FILE, NEW_ROOT_CREDENTIALS_FILE,
-    REPLACE_MARKER_FILE, RESHAPE_FILE, ROOT_CREDENTIALS_FILE, State, backup, copy, mounts, notice,
+    REPLACE_MARKER_FILE, RESHAPE_FILE, ROOT_CREDENTIALS_FILE, State, backup, mounts, notice,
     previous, unreadable,
 };
 use crate::takeover::fence::{SET_ASIDE_PREFIX, SYSTEM_DIRECTORY as MINIO_DIRECTORY};
 use crate::takeover::marker::{MARKER_FILE, NEW_MARKER_FILE};
 
 /// Made by mkfs in the root of an ext4 file system.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 pub(super) struct Contents<'a> {
     directory: &'a Path,
@@ -62,11 +62,11 @@ impl<'a> Contents<'a> {
             let kind = entry.file_type().map_err(unreadable)?;
             match name.as_str() {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
-                REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE | copy::FILE
-                    if kind.is_file() => {}
+                REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
                 backup::FILE if kind.is_file() => contents.is_backup = true,
+                backup::COPY_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
                 RESHAPE_FILE | NEW_RESHAPE_FILE if kind.is_file() => {}
                 PREVIOUS_FOLDER if previous::holds_drive(directory) => contents.has_previous = true,
@@ -134,8 +134,8 @@ impl<'a> Contents<'a> {
         if let Some(fault) = self.foreign().filter(|_| !self.has_previous) {
             return Err(fault);
         }
-        if let Some(missing) = mounts::missing(self.directory) {
-            return Err(Fault::new(missing.to_string(), missing.remedy()));
+        if let Some(fault) = super::missing_mount(self.directory) {
+            return Err(fault);
         }
         self.check_access(self.directory, access)?;
         Ok(State::Blank)
@@ -236,7 +236,7 @@ fn is_reserved(name: &str) -> bool {
         REPLACE_MARKER_FILE,
         notice::FILE,
         backup::FILE,
-        copy::FILE,
+        backup::COPY_FILE,
         MARKER_FILE,
         NEW_MARKER_FILE,
     ]

@@ -14,6 +14,7 @@ use basalt_jobs::{Jobs, Restorer};
 use basalt_s3::testing::bytes;
 use basalt_store::LOST_AFTER;
 use basalt_store::testing::{DRIVES, TestStore, free_orphans, settle_all};
+use basalt_store::warnings::Warning::KeptData;
 
 use super::workers::{open_move, put, run, run_on_day, start_all, world_over};
 use super::{AS_IT_IS, Other, RULE, add, pass};
@@ -157,11 +158,37 @@ fn a_copy_of_any_form_is_healed_serves_reads_and_frees_its_space() {
             world.recover();
 
             run_on_day(&world, 2);
-            assert_eq!(heal_and_collect(&world), shards, "{size} in {parts}");
+            assert!(
+                heal_and_collect(&world) > shards,
+                "the tier has not shown that it has the data"
+            );
             other.is_down.set(false);
+            run_on_day(&world, 3);
+            assert_eq!(heal_and_collect(&world), shards, "{size} in {parts}");
             assert!(get(&world, "key").body == body);
         }
     }
+}
+
+/// A restored backup meets this once the original has deleted the version.
+#[test]
+fn a_restored_copy_outlasts_its_expiry_while_the_tier_lacks_its_data() {
+    let (world, body) = (world(), bytes(50_000));
+    put(&world, "/bucket/key", &body);
+    let other = transition(&world);
+    assert_eq!(restore(&world, "key?", 1).status, 202);
+    start_restorers(&world);
+    run(&world, 20);
+    let (chunks, kept) = (other.objects.take(), || world.store.sets().warnings().count(KeptData));
+    run_on_day(&world, 2);
+    heal_and_collect(&world);
+    assert!(get(&world, "key").body == body, "the last copy is gone");
+    assert_eq!(kept(), 1);
+
+    other.objects.replace(chunks);
+    let shards = heal_and_collect(&world);
+    run_on_day(&world, 3);
+    assert!(heal_and_collect(&world) < shards && kept() == 0);
 }
 
 #[test]
@@ -278,8 +305,8 @@ fn a_copy_moves_to_another_set_and_expires_there() {
         assert!(keys.iter().all(|key| get(&world, key).body == body), "{size}");
         world.recover();
         start_restorers(&world);
-        run_on_day(&world, 2);
         other.is_down.set(false);
+        run_on_day(&world, 2);
         for read in keys.iter().map(|key| get(&world, key)) {
             assert!(read.body == body && read.header("x-amz-restore").is_empty(), "{size}");
         }
