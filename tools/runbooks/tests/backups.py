@@ -21,6 +21,7 @@ def restore_drives(nodes: list[Node], page: Text) -> None:
     assert all(output.count(" restored") == 4 for output in on_all(nodes, page("tar --extract")))
     on_all(nodes, page("systemctl start"))
     assert set(on_all(nodes, page("basalt_degraded"))) == {"healthy"}
+    assert "Activated" in nodes[0].run(page("admin activate"))
 
 
 @procedure(f"{PAGE}#copy-objects", skips=["mc mirror", "mc diff"])
@@ -60,6 +61,21 @@ def back_up_and_restore_one_node(lab: Lab, backup: Text, verify: Text, restore: 
         node.run(restore("admin activate"))
         node.verify("store/photos")
         node.run("mc admin user info store alice")
+
+
+@procedure(f"{PAGE}#test-a-backup")
+def test_a_backup(lab: Lab, page: Text) -> None:
+    node = lab.server()
+    node.upload("store/photos")
+    node.run(Text(f"{PAGE}#back-up-one-node")("--to /backup/monday"))
+    node.run(f"({page('basalt restore')}) >/backup/test.log 2>&1 &")
+    health = "curl --silent --head http://127.0.0.1:9100/minio/health/cluster"
+    assert "basalt admin activate" in node.run(f"until {health} --fail; do sleep 1; done")
+    node.run('mc alias set test http://127.0.0.1:9100 "$ACCESS_KEY" "$SECRET_KEY"')
+    node.verify("test/photos")
+    node.run(page("admin activate", {"ALIAS": "test"}))
+    assert "x-basalt-copy" not in node.run(health)
+    node.run("mc admin service stop test")
 
 
 @procedure(f"{PAGE}#copy-drives", f"{PAGE}#restore-drives")

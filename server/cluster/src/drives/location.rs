@@ -3,8 +3,7 @@
 //! checked on each use, because a replacement drive may be of the other kind.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File, TryLockError};
-use std::io::ErrorKind;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
