@@ -146,3 +146,21 @@ fn one_command_activates_all_marked_nodes_of_a_cluster() {
     cluster.wait_until("the nodes are connected", || activate(&cluster).is_ok());
     assert!((0..3).all(|node| warning(&cluster, node).is_none()));
 }
+
+#[test]
+fn a_copy_stays_one_after_its_marked_drives_are_gone() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1);
+    cluster.start(&["old{1...2}"]);
+    cluster.stop(0);
+    std::fs::write(cluster.path("old1/basalt.copy"), "").unwrap();
+    ["new1", "new2"].iter().for_each(|name| std::fs::create_dir(cluster.path(name)).unwrap());
+    cluster.start(&["old{1...2}", "new{1...2}"]);
+    cluster.wait_until("the new pool is marked", || cluster.path("new2/basalt.copy").exists());
+    cluster.client(0).call("POST", "/minio/admin/v3/pools/decommission?pool=old%7B1...2%7D", b"");
+    cluster.wait_until("the decommission", || {
+        text(&cluster.client(0).get("/minio/admin/v3/pools/list")).contains(r#""complete":true"#)
+    });
+    cluster.stop(0);
+    cluster.start(&["new{1...2}"]);
+    assert!(warning(&cluster, 0).is_some());
+}

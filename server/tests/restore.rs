@@ -1,4 +1,5 @@
 //! `basalt restore`: what it reads, what it replaces, and what it refuses.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 #[path = "restore/faults.rs"]

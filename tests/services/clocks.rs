@@ -82,6 +82,13 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
             assert_eq!(warning_of(cluster, node), None, "node {node} still warns");
         }
     }
+    // No two nodes expect the same time afterwards.
+    let minutes = |node| (60 + 10 * node as u64) * 60_000;
+    cluster.pause_machines(&Vec::from_iter(cluster.healthy_nodes().into_iter().map(minutes))).await;
+    for node in cluster.healthy_nodes() {
+        vault.write(node).await;
+        assert_eq!(warning_of(cluster, node), None, "node {node} warns after a pause");
+    }
     cluster.skip_days(RETENTION_DAYS + 2);
     cluster.await_work("expiry after the retention", async || vault.is_expired().await).await;
 }

@@ -359,6 +359,23 @@ impl Cluster {
         self.shared.serving().iter().for_each(|node| node.cores[0].skip_time(by_ms));
     }
 
+    /// Lets as much time pass as if each node's machine had been paused for one of the `pauses_ms`. Its
+    /// uptime misses the pause, its connections end, and NTP then steps its clock.
+    pub(super) async fn pause_machines(&self, pauses_ms: &[u64]) {
+        let (network, nodes) = (&self.machine.wires.fleet.network, 0..self.machine.nodes());
+        let links = nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to)));
+        links.filter(|(from, to)| from != to).for_each(|link| network.block(link, true));
+        self.world.sleep(2 * DETECTION).await;
+        let longest_ms = pauses_ms.iter().copied().max().unwrap_or_default();
+        self.skew.update(|it| WallSkew { offset_ms: it.offset_ms + longest_ms as i64, ..it });
+        self.world.set_wall(self.skew.get());
+        for node in self.shared.serving() {
+            node.cores[0].skip_time(longest_ms - pauses_ms[node.number]);
+            self.step_clock(node.number, 0);
+        }
+        self.recover().await;
+    }
+
     /// Steps the system clock of `node` to `ahead_ms` after the true time.
     pub(super) fn step_clock(&self, node: usize, ahead_ms: i64) {
         self.faults.update(|count| count + u64::from(ahead_ms != 0));

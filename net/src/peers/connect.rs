@@ -5,7 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::node_clock::Times;
+use basalt_engine::seam::{Runtime, WallMs};
 
 use super::{Dial, Peers};
 use crate::link::{read_exact, write_all};
@@ -73,19 +74,44 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     async fn attempt(
         &self,
         node: NodeIndex,
+        offer: (&Identity, NodeIndex),
+        channel: ChannelKind,
+    ) -> Result<Connection<D::Stream>, ConnectError> {
+        match self.attempt_at(|now| now.wall, node, offer, channel).await {
+            // The step of this node's clock may have been a correction, as after a pause of the machine.
+            Err(ConnectError::Refused(Refusal::Clock { .. }))
+                if self.shared.runtime.times().alternative.is_some() =>
+            {
+                let other = |now: &Times| now.alternative.unwrap_or(now.wall);
+                self.attempt_at(other, node, offer, channel).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn attempt_at(
+        &self,
+        own_time: fn(&Times) -> WallMs,
+        node: NodeIndex,
         (identity, to): (&Identity, NodeIndex),
         channel: ChannelKind,
     ) -> Result<Connection<D::Stream>, ConnectError> {
         let runtime = &self.shared.runtime;
         let stream = self.shared.dial.dial(node).await.map_err(ConnectError::Dial)?;
         let identity = self.shared.reach.narrow(identity.clone());
-        let connecting =
-            Connecting::new(identity, to, channel, runtime.wall().0, draw_nonce(runtime));
+        let connecting = Connecting::new(
+            identity,
+            to,
+            channel,
+            own_time(&runtime.times()).0,
+            draw_nonce(runtime),
+        );
         write_all(&stream, connecting.hello()).await?;
         let mut challenge = [0; HELLO_BYTES];
         read_exact(&stream, &mut challenge).await?;
         let (clocks, now) = (self.shared.reach.clocks(), runtime.times());
-        let (time, checked) = (time_in(&challenge), connecting.challenged(&challenge, now.wall.0));
+        let (time, checked) =
+            (time_in(&challenge), connecting.challenged(&challenge, own_time(&now).0));
         if let (Some(time), Err(Refusal::Clock { .. })) = (time, &checked) {
             clocks.note(node, Source::Refusal, time, &now);
         }

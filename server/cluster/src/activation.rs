@@ -21,9 +21,11 @@ const SUBJECT: &str = "deployment";
 pub const CALL: &str = "activate";
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whether `drive` comes from a backup. It blocks.
-pub fn is_restored(drive: &Path) -> bool {
-    copy::is_marked(drive)
+/// Makes the node a copy if one of its `drives` is marked as one. It blocks.
+pub fn hold_if_restored<'a>(drives: impl IntoIterator<Item = &'a Path>, warnings: &Warnings) {
+    if drives.into_iter().any(copy::follow) {
+        hold(warnings);
+    }
 }
 
 /// Whether `drive` comes from the backup of a single node. Nodes that were added to it would not know

@@ -78,6 +78,7 @@ impl S3Api {
         let mut authenticated = self.auth.authenticator.authenticate(&head, arrival.now_ms)?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
+            self.auth.note_signed(arrival);
             watch.authenticated(authenticated.user().unwrap_or(self.auth.identities.root()));
         }
         if let Some(traced) = body.flight.traced() {

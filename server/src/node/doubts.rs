@@ -16,7 +16,7 @@ use super::{DriveSlot, NodeConfig, Shared};
 /// The warnings with which the node starts.
 pub(super) fn first_warnings(config: &NodeConfig) -> Result<Warnings, CommandError> {
     let (warnings, drives) = (Warnings::default(), config.sets.iter().flatten());
-    let mut paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
+    let paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
     if config.cluster.is_some()
         && let Some(drive) = paths.clone().find(|drive| activation::must_stay_alone(drive))
     {
@@ -26,9 +26,7 @@ pub(super) fn first_warnings(config: &NodeConfig) -> Result<Warnings, CommandErr
             "start this node alone, with the drives of the backup, and run `basalt admin activate ALIAS`",
         ));
     }
-    if paths.any(activation::is_restored) {
-        activation::hold(&warnings);
-    }
+    activation::hold_if_restored(paths, &warnings);
     Ok(warnings)
 }
 

@@ -31,6 +31,8 @@ const RULE: &str = "<LifecycleConfiguration><Rule><ID>cold</ID><Status>Enabled</
 struct Other {
     objects: RefCell<BTreeMap<String, Bytes>>,
     is_down: Cell<bool>,
+    /// Otherwise a read of a missing object fails the test.
+    has_lost_objects: Cell<bool>,
 }
 
 impl Other {
@@ -61,6 +63,9 @@ impl Other {
                 objects.insert(name.to_owned(), errand.body.clone());
             }
             Method::DELETE => drop(objects.remove(name)),
+            _ if self.has_lost_objects.get() && !objects.contains_key(name) => {
+                return error(404, "NoSuchKey");
+            }
             _ => {
                 let span = basalt_s3::object::copy::parse_range(header("range")).unwrap();
                 assert!((span.end - span.start) as usize <= errand.answer_bytes_max);

@@ -113,6 +113,14 @@ impl Comparison {
         let votes = voters.iter().filter_map(|node| readings.get(node));
         let votes = votes.filter(|(_, source)| *source != Source::Refusal).map(|(time, _)| *time);
         let agreed = agreement(votes.collect(), voters.len());
+        // A node that alone has drives in use is a majority, but its step still needs a second clock.
+        let is_witnessed = |it: &Agreement| {
+            let is_near = |(time, source): &&(WallMs, Source)| {
+                *source != Source::Refusal && !are_apart(*time, it.middle)
+            };
+            !are_apart(it.middle, now.expected) || readings.values().filter(is_near).count() > 1
+        };
+        let agreed = agreed.filter(is_witnessed);
         let is_surprising = agreed.is_some_and(|it| {
             are_apart(it.middle, now.expected) && are_apart(it.middle, now.system)
         });
@@ -188,6 +196,7 @@ mod tests {
         comparison: Comparison,
         warnings: Warnings,
         uptime_ms: u64,
+        voters: u16,
     }
 
     impl Node {
@@ -195,13 +204,13 @@ mod tests {
             let clock = new_clock(Times::of_system(WallMs(NOW), 0));
             let names = Vec::from_iter((0..4).map(|node| format!("node{node}")));
             let comparison = Comparison::new(clock, NodeIndex(0), names);
-            Self { comparison, warnings: Warnings::default(), uptime_ms: 0 }
+            Self { comparison, warnings: Warnings::default(), uptime_ms: 0, voters: 4 }
         }
 
         /// Compares for some `seconds` with the first nodes, whose clocks are `ahead`. Returns how
         /// far the dating and the confirmed time are ahead afterwards.
         fn compare(&mut self, seconds: u64, ahead: &[i64]) -> [i64; 2] {
-            let voters = BTreeSet::from_iter((0..4).map(NodeIndex));
+            let voters = BTreeSet::from_iter((0..self.voters).map(NodeIndex));
             let clock = self.comparison.clock.clone();
             let shown = |uptime_ms: u64, ms| WallMs((NOW + uptime_ms).saturating_add_signed(ms));
             for _ in 0..seconds {
@@ -247,6 +256,14 @@ mod tests {
         node.compare(1, &[0; 4]);
         assert_eq!(node.compare(9, &[YEAR, YEAR, 0, 0]), [0, 0]);
         assert_eq!(node.compare(1, &[YEAR, YEAR, YEAR, 0]), [YEAR, YEAR]);
+    }
+
+    #[test]
+    fn the_only_node_with_drives_in_use_needs_a_second_clock_for_a_step() {
+        let mut node = Node { voters: 1, ..Node::new() };
+        assert_eq!(node.compare(1, &[0]), [0, 0]);
+        assert_eq!(node.compare(9, &[YEAR, 0, 0, 0]), [0, 0]);
+        assert_eq!(node.compare(1, &[YEAR, YEAR]), [YEAR, YEAR]);
     }
 
     #[test]

@@ -397,8 +397,8 @@ fn note_use(path: &Path) {
     if let Err(error) = deletion::remove_file(path.join(REPLACE_MARKER_FILE), Grounds::OwnFile) {
         tracing::warn!(drive = %path.display(), %error, "cannot remove {REPLACE_MARKER_FILE}");
     }
-    if let Err(error) = super::copy::mark_if_backup(path) {
-        tracing::debug!(drive = %path.display(), %error, "cannot replace the file that marks a backup");
+    if let Err(error) = super::copy::note_use(path) {
+        tracing::debug!(drive = %path.display(), %error, "cannot write the file that marks a copy");
     }
     if let Err(error) = mounts::remember(path) {
         tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");

@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+use basalt_engine::node_clock::Times;
 use basalt_engine::seam::{Clock, WallMs};
 use basalt_iam::policy::{Caller, ConditionValue, ConditionValues, Key, Name};
 use basalt_store::{Condition, DAY_MS, Tags};
@@ -11,7 +12,6 @@ use basalt_wire::date;
 use http::HeaderMap;
 use http::request::Parts;
 
-use super::SKEW_MS_MAX;
 use super::authorizer::Authorizer;
 use super::{Authenticated, SignatureSource};
 use crate::error::{Code, S3Error};
@@ -30,14 +30,18 @@ pub struct Arrival {
     pub is_secure: bool,
     pub is_from_trusted_proxy: bool,
     pub now_ms: u64,
+    /// The system clock has stepped, and the request states a time that is nearer to it.
+    pub follows_step: bool,
 }
 
 impl Authorizer {
     /// A request that the console relays carries the [`Arrival`] of the browser's request.
     pub fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
-        let (proxies, now_ms) = (&self.trusted_proxies, self.time_for(head).0);
+        let (proxies, now) = (&self.trusted_proxies, self.store.runtime().times());
+        let WallMs(now_ms) = time_for(head, &now);
+        let follows_step = now.alternative.is_some() && now_ms == now.system.0;
         if let Some(relayed) = head.extensions.get::<Arrival>() {
-            return Arrival { now_ms, ..*relayed };
+            return Arrival { now_ms, follows_step, ..*relayed };
         }
         let is_secure = proxies.is_secure(peer, &head.headers);
         // MinIO's policies see the protocol of the server's own connection.
@@ -47,23 +51,25 @@ impl Authorizer {
             is_secure: is_secure.unwrap_or(self.scheme == "https"),
             is_from_trusted_proxy: proxies.contains(peer),
             now_ms,
+            follows_step,
         }
     }
 
-    /// The time against which a request is checked. After a step of the node's clock, the clients'
-    /// clocks may show the old time or the new one, and both keep working.
-    fn time_for(&self, head: &Parts) -> WallMs {
-        let now = self.store.runtime().times();
-        let Some(signed) = now.alternative.and_then(|_| signing_time(head)) else {
-            return now.wall;
-        };
-        if signed.0.abs_diff(now.system.0) <= SKEW_MS_MAX
+    /// Takes a verified signature by a stepped clock's time as a sign that the step may be right.
+    pub(crate) fn note_signed(&self, arrival: Arrival) {
+        if arrival.follows_step
             && let Some(clock) = self.store.runtime().node_clock()
         {
             clock.note_client_support();
         }
-        now.nearest(signed)
     }
+}
+
+/// The time against which a request is checked. After a step of the node's clock, the clients' clocks
+/// may show the old time or the new one, and both keep working.
+fn time_for(head: &Parts, now: &Times) -> WallMs {
+    let signed = now.alternative.and_then(|_| signing_time(head));
+    signed.map_or(now.wall, |signed| now.nearest(signed))
 }
 
 /// The time that a request states for its signature, which is not verified yet.

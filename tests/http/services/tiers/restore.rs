@@ -179,6 +179,7 @@ fn a_restored_copy_outlasts_its_expiry_while_the_tier_lacks_its_data() {
     assert_eq!(restore(&world, "key?", 1).status, 202);
     start_restorers(&world);
     run(&world, 20);
+    other.has_lost_objects.set(true);
     let (chunks, kept) = (other.objects.take(), || world.store.sets().warnings().count(KeptData));
     run_on_day(&world, 2);
     heal_and_collect(&world);
