@@ -5,7 +5,7 @@
 //! `basalt_cluster::clock` keeps the expected time at that of a majority of the nodes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering::Relaxed};
 
 use crate::seam::WallMs;
 
@@ -59,6 +59,14 @@ impl Times {
     }
 }
 
+/// What the clocks of clients have shown since a step. A later variant overrides an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Clients {
+    Unknown,
+    KeepExpected,
+    FollowStep,
+}
+
 /// The cores of a node share it through clones.
 #[derive(Clone, Debug)]
 pub struct NodeClock(Arc<State>);
@@ -68,8 +76,8 @@ struct State {
     step_ms_max: u64,
     expected_offset_ms: AtomicI64,
     confirmed_offset_ms: AtomicI64,
-    /// Since the step, a client's clock has agreed with the system clock.
-    has_client_support: AtomicBool,
+    /// A [`Clients`] value.
+    clients: AtomicU8,
     is_outvoted: AtomicBool,
 }
 
@@ -80,7 +88,7 @@ impl NodeClock {
             step_ms_max,
             expected_offset_ms: now.offset_of(now.system).into(),
             confirmed_offset_ms: UNCONFIRMED.into(),
-            has_client_support: false.into(),
+            clients: (Clients::Unknown as u8).into(),
             is_outvoted: false.into(),
         }))
     }
@@ -92,8 +100,8 @@ impl NodeClock {
         if self.has_stepped(&times) {
             let expected = times.expected;
             // If either time may be right, a late date and an early confirmed time destroy nothing.
-            let is_open =
-                confirmed_offset_ms == CONFIRMS_ITSELF && state.has_client_support.load(Relaxed);
+            let is_open = confirmed_offset_ms == CONFIRMS_ITSELF
+                && state.clients.load(Relaxed) != Clients::KeepExpected as u8;
             (times.wall, times.confirmed) = match is_open {
                 true => (system.max(expected), system.min(expected)),
                 false => (expected, expected),
@@ -117,7 +125,7 @@ impl NodeClock {
     /// Makes `time` the expected time as of `now`.
     pub fn expect(&self, now: &Times, time: WallMs) {
         self.0.expected_offset_ms.store(now.offset_of(time), Relaxed);
-        self.0.has_client_support.store(false, Relaxed);
+        self.0.clients.store(Clients::Unknown as u8, Relaxed);
     }
 
     /// A majority of the nodes has reached `time` as of `now`.
@@ -134,9 +142,9 @@ impl NodeClock {
         self.0.is_outvoted.store(is_outvoted, Relaxed);
     }
 
-    /// A client's clock agrees with the system clock, which has stepped.
-    pub fn note_client_support(&self) {
-        self.0.has_client_support.store(true, Relaxed);
+    /// Notes what a client's clock shows after a step.
+    pub fn note_client(&self, client: Clients) {
+        self.0.clients.fetch_max(client as u8, Relaxed);
     }
 }
 
@@ -162,16 +170,20 @@ mod tests {
     fn only_small_steps_are_followed() {
         assert_eq!(after_step(&lone(), 1000), [1010, 1010]);
         assert_eq!(after_step(&lone(), -1000), [-990, -990]);
-        assert_eq!(after_step(&lone(), 1001), [10, 10]);
-        assert_eq!(after_step(&lone(), -1001), [10, 10]);
+        let clock = lone();
+        clock.note_client(Clients::KeepExpected);
+        assert_eq!(after_step(&clock, 1001), [10, 10]);
+        assert_eq!(after_step(&clock, -1001), [10, 10]);
     }
 
     #[test]
-    fn a_step_that_clients_share_dates_late_and_expires_by_the_earlier_time() {
-        let clock = lone();
-        clock.note_client_support();
-        assert_eq!(after_step(&clock, 5000), [5010, 10]);
-        assert_eq!(after_step(&clock, -5000), [10, -4990]);
+    fn a_step_that_may_be_right_dates_late_and_expires_by_the_earlier_time() {
+        for clients in [&[][..], &[Clients::FollowStep, Clients::KeepExpected]] {
+            let clock = lone();
+            clients.iter().for_each(|client| clock.note_client(*client));
+            assert_eq!(after_step(&clock, 5000), [5010, 10]);
+            assert_eq!(after_step(&clock, -5000), [10, -4990]);
+        }
     }
 
     #[test]
@@ -180,7 +192,7 @@ mod tests {
         let clock = NodeClock::new(start, 1000);
         assert_eq!(clock.times(WallMs(START), 50).confirmed, WallMs(0));
         clock.confirm(&start, WallMs(START - 3));
-        clock.note_client_support();
+        clock.note_client(Clients::FollowStep);
         assert_eq!(after_step(&clock, 500), [510, 7]);
         assert_eq!(after_step(&clock, 5000), [10, 7]);
     }
@@ -190,6 +202,7 @@ mod tests {
         let (clock, stepped) = (lone(), WallMs(START + 5000));
         assert_eq!(clock.times(stepped, 50).nearest(WallMs(START + 4000)), stepped);
         assert_eq!(clock.times(stepped, 50).nearest(WallMs(START + 1)), WallMs(START));
+        clock.confirm(&clock.times(stepped, 50), WallMs(START));
         clock.set_outvoted(true);
         assert_eq!(clock.times(stepped, 50).nearest(stepped), WallMs(START));
     }

@@ -193,7 +193,7 @@ pub fn run(
     let huge_pages = HugePages::new(is_single_drive).map_err(StartFailure::Thread)?;
     basalt_store::set_name::init(&config.pool_sets);
     check_address(config.address)?;
-    let warnings = doubts::first_warnings(&config)?;
+    let warnings = doubts::first_warnings(&config);
     let listed = config;
     let (mut config, plan) = match form(&listed, &signals)? {
         ControlFlow::Continue(formed) => formed,

@@ -1,4 +1,5 @@
 //! A second server on a backup or a clone of a running deployment, whose tier is on a third.
+#![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
 
 use std::process::Command;
 
@@ -138,13 +139,21 @@ fn one_command_activates_all_marked_nodes_of_a_cluster() {
     cluster.start(&[]);
     assert!((0..3).all(|node| warning(&cluster, node).is_some()));
 
+    // A node without the file, such as a replaced one, belongs to the copy too.
+    let workers = || text(&cluster.client(0).get("/minio/admin/v3/workers"));
+    cluster.wait_until("the state is stored", || workers().contains("lifecycle"));
+    cluster.stop(0);
+    std::fs::remove_file(cluster.path("d0/basalt.copy")).unwrap();
+    cluster.start_nodes(&[0], &[]);
+    cluster.wait_until("the warning", || warning(&cluster, 0).is_some());
+
     cluster.stop(2);
     let refusal = activate(&cluster).unwrap_err();
     assert!(refusal.contains(&format!("{} is not activated", cluster.addresses[2])), "{refusal}");
     cluster.start_nodes(&[2], &[]);
     assert!(warning(&cluster, 2).is_some());
-    cluster.wait_until("the nodes are connected", || activate(&cluster).is_ok());
-    assert!((0..3).all(|node| warning(&cluster, node).is_none()));
+    let is_active = |node| warning(&cluster, node).is_none();
+    cluster.wait_until("the activation", || activate(&cluster).is_ok() && (0..3).all(is_active));
 }
 
 #[test]
@@ -155,12 +164,11 @@ fn a_copy_stays_one_after_its_marked_drives_are_gone() {
     std::fs::write(cluster.path("old1/basalt.copy"), "").unwrap();
     ["new1", "new2"].iter().for_each(|name| std::fs::create_dir(cluster.path(name)).unwrap());
     cluster.start(&["old{1...2}", "new{1...2}"]);
-    cluster.wait_until("the new pool is marked", || cluster.path("new2/basalt.copy").exists());
     cluster.client(0).call("POST", "/minio/admin/v3/pools/decommission?pool=old%7B1...2%7D", b"");
     cluster.wait_until("the decommission", || {
         text(&cluster.client(0).get("/minio/admin/v3/pools/list")).contains(r#""complete":true"#)
     });
     cluster.stop(0);
     cluster.start(&["new{1...2}"]);
-    assert!(warning(&cluster, 0).is_some());
+    cluster.wait_until("the warning", || warning(&cluster, 0).is_some());
 }

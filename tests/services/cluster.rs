@@ -32,7 +32,7 @@ use basalt_wire::date;
 use basalt_world::clients::Shared;
 use basalt_world::node::{Machine, Node};
 use basalt_world::node_failure::{self, DETECTION, Failure};
-use basalt_world::processes::{self, Fleet};
+use basalt_world::processes::{self, Fleet, Spread};
 use basalt_world::scripted::ScriptedCluster;
 use futures_util::FutureExt;
 
@@ -58,7 +58,7 @@ pub(super) struct Cluster {
     pub outside: Rc<Outside>,
     pub requests: Cell<u64>,
     pub faults: Cell<u64>,
-    /// Whether nodes start as on a backup.
+    /// Whether nodes find the file that marks a backup when they start.
     pub is_copy: Cell<bool>,
     /// A canary: each node takes its system clock for confirmed.
     confirms_own_clock: bool,
@@ -146,28 +146,38 @@ impl Cluster {
         core.spawn(server.identities().clone().renew_keys_at_start());
 
         let runner = node.runner(&self.machine, core);
+        let owned = (server.clone(), runner.clone(), self.machine.wires.fleet.spread);
+        core.spawn(async move {
+            let (server, runner, spread) = owned;
+            activation::establish(server.store()).await;
+            Self::start_workers(&server, &runner, spread, here);
+        });
+        (server, runner)
+    }
+
+    fn start_workers(server: &Server, runner: &Runner, spread: Spread, here: NodeIndex) {
+        let (store, core) = (server.store(), server.store().runtime());
         let start_lifecycle = |scope, ownership| {
             let pace = Setting::fixed(ExpiryPace::default());
-            lifecycle::start(&runner, (scope, ownership), store, server.notifier(), pace);
+            lifecycle::start(runner, (scope, ownership), store, server.notifier(), pace);
         };
-        let nodes_of = |set| self.machine.wires.fleet.spread.of_set(set);
+        let nodes_of = |set| spread.of_set(set);
         let nodes = store.sets().indexes().map(nodes_of).collect();
-        let ownership = deployment_ownership(&runner, store, nodes, here);
+        let ownership = deployment_ownership(runner, store, nodes, here);
         let ldap = ownership.clone();
         core.spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
-        server.site_replicator().start(&runner, ownership.clone());
-        server.catalog().start_maintenance(&runner, ownership.clone());
-        server.replicator().start_until_upgraded(&runner, ownership.clone());
+        server.site_replicator().start(runner, ownership.clone());
+        server.catalog().start_maintenance(runner, ownership.clone());
+        server.replicator().start_until_upgraded(runner, ownership.clone());
         start_lifecycle(Scope::Deployment, ownership);
         for set in store.sets().indexes() {
             let positions = SetPositions::new(nodes_of(set), here);
-            let ownership = positions.spread_ownership(&runner, store, set);
-            server.replicator().start_for_set(&runner, set, ownership);
-            let ownership = positions.ownership(&runner, store, set);
-            events::start(&runner, ownership.clone(), store, set, &server.notifier());
+            let ownership = positions.spread_ownership(runner, store, set);
+            server.replicator().start_for_set(runner, set, ownership);
+            let ownership = positions.ownership(runner, store, set);
+            events::start(runner, ownership.clone(), store, set, &server.notifier());
             start_lifecycle(Scope::Set(set), ownership);
         }
-        (server, runner)
     }
 
     /// Gives the node its clock as the server's `node::doubts` does.

@@ -39,6 +39,8 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
         cluster.skip_days(2);
         cluster.world.sleep(EXPOSURE).await;
         tiered.read_all().await;
+        // The stored record alone must keep it a copy.
+        cluster.is_copy.set(false);
         cluster.kill(0);
     }
     cluster.recover().await;

@@ -1,56 +1,73 @@
-//! Recognises a server that starts on a backup, and ends that state on the operator's word.
+//! Recognises a deployment that runs on a backup, and ends that state on the operator's word.
 //!
 //! Such a *copy* has the original's tiers, replication targets, sites and event targets. Until it is
 //! activated it changes none of them, and runs no lifecycle rule
 //! ([`basalt_store::ErasureSets::is_copy`]). Its own queues keep that work.
+//!
+//! A file on a drive [marks](crate::drives::copy) the copy. The node that finds it stores a cluster
+//! record, so that replaced nodes and added pools belong to the copy too.
+//!
+//! Invariant: a node starts no work outside the deployment before it has read that record.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use basalt_engine::seam::SpawnBlocking;
+use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_store::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
-use futures_util::future::join_all;
+use bytes::Bytes;
 
 use crate::drives::backup::COPY_FILE;
 use crate::drives::copy;
 use crate::health::Overview;
 
 const SUBJECT: &str = "deployment";
+/// The name of the cluster record, which exists while the deployment is a copy.
+const RECORD: &str = "copy/inactive";
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The name under which a peer asks this node to activate itself.
 pub const CALL: &str = "activate";
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Makes the node a copy if one of its `drives` is marked as one. It blocks.
-pub fn hold_if_restored<'a>(drives: impl IntoIterator<Item = &'a Path>, warnings: &Warnings) {
-    if drives.into_iter().any(copy::follow) {
-        hold(warnings);
-    }
+/// Whether `drive` is marked as a copy. It blocks.
+pub fn is_marked(drive: &Path) -> bool {
+    copy::is_marked(drive)
 }
 
-/// Whether `drive` comes from the backup of a single node. Nodes that were added to it would not know
-/// that they belong to a copy. It blocks.
-pub fn must_stay_alone(drive: &Path) -> bool {
-    copy::is_of_one_node(drive)
-}
-
-/// Makes the node a copy. It must precede the start of all workers.
+/// Makes the node a copy.
 pub fn hold(warnings: &Warnings) {
     let text = "This server runs on a backup. It changes nothing on tiers, replication targets or \
                 sites, sends no events, and applies no lifecycle rules. If it replaces the original, \
                 run `basalt admin activate ALIAS`.";
-    warnings.raise(Warning::Copy, SUBJECT, text.to_owned());
-    tracing::warn!(
-        "this server runs on a backup, so it changes nothing outside itself and applies no lifecycle \
-         rules; if it replaces the original, run `basalt admin activate ALIAS`"
-    );
+    if warnings.raise(Warning::Copy, SUBJECT, text.to_owned()) {
+        tracing::warn!(
+            "this server runs on a backup, so it changes nothing outside itself and applies no \
+             lifecycle rules; if it replaces the original, run `basalt admin activate ALIAS`"
+        );
+    }
+}
+
+/// Returns once the node knows whether it is a copy, and a copy has the record.
+pub async fn establish(store: &Store) {
+    let (store, warnings) = (store.for_records(), store.sets().warnings());
+    let attempt = async || {
+        let before = store.values().get_for_update(RECORD).await?;
+        match (&before.bytes, store.sets().is_copy()) {
+            (Some(_), _) => hold(&warnings),
+            (None, true) => store.values().update(before, Some(Bytes::new())).await?,
+            (None, false) => {}
+        }
+        Ok::<(), Error>(())
+    };
+    while let Err(error) = attempt().await {
+        tracing::debug!(%error, "could not read or store whether this deployment is a copy");
+        store.runtime().sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// Activates every node. Returns whether any was a copy.
-pub async fn activate_all(
-    store: &Store,
-    Overview { nodes, places, .. }: &Overview,
-) -> Result<bool> {
+pub async fn activate_all(store: &Store, overview: &Overview) -> Result<bool> {
+    let Overview { nodes, places, .. } = overview;
     let on_node = async |node| {
         if node == places.this {
             let own = places.drives.iter().flatten().filter(|drive| drive.node == node);
@@ -65,7 +82,11 @@ pub async fn activate_all(
             is_temporary: false,
         })
     };
-    let outcomes = join_all(places.all_nodes().map(&on_node)).await;
+    // In turn, because each node removes the record.
+    let mut outcomes = Vec::new();
+    for node in places.all_nodes() {
+        outcomes.push(on_node(node).await);
+    }
     outcomes.into_iter().try_fold(false, |any, was_copy| Ok(any | was_copy?))
 }
 
@@ -79,11 +100,13 @@ pub async fn activate(store: &Store, drives: Vec<PathBuf>) -> Result<bool> {
     let unmarked = store.runtime().spawn_blocking(unmark).await;
     unmarked.unwrap_or_else(|error| Err(error.to_string())).map_err(|cause| Error::Backup {
         reason: format!(
-            "{} cannot be removed from {cause}. Make the directory writable, and repeat the command",
-            COPY_FILE
+            "{COPY_FILE} cannot be removed from {cause}. Make the directory writable, and repeat \
+             the command"
         ),
         is_temporary: false,
     })?;
+    let values = store.for_records().values();
+    values.update(values.get_for_update(RECORD).await?, None).await?;
     let was_copy = store.sets().warnings().clear(Warning::Copy, SUBJECT);
     if was_copy {
         tracing::info!(

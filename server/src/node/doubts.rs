@@ -3,7 +3,6 @@
 
 use basalt_cluster::activation;
 use basalt_cluster::clock::{lone, majority};
-use basalt_config::error::CommandError;
 use basalt_engine::node_clock::NodeClock;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Spawn};
@@ -11,23 +10,26 @@ use basalt_store::Store;
 use basalt_store::warnings::Warnings;
 
 use super::bootstrap::distributed;
-use super::{DriveSlot, NodeConfig, Shared};
+use super::{DriveSlot, NodeConfig, Shared, takeover};
 
 /// The warnings with which the node starts.
-pub(super) fn first_warnings(config: &NodeConfig) -> Result<Warnings, CommandError> {
+pub(super) fn first_warnings(config: &NodeConfig) -> Warnings {
     let (warnings, drives) = (Warnings::default(), config.sets.iter().flatten());
-    let paths = drives.filter_map(DriveSlot::here).map(|drive| drive.path.as_path());
-    if config.cluster.is_some()
-        && let Some(drive) = paths.clone().find(|drive| activation::must_stay_alone(drive))
-    {
-        return Err(CommandError::usage(
-            "a restored backup cannot become a cluster yet",
-            format!("{} comes from a backup that is not activated", drive.display()),
-            "start this node alone, with the drives of the backup, and run `basalt admin activate ALIAS`",
-        ));
+    if drives.filter_map(DriveSlot::here).any(|drive| activation::is_marked(&drive.path)) {
+        activation::hold(&warnings);
     }
-    activation::hold_if_restored(paths, &warnings);
-    Ok(warnings)
+    warnings
+}
+
+/// Runs `start` once the node serves, and knows whether it is a copy.
+pub(super) fn when_established(shared: &Shared, store: &Store, start: impl FnOnce() + 'static) {
+    let owned = store.clone();
+    takeover::when_serving(shared, store, move || {
+        owned.runtime().clone().spawn(async move {
+            activation::establish(&owned).await;
+            start();
+        });
+    });
 }
 
 /// Makes this core use the node's clock.

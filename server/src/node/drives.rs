@@ -26,7 +26,7 @@ use basalt_settings::dynamic::LiveSettings;
 use basalt_store::Store;
 
 use super::bootstrap::distributed;
-use super::{NodeConfig, Shared, takeover};
+use super::{NodeConfig, Shared, doubts, takeover};
 
 /// Creates the supervisor of a drive position, if the position is on this node.
 pub(super) fn new_supervisor(
@@ -165,7 +165,7 @@ pub(super) fn start_services(
     adjusted: &LiveSettings,
 ) {
     let owned = (runner.clone(), server.clone(), Arc::clone(shared), Rc::clone(adjusted));
-    takeover::when_serving(shared, server.store(), move || {
+    doubts::when_established(shared, server.store(), move || {
         let (runner, server, shared, adjusted) = &owned;
         start_deployment_services(runner, server, server.store(), shared, adjusted);
         start_set_services(runner, server, shared, adjusted, |set| !shared.plan.is_pending(set));
@@ -180,7 +180,7 @@ pub(super) fn start_added_services(
     adjusted: &LiveSettings,
 ) {
     let owned = (runner.clone(), server.clone(), Arc::clone(shared), Rc::clone(adjusted));
-    takeover::when_serving(shared, server.store(), move || {
+    doubts::when_established(shared, server.store(), move || {
         let (runner, server, shared, adjusted) = &owned;
         start_set_services(runner, server, shared, adjusted, |set| shared.plan.is_pending(set));
     });

@@ -139,6 +139,7 @@ mod tests {
             let uptime_ms = hours * 3_600_000;
             let system = WallMs((NOW + uptime_ms).saturating_add_signed(ahead_days * 86_400_000));
             step = follow(&clock, &clock.times(system, uptime_ms), step);
+            clock.note_client(basalt_engine::node_clock::Clients::KeepExpected);
             (clock.times(system, uptime_ms).confirmed.0 as i64 - (NOW + uptime_ms) as i64)
                 / 86_400_000
         };

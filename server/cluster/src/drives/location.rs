@@ -398,7 +398,7 @@ fn note_use(path: &Path) {
         tracing::warn!(drive = %path.display(), %error, "cannot remove {REPLACE_MARKER_FILE}");
     }
     if let Err(error) = super::copy::note_use(path) {
-        tracing::debug!(drive = %path.display(), %error, "cannot write the file that marks a copy");
+        tracing::debug!(drive = %path.display(), %error, "cannot rename the file that marks a backup");
     }
     if let Err(error) = mounts::remember(path) {
         tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");

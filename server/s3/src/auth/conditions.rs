@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use basalt_engine::node_clock::Times;
+use basalt_engine::node_clock::{Clients, Times};
 use basalt_engine::seam::{Clock, WallMs};
 use basalt_iam::policy::{Caller, ConditionValue, ConditionValues, Key, Name};
 use basalt_store::{Condition, DAY_MS, Tags};
@@ -30,18 +30,17 @@ pub struct Arrival {
     pub is_secure: bool,
     pub is_from_trusted_proxy: bool,
     pub now_ms: u64,
-    /// The system clock has stepped, and the request states a time that is nearer to it.
-    pub follows_step: bool,
+    /// After a step of the system clock, which of the two times the request states.
+    pub client: Clients,
 }
 
 impl Authorizer {
     /// A request that the console relays carries the [`Arrival`] of the browser's request.
     pub fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
         let (proxies, now) = (&self.trusted_proxies, self.store.runtime().times());
-        let WallMs(now_ms) = time_for(head, &now);
-        let follows_step = now.alternative.is_some() && now_ms == now.system.0;
+        let (WallMs(now_ms), client) = time_for(head, &now);
         if let Some(relayed) = head.extensions.get::<Arrival>() {
-            return Arrival { now_ms, follows_step, ..*relayed };
+            return Arrival { now_ms, client, ..*relayed };
         }
         let is_secure = proxies.is_secure(peer, &head.headers);
         // MinIO's policies see the protocol of the server's own connection.
@@ -51,25 +50,28 @@ impl Authorizer {
             is_secure: is_secure.unwrap_or(self.scheme == "https"),
             is_from_trusted_proxy: proxies.contains(peer),
             now_ms,
-            follows_step,
+            client,
         }
     }
 
-    /// Takes a verified signature by a stepped clock's time as a sign that the step may be right.
+    /// Takes the time of a verified signature as a sign of whether a step of the clock is right.
     pub(crate) fn note_signed(&self, arrival: Arrival) {
-        if arrival.follows_step
+        if arrival.client != Clients::Unknown
             && let Some(clock) = self.store.runtime().node_clock()
         {
-            clock.note_client_support();
+            clock.note_client(arrival.client);
         }
     }
 }
 
 /// The time against which a request is checked. After a step of the node's clock, the clients' clocks
 /// may show the old time or the new one, and both keep working.
-fn time_for(head: &Parts, now: &Times) -> WallMs {
-    let signed = now.alternative.and_then(|_| signing_time(head));
-    signed.map_or(now.wall, |signed| now.nearest(signed))
+fn time_for(head: &Parts, now: &Times) -> (WallMs, Clients) {
+    match now.alternative.and_then(|_| signing_time(head)).map(|signed| now.nearest(signed)) {
+        None => (now.wall, Clients::Unknown),
+        Some(time) if time == now.system => (time, Clients::FollowStep),
+        Some(time) => (time, Clients::KeepExpected),
+    }
 }
 
 /// The time that a request states for its signature, which is not verified yet.

@@ -271,6 +271,7 @@ fn two_workers_and_a_writer_race_without_loss_or_leak() {
         let (read, is_kept) = (get(&world, &version), is_versioned || is_tagged);
         assert!(read.body == if is_kept { &body[..] } else { b"" }, "seed {seed}");
         assert_eq!(read.header("x-amz-tagging-count") == "1", is_tagged, "seed {seed}");
+        other.is_down.set(false);
         run_on_day(&world, 2);
         assert_eq!(heal_and_collect(&world), shards, "seed {seed}");
     }
