@@ -39,6 +39,19 @@ fn no_server_starts_on_a_restore_that_stopped_between_drives_or_mixes_backups() 
 }
 
 #[test]
+fn a_drive_beyond_those_of_the_backup_is_named_with_the_command_line_to_use() {
+    let mut cluster = backed_up(FOUR);
+    cluster.stop(0);
+    succeed(&cluster, "mkdir d5; cp d4/basalt.data d5");
+    succeed(&cluster, "basalt restore monday d{1...4} --confirm data-loss");
+    let said = cluster.refused_start(&["d{1...5}"], &ROOT).1;
+    for part in ["d5 is not part of the restored backup", "has 4 drives", "drive{1...4}"] {
+        assert!(said.contains(part) && !said.contains("delete that file"), "{said}");
+    }
+    check_restored(&mut cluster, FOUR);
+}
+
+#[test]
 fn no_server_starts_on_a_partial_copy_of_a_backup() {
     for (drives, numbers, last) in [("d1", "1", "d1"), (FOUR, "1 2 3 4", "d4")] {
         let mut cluster = backed_up(drives);

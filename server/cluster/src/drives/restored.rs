@@ -1,5 +1,5 @@
 //! Refuses a start on drives whose [backup markers](super::backup) show that a restore stopped half
-//! way, or mixed two backups. Nothing here writes.
+//! way, mixed two backups, or has fewer drives than the command line. Nothing here writes.
 
 use std::path::{Path, PathBuf};
 
@@ -31,10 +31,31 @@ pub fn check(paths: &[PathBuf]) -> Result<(), CommandError> {
         return Ok(());
     }
     let seen = Vec::from_iter(paths.iter().map(|path| (path.as_path(), look(path))));
-    judge(&seen).map_err(|(path, fault)| {
-        let what = format!("drive {} is not completely restored", path.display());
-        CommandError::machine(what, fault.cause, fault.remedy)
-    })
+    judge(&seen)
+}
+
+fn incomplete(path: &Path, fault: Fault) -> CommandError {
+    let what = format!("drive {} is not completely restored", path.display());
+    CommandError::machine(what, fault.cause, fault.remedy)
+}
+
+/// The deployment got these `drives` after the backup, by a reshape or with a pool.
+fn surplus(drives: &[&Path], marker: &Complete) -> CommandError {
+    let names = Vec::from_iter(drives.iter().map(|it| it.display().to_string())).join(", ");
+    CommandError::machine(
+        format!("drive {} is not part of the restored backup", drives[0].display()),
+        format!(
+            "{} has {} drives, and the command line names more",
+            marker.identity(),
+            marker.drive_count()
+        ),
+        format!(
+            "start with the command line from the time of the backup, with pools like {}. Leave out \
+             {names}: the restored drives need nothing from there. Empty those directories before \
+             you add them again",
+            marker.arguments
+        ),
+    )
 }
 
 fn look(path: &Path) -> Seen {
@@ -56,11 +77,11 @@ fn look(path: &Path) -> Seen {
     }
 }
 
-fn judge<'a>(drives: &[(&'a Path, Seen)]) -> Result<(), (&'a Path, Fault)> {
+fn judge(drives: &[(&Path, Seen)]) -> Result<(), CommandError> {
     let mut restored = Vec::new();
     for (path, seen) in drives {
         match seen {
-            Seen::Partial(fault) => return Err((path, fault.clone())),
+            Seen::Partial(fault) => return Err(incomplete(path, fault.clone())),
             Seen::Restored { marker, is_repeated } => restored.push((*path, marker, *is_repeated)),
             _ => {}
         }
@@ -69,7 +90,7 @@ fn judge<'a>(drives: &[(&'a Path, Seen)]) -> Result<(), (&'a Path, Fault)> {
     let (first, identity) = (first.display(), marker.identity());
     if let Some((path, other, _)) = restored.iter().find(|it| it.1.identity() != identity) {
         let cause = format!("it is from {}, but {first} is from {identity}", other.identity());
-        return Err((path, Fault::new(cause, RESTORE_AGAIN)));
+        return Err(incomplete(path, Fault::new(cause, RESTORE_AGAIN)));
     }
     let find = |test: &dyn Fn(&Seen) -> bool| drives.iter().find(|it| test(&it.1)).map(|it| it.0);
     // The drives that still have the marker missed the first start on this restore.
@@ -78,13 +99,19 @@ fn judge<'a>(drives: &[(&'a Path, Seen)]) -> Result<(), (&'a Path, Fault)> {
     {
         return Ok(());
     }
-    if let Some(path) = find(&|seen| matches!(seen, Seen::Unmarked | Seen::Started(_))) {
+    let others = drives.iter().filter(|it| matches!(it.1, Seen::Unmarked | Seen::Started(_)));
+    let others = Vec::from_iter(others.map(|it| it.0));
+    if let Some(path) = others.first() {
+        if drives.len() - others.len() >= marker.drive_count() {
+            return Err(surplus(&others, marker));
+        }
         let cause = format!("{first} is from {identity}, but this drive was not restored from it");
         let remedy = format!(
-            "{RESTORE_AGAIN}. If the drives without {FILE} are the current ones, delete that file \
-             from the others, which are then healed"
+            "{RESTORE_AGAIN}. If the drives without {FILE} are the current ones, rename that file \
+             to {COPY_FILE} on the others, which are then healed. The server is a copy until \
+             `basalt admin activate`"
         );
-        return Err((path, Fault::new(cause, remedy)));
+        return Err(incomplete(path, Fault::new(cause, remedy)));
     }
     let Some(record) = &marker.record else { return Ok(()) };
     let absent = drives.iter().filter(|(_, seen)| matches!(seen, Seen::Absent)).count();
@@ -97,7 +124,7 @@ fn judge<'a>(drives: &[(&'a Path, Seen)]) -> Result<(), (&'a Path, Fault)> {
                 "{RESTORE_AGAIN}. If that part of the backup is lost, run `basalt replace` on each \
                  empty drive"
             );
-            Err((path, Fault::new(cause, remedy)))
+            Err(incomplete(path, Fault::new(cause, remedy)))
         }
         _ => Ok(()),
     }
