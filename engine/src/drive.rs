@@ -169,6 +169,8 @@ pub(crate) struct State {
     claims: BTreeMap<Incarnation, OperationId>,
     readers: Readers,
     read_copies: ReadCopyTable,
+    /// `Some` while a snapshot can be verified.
+    departed: Option<snapshot::Departed>,
 }
 
 impl State {

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use crate::error::Result;
 use crate::format::Extent;
-use crate::units::{BlockCount, BlockIndex};
+use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
 /// A drive ends a snapshot that nobody has asked about for this long.
 pub const LEASE: Duration = Duration::from_secs(20);
@@ -19,6 +20,9 @@ pub enum Step {
     Pause,
     /// Lets the journal continue. Fails if the pause has ended by itself.
     Resume,
+    /// Starts to verify the snapshot's shards, or asks how far that is. The verification must have
+    /// ended before the first segment is read.
+    Verify,
     /// The extents in use from this block on. It frees the blocks that [`Answer::Taken`] listed.
     Extents(BlockIndex),
     /// Reads ascending extents. It frees the segments before the first of them.
@@ -34,6 +38,7 @@ pub enum Answer {
         length: BlockCount,
         head: Vec<Extent>,
     },
+    Verifying(Box<Verification>),
     Extents {
         extents: Vec<Extent>,
         next: Option<BlockIndex>,
@@ -43,4 +48,12 @@ pub enum Answer {
         bytes: Vec<u8>,
         unreadable: u64,
     },
+}
+
+#[derive(Clone, Default, Debug)]
+pub struct Verification {
+    /// Of the intact shards so far.
+    pub bytes: u64,
+    /// Once it has ended: the damaged shards, each with the key under which it was staged.
+    pub outcome: Option<Result<Vec<(PayloadId, Key)>>>,
 }

@@ -453,6 +453,7 @@ impl State {
             claims: BTreeMap::new(),
             readers: Readers::default(),
             read_copies: ReadCopyTable::new(memory_bytes),
+            departed: None,
             superblock,
         }
     }

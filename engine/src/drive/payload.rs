@@ -355,6 +355,7 @@ impl State {
         for (payload, held) in freed {
             mutation.push(&Entry::Freed { payload });
             if let PayloadLocation::Stored(stored) = held.place {
+                self.note_departure((payload, &held.origin.key), &stored, number);
                 self.release_stored(&stored, number);
             }
         }

@@ -307,6 +307,8 @@ pub(super) async fn switch_place(
             true => {
                 let held = state.index.held(payload).expect("it was moved");
                 mutation.push(&held.place.entry(payload, held.origin.clone()));
+                let key = held.origin.key.clone();
+                state.note_departure((payload, &key), &from, number);
                 state.release_beyond(&from, &to, number);
             }
         }

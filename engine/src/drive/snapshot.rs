@@ -5,6 +5,8 @@
 //! their blocks is reused until the backup has passed them. Clients come first: the journal pauses
 //! for less than a second, and the snapshot ends if a write needs its space or nobody reads it.
 
+mod verification;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,10 +25,11 @@ use crate::journal::Boundary;
 use crate::progress::Progress;
 use crate::request::Reply;
 use crate::seam::{Moment, Runtime, Storage};
-use crate::snapshot::{Answer, LEASE, READ_BLOCKS_MAX, Step};
+use crate::snapshot::{Answer, LEASE, READ_BLOCKS_MAX, Step, Verification};
 use crate::superblock::Copies;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 use crate::yielding::ITEMS_PER_YIELD;
+pub(super) use verification::Departed;
 
 /// The journal resumes by itself after this long.
 const PAUSE_MAX: Duration = Duration::from_millis(700);
@@ -59,6 +62,8 @@ struct Taken {
     length: BlockCount,
     /// The blocks of the superblock and the journal.
     head: BTreeMap<BlockIndex, Buffer>,
+    /// `None` until it is asked for.
+    verification: Option<Verification>,
 }
 
 impl Snapshot {
@@ -87,6 +92,7 @@ impl Snapshot {
                 stage.wait(CAPTURED).await?;
                 self.with(id, |it| Answer::Taken { length: it.length, head: it.head_extents() })?
             }
+            Step::Verify if stage.reached() == CAPTURED => self.verify(drive, id)?,
             Step::Extents(from) if stage.reached() == CAPTURED => {
                 self.with(id, |it| it.head.clear())?;
                 list_extents(drive, from).await?
@@ -117,8 +123,10 @@ impl Snapshot {
             return Err(Error::Limit { what: "the number of backups that run at once", limit: 1 });
         }
         let (stage, renewed) = (Rc::new(Progress::default()), drive.runtime.now());
-        let (length, head) = Default::default();
-        self.current.replace(Some(Taken { id, renewed, stage: Rc::clone(&stage), length, head }));
+        let (length, head, verification) = Default::default();
+        let taken = Taken { id, renewed, stage: Rc::clone(&stage), length, head, verification };
+        self.current.replace(Some(taken));
+        drive.state.borrow_mut().departed = Some(Departed::default());
         drive.state.borrow_mut().segments.prepare_snapshot();
         let owned = Rc::clone(drive);
         drive.spawn_contained(async move {
@@ -153,6 +161,9 @@ impl Snapshot {
         drive.journal.pause_writing();
         let (end, length) =
             (drive.journal.boundary(), drive.state.borrow_mut().segments.take_snapshot());
+        if let Some(departed) = &mut drive.state.borrow_mut().departed {
+            departed.forget_until(drive.journal.durable_reached());
+        }
         stage.advance(PAUSED);
         let resumed = drive.runtime.timeout(PAUSE_MAX, stage.wait(RESUMED)).await;
         drive.journal.resume_writing();
@@ -161,6 +172,25 @@ impl Snapshot {
         drive.durable(drive.journal.last()).await?;
         let head = read_head(&*drive.storage, end, length).await?;
         self.with(id, |it| (it.length, it.head) = (length, head))
+    }
+
+    fn verify<R: Runtime, S: Storage>(&self, drive: &Rc<Drive<R, S>>, id: u64) -> Result<Answer> {
+        if let Some(running) = self.with(id, |it| it.verification.clone())? {
+            return Ok(Answer::Verifying(Box::new(running)));
+        }
+        self.with(id, |it| it.verification = Some(Verification::default()))?;
+        let owned = Rc::clone(drive);
+        drive.spawn_contained(async move {
+            let snapshot = &owned.snapshot;
+            let advance = |bytes| {
+                snapshot.with(id, |it| it.verification.get_or_insert_default().bytes += bytes)
+            };
+            let outcome = Some(verification::run(&owned, advance).await);
+            // Nobody asks about a snapshot that has ended.
+            let _ =
+                snapshot.with(id, |it| it.verification.get_or_insert_default().outcome = outcome);
+        });
+        Ok(Answer::Verifying(Box::default()))
     }
 
     /// Ends a snapshot whose lease has run out.
@@ -186,6 +216,8 @@ impl Snapshot {
         {
             taken.stage.fail(reason);
             taken.head.clear();
+            taken.verification = None;
+            drive.state.borrow_mut().departed = None;
             let segments = &mut drive.state.borrow_mut().segments;
             segments.end_snapshot();
             segments.collect(drive.journal.durable_reached());
@@ -218,6 +250,7 @@ impl Snapshot {
             }
             return Ok(Answer::Blocks { bytes, unreadable: 0 });
         }
+        drive.state.borrow_mut().departed = None;
         drive.state.borrow_mut().segments.release_snapshot_before(first);
         let reads =
             extents.iter().flat_map(|it| split(*it)).map(|it| read_blocks(&*drive.storage, it));

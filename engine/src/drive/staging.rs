@@ -536,9 +536,10 @@ impl State {
     ) {
         mutation.push(&held.place.entry(payload, held.origin.clone()));
         let number = held.mutation;
-        if let Some(StoredPayload { place: PayloadLocation::Stored(stored), .. }) =
+        if let Some(StoredPayload { place: PayloadLocation::Stored(stored), origin, .. }) =
             self.index.hold(payload, held)
         {
+            self.note_departure((payload, &origin.key), &stored, number);
             self.release_stored(&stored, number);
         }
     }

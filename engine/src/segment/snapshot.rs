@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Segments;
-use crate::format::{Extent, Span};
+use crate::format::{Extent, Span, StoredLocation};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// The record takes about 2 MiB at this length. Beyond it, segments are copied whole.
@@ -62,6 +62,15 @@ impl Segments {
     pub(crate) fn end_snapshot(&mut self) {
         self.release_snapshot_before(self.start_of(self.table.len()));
         self.released = None;
+    }
+
+    /// Whether some of `stored` was written after the snapshot, which must still hold all its segments.
+    pub(crate) fn is_after_snapshot(&self, stored: &StoredLocation) -> bool {
+        stored.spans().any(|(from, _)| {
+            let at = BlockIndex(from / BLOCK_BYTES as u64);
+            let is_beyond = |index| at.0 >= self.whole(index).start.0 + self.table[index].held;
+            self.segment_of(at).is_some_and(is_beyond)
+        })
     }
 
     /// Whether ending the snapshot would probably free a segment, at once or by compaction.

@@ -10,7 +10,7 @@ use basalt_engine::format::Extent;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::snapshot::{Answer, Step};
+use basalt_engine::snapshot::{Answer, Step, Verification};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
 use basalt_store::placement::assignment::control::Decommission;
@@ -150,6 +150,14 @@ impl Backup {
             }
         }
         Ok(())
+    }
+
+    /// Has a drive verify the shards of its snapshot, and returns how far it is.
+    pub async fn verify(&self, at: Position) -> Result<Verification> {
+        match self.ask(at, Step::Verify, STEP_WITHIN).await {
+            Some(Reply::Snapshot(Answer::Verifying(verification))) => Ok(*verification),
+            other => Err(self.failure_to_read(at, other)),
+        }
     }
 
     /// The extents that a drive's copy needs from block `from` on, and where they continue.
