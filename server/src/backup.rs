@@ -1,9 +1,11 @@
 //! `basalt backup`: copies the drives of a running one-node deployment, as of one moment, to a
 //! directory or as a tar archive to standard output. [`source`] reads the server's snapshots,
-//! [`target`] writes them, and [`readability`] finds the objects that they cannot give back.
+//! [`shards`] verifies them, [`target`] writes them, and [`readability`] finds the objects that they
+//! cannot give back.
 
 pub(crate) mod digest;
 mod readability;
+mod shards;
 mod source;
 mod target;
 pub(crate) mod unnamed;
@@ -32,7 +34,8 @@ use target::{Archive, DataFile, Directory, Target};
 const NOTES: &str = "\
 The backup holds every version, user and setting; `basalt restore` puts it back. Clients pause for
 less than a second. Keep the root credentials and any master key with it: they are not part of it.
-After the copy, the server reads every version once more, and the command names the unreadable ones.
+The server verifies all data before the copy and reads every version and record after it. The
+command names the unreadable ones.
 
 The root credentials come from BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, or from AWS_ACCESS_KEY_ID
 and AWS_SECRET_ACCESS_KEY. While root's access is off, use those of a user with the policy
@@ -88,12 +91,12 @@ pub fn run(
     };
     let (mut source, plan) = Source::begin(&cluster)?;
     let names = Vec::from_iter((1..=plan.drives.len()).map(|number| format!("drive{number}")));
-    let (copied, files) = copy(&mut source, (&plan, &names), &mut *target, !global.quiet)?;
+    let (copied, files, findings) =
+        copy(&mut source, (&plan, &names), &mut *target, !global.quiet)?;
     source.end();
     // A copy whose check fails is still worth having.
-    let checked = readability::check(&mut source, copied, !global.quiet);
-    let unreadable_versions = checked.as_ref().ok().and_then(|it| it.recorded());
-    target.finish(&markers((&plan, &names), files, unreadable_versions)).map_err(unwritable)?;
+    let checked = readability::check(&mut source, findings, copied, !global.quiet);
+    target.finish(&markers((&plan, &names), files, checked.as_ref().ok())).map_err(unwritable)?;
     if !global.quiet {
         let name = basalt_config::shell::quoted(&backup.to.to_string_lossy());
         progress::show(&format!(
@@ -120,34 +123,42 @@ fn verdict(
     if unreadable_blocks > 0 {
         gaps.push(format!("{unreadable_blocks} unreadable blocks are zeros in the copy"));
     }
-    let (what, finding, remedy) = match checked.map(|it| it.summary()) {
-        Ok(None) if gaps.is_empty() => return Ok(()),
-        Ok(None) => ("lacks data that only parity can replace", None, "check the drives"),
-        Ok(summary) => (
+    let (summary, doubtful, failure) = match checked {
+        Ok(outcome) => (outcome.summary(), outcome.doubtful, outcome.failure),
+        Err(error) => (None, 0, Some(error.cause)),
+    };
+    let doubt = (doubtful > 0).then(|| {
+        format!("{doubtful} damaged versions, listed above, were deleted before they could be read")
+    });
+    let (what, remedy) = if summary.is_some() {
+        (
             "holds objects that cannot be read",
-            summary,
             "write them again or delete them (docs/runbooks/unrecoverable-object.md)",
-        ),
-        Err(error) => (
-            "its objects could not all be checked",
-            Some(error.cause),
-            "check `mc admin info` and the server's log",
-        ),
+        )
+    } else if failure.is_some() {
+        ("its objects could not all be checked", "check `mc admin info` and the server's log")
+    } else if doubt.is_some() {
+        ("holds damage that parity may not cover", "take another once the server has freed them")
+    } else if !gaps.is_empty() {
+        ("lacks data that only parity can replace", "check the drives")
+    } else {
+        return Ok(());
     };
     Err(CommandError::machine(
         format!("the backup is written, but {what}"),
-        Vec::from_iter(finding.into_iter().chain(gaps)).join("; "),
+        Vec::from_iter([summary, failure, doubt].into_iter().flatten().chain(gaps)).join("; "),
         format!("keep the previous backup too, and {remedy}"),
     ))
 }
 
-/// Returns the number of bytes, and the files of each drive that is not left out.
+/// Returns the number of bytes, the files of each drive that is not left out, and their damage.
 fn copy(
     source: &mut Source,
     (plan, names): (&Plan, &[String]),
     target: &mut dyn Target,
     shows_progress: bool,
-) -> Result<(u64, Vec<Vec<FileRecord>>), CommandError> {
+) -> Result<(u64, Vec<Vec<FileRecord>>, shards::Findings), CommandError> {
+    shards::start(source, plan)?;
     let (mut drives, mut sizes) = (Vec::new(), Vec::new());
     // The server keeps the heads in memory until the other extents are listed.
     for (drive, name) in plan.drives.iter().zip(names) {
@@ -164,6 +175,7 @@ fn copy(
     let (total, marker) = (sizes.iter().sum(), Marker::Incomplete(Some(sizes)));
     let markers = Vec::from_iter(drives.iter().map(|(_, name, ..)| (*name, marker.clone())));
     target.begin(&markers, plan.taken_ms / 1000).map_err(unwritable)?;
+    let findings = shards::finish(source, plan, Progress::new("verifying", total, shows_progress))?;
     let (mut progress, mut all) = (Progress::new("backing up", total, shows_progress), Vec::new());
     for (drive, name, head, extents) in &drives {
         let mut records = Vec::new();
@@ -182,21 +194,30 @@ fn copy(
         }
         all.push(records);
     }
-    Ok((total, all))
+    Ok((total, all, findings))
 }
 
 /// The final markers of the drives that were copied, which have these `files`.
 fn markers<'a>(
     (plan, names): (&Plan, &'a [String]),
     files: Vec<Vec<FileRecord>>,
-    unreadable_versions: Option<u64>,
+    checked: Option<&readability::Outcome>,
 ) -> Vec<(&'a str, Marker)> {
+    let unreadable_versions = checked.and_then(readability::Outcome::recorded);
+    let doubtful_versions = checked.map_or(0, |it| it.doubtful);
     let (left_out, copied): (Vec<usize>, Vec<usize>) =
         (1..=names.len()).partition(|number| plan.drives[number - 1].missing.is_some());
     let (taken, arguments) = (moment(plan), Vec::from_iter(arguments(plan)).join(" "));
     let marker = |(drive, files): (usize, _)| {
         let left_out = left_out.clone();
-        let record = Some(Record { id: plan.id, drive, left_out, unreadable_versions, files });
+        let record = Some(Record {
+            id: plan.id,
+            drive,
+            left_out,
+            unreadable_versions,
+            doubtful_versions,
+            files,
+        });
         let complete = Complete { taken: taken.clone(), arguments: arguments.clone(), record };
         (names[drive - 1].as_str(), Marker::Complete(complete))
     };

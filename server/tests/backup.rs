@@ -315,6 +315,83 @@ fn a_backup_with_unreadable_versions_is_written_names_them_and_fails() {
 }
 
 #[test]
+fn a_backup_with_an_unreadable_policy_or_part_of_an_open_upload_names_them_and_fails() {
+    let mut cluster = start("d");
+    let client = cluster.client(0);
+    let resources = Vec::from_iter((0..500).map(|it| format!("arn:aws:s3:::lake/needle{it:05}/*")));
+    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
+        { "Effect": "Allow", "Action": ["s3:GetObject"], "Resource": resources },
+    ] });
+    client.put("/minio/admin/v3/add-canned-policy?name=big", policy.to_string().as_bytes());
+    let id = text_of(&client.call("POST", "/lake/open?uploads=", b""), "UploadId").remove(0);
+    let part = [&vec![7; 5 << 20][..], b"needle of the part"].concat();
+    client.put(&format!("/lake/open?partNumber=1&uploadId={id}"), &part);
+    succeed(&mut backup(&cluster, "sound"));
+    // The second stop leaves no copy of the policy in the journal.
+    cluster.stop(0);
+    cluster.start(&["d"]);
+    cluster.stop(0);
+    ["needle00250", "needle of the part"].iter().for_each(|it| corrupt(&cluster.path("d"), it));
+    cluster.start(&["d"]);
+    let said = cluster.refusal(&["backup", &cluster.url(0), "--to", "copy"], &ROOT).1;
+    let lines = Vec::from_iter(said.lines().filter(|it| it.starts_with("unreadable: ")));
+    assert!(lines.len() == 2 && lines[0].contains("big") && lines[1].contains("open"), "{said}");
+    assert!(!said.contains("in doubt"), "{said}");
+}
+
+#[test]
+fn a_backup_fails_if_its_unreadable_versions_are_overwritten_or_deleted_meanwhile() {
+    let mut cluster = start("d");
+    let client = cluster.client(0);
+    for (name, bytes) in [("small", 20_000), ("large", 600_000)] {
+        client.put(&format!("/lake/{name}"), &[&vec![7; bytes][..], b"needle"].concat());
+    }
+    cluster.stop(0);
+    corrupt(&cluster.path("d"), "needle");
+    cluster.start(&["d"]);
+    let mut piped = backup(&cluster, "-").spawn().unwrap();
+    let mut archive = vec![0; 512];
+    piped.stdout.as_mut().unwrap().read_exact(&mut archive).unwrap();
+    cluster.client(0).put("/lake/small", b"new");
+    cluster.client(0).call("DELETE", "/lake/large", b"");
+    let output = piped.wait_with_output().unwrap();
+    let said = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("lake/small") && said.contains("lake/large"), "{said}");
+    fs::write(cluster.path("copy.tar"), [archive, output.stdout].concat()).unwrap();
+    let said = cluster.refusal(&["restore", "--verify", "copy.tar"], &[]).1;
+    assert!(said.contains("2 versions had a damaged shard"), "{said}");
+}
+
+#[test]
+fn a_drive_verifies_the_shards_of_its_snapshot_that_it_has_freed_since() {
+    let mut cluster = start("d");
+    for (name, bytes) in [("small", 20_000), ("large", 600_000)] {
+        cluster.client(0).put(&format!("/lake/{name}"), &[&vec![7; bytes][..], b"needle"].concat());
+    }
+    cluster.stop(0);
+    corrupt(&cluster.path("d"), "needle");
+    cluster.start(&["d"]);
+    let client = cluster.client(0);
+    let ask = |step: &str| -> serde_json::Value {
+        let answer = client.call("POST", &format!("/minio/admin/v3/backup/{step}"), b"");
+        serde_json::from_slice(&answer).unwrap()
+    };
+    let verify = format!("verify?id={}&position=0&set=0", ask("begin")["id"]);
+    for name in ["small", "large", "1", "2"] {
+        client.put(&format!("/lake/{name}"), &body(2));
+    }
+    // A drive frees a shard once its successor has settled.
+    thread::sleep(Duration::from_secs(2));
+    cluster.wait_until("the end of the verification", || !ask(&verify)["outcome"].is_null());
+    let outcome = ask(&verify);
+    let damaged = outcome["outcome"]["Ok"].as_array().unwrap().iter();
+    let mut names = Vec::from_iter(damaged.map(|it| it["name"].as_str().unwrap()));
+    names.sort_unstable();
+    assert_eq!(names, ["lake/large", "lake/small"]);
+}
+
+#[test]
 fn a_backup_is_whole_while_another_drive_has_what_one_has_lost() {
     let mut cluster = start("d{1...2}");
     let runs = [&b"needle one"[..], &vec![7; 3 << 20], b"needle two"].concat();

@@ -1,11 +1,13 @@
-//! Has the server read every version after the copy, and names those that cannot be read.
+//! Has the server read every version and record after the copy, and names those that cannot be read.
 //!
-//! The copy has the same blocks as the drives, so it can give back what they can.
+//! This also decides about the damaged [shards](super::shards) of the snapshots. A payload that the
+//! server can read had enough intact shards in them. One that is gone by now stays in doubt.
 
 use basalt_admin::status::backup::check::Unreadable;
 use basalt_config::error::CommandError;
 use serde::Deserialize;
 
+use super::shards::Findings;
 use super::source::Source;
 use crate::progress::{self, Progress};
 
@@ -13,13 +15,16 @@ use crate::progress::{self, Progress};
 pub(super) struct Outcome {
     unreadable: u64,
     first: Option<String>,
+    /// The number of payloads that have a damaged shard, and could no longer be read.
+    pub(super) doubtful: u64,
+    /// Why not all shards were verified.
+    pub(super) failure: Option<String>,
     /// The server only listed the damage that it knew of.
     is_partial: bool,
 }
 
 impl Outcome {
-    fn add(&mut self, Unreadable { bucket, key, version, reason }: Unreadable) {
-        let name = format!("{bucket}/{} (version {version})", key.escape_debug());
+    fn add(&mut self, Unreadable { name, reason }: Unreadable) {
         progress::show_line(&format!("unreadable: {name}: {reason}"));
         self.unreadable += 1;
         self.first.get_or_insert(name);
@@ -27,7 +32,8 @@ impl Outcome {
 
     /// The number of unreadable versions for the backup's markers, unless it is unknown whether there are any.
     pub(super) fn recorded(&self) -> Option<u64> {
-        (!self.is_partial || self.unreadable > 0).then_some(self.unreadable)
+        (!self.is_partial && self.failure.is_none() || self.unreadable > 0)
+            .then_some(self.unreadable)
     }
 
     /// `None` if no version is unreadable.
@@ -41,17 +47,28 @@ impl Outcome {
 
 pub(super) fn check(
     source: &mut Source,
+    Findings { mut damaged, failure }: Findings,
     stored_bytes: u64,
     shows_progress: bool,
 ) -> Result<Outcome, CommandError> {
     let mut progress = Progress::new("checking objects", stored_bytes, shows_progress);
-    let (mut outcome, mut calls) = (Outcome::default(), vec![("check", String::new())]);
+    let mut outcome = Outcome { failure, ..Outcome::default() };
+    let mut calls = vec![("check", String::new())];
     while let Some((operation, marker)) = calls.pop() {
         let Some(checked) = source.check(operation, &marker)? else { return list_known(source) };
         checked.unreadable.into_iter().for_each(|version| outcome.add(version));
+        for payload in &checked.judged {
+            damaged.remove(payload);
+        }
         progress.advance(checked.stored_bytes);
         calls.extend(checked.next.map(|marker| ("check", marker)));
         calls.extend(checked.unfinished.into_iter().rev().map(|it| ("check-version", it)));
+    }
+    for name in damaged.into_values() {
+        progress::show_line(&format!(
+            "in doubt: {name}: a shard is damaged, and its version is no longer on the server"
+        ));
+        outcome.doubtful += 1;
     }
     Ok(outcome)
 }
@@ -84,7 +101,7 @@ fn list_known(source: &mut Source) -> Result<Outcome, CommandError> {
         let page: DegradedPage = source.degraded(&marker)?;
         for Degraded { state, bucket, key, version_id: version } in page.objects {
             if state != "degraded" {
-                outcome.add(Unreadable { bucket, key, version, reason: format!("it is {state}") });
+                outcome.add(Unreadable::version(&bucket, &key, &version, format!("it is {state}")));
             }
         }
         marker = page.next_marker;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_admin::status::backup::check::Checked;
 use basalt_admin::status::backup::{
-    Blocks, CHECKSUM_HEADER, ExtentPage, Plan, PlannedDrive, UNREADABLE_HEADER,
+    Blocks, CHECKSUM_HEADER, ExtentPage, Plan, PlannedDrive, UNREADABLE_HEADER, Verified,
 };
 use basalt_bench::Cluster;
 use basalt_bench::s3::{Answer, Client, Request};
@@ -59,6 +59,16 @@ impl Source {
     /// The blocks that were unreadable on the server so far.
     pub(super) fn unreadable(&self) -> u64 {
         self.unreadable
+    }
+
+    /// Starts the verification of a drive's shards, or asks about it. `None` from a server of
+    /// release 0.4.0.
+    pub(super) fn verify(
+        &mut self,
+        drive: &PlannedDrive,
+    ) -> Result<Option<Verified>, CommandError> {
+        let (position, set) = (drive.position.to_string(), drive.set.to_string());
+        self.ask_if_known("verify", &[("position", &position), ("set", &set)])
     }
 
     /// The extents of the drive's segments that its copy needs.
@@ -123,7 +133,16 @@ impl Source {
         operation: &str,
         marker: &str,
     ) -> Result<Option<Checked>, CommandError> {
-        let (path, query) = (path_of(operation), [("id", self.id.as_str()), ("marker", marker)]);
+        self.ask_if_known(operation, &[("marker", marker)])
+    }
+
+    /// `others` sort after the parameter `id`.
+    fn ask_if_known<T: DeserializeOwned>(
+        &mut self,
+        operation: &str,
+        others: &[(&str, &str)],
+    ) -> Result<Option<T>, CommandError> {
+        let (path, query) = (path_of(operation), [&[("id", self.id.as_str())], others].concat());
         let request = Request::new("POST", "minio", &path).query(&query);
         match send(&mut self.client, &request, ATTEMPTS)? {
             answer if answer.status == 501 => Ok(None),

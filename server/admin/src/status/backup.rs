@@ -1,10 +1,13 @@
 //! The admin routes of `basalt backup`, and who may call them. The command drives the backup: it
-//! begins one, lists and reads each drive's extents, ends it, and has the objects [`check`]ed.
+//! begins one, has each drive verify its shards, lists and reads its extents, ends it,
+//! and has the objects [`check`]ed.
 
 pub mod check;
+mod names;
 
 use basalt_engine::format::Extent;
 use basalt_engine::seam::Clock;
+use basalt_engine::snapshot::Verification;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::ClusterStatus;
+use names::Names;
 
 /// The CRC64-NVME of a response's blocks, and how many of them were unreadable. Both are decimal.
 pub const CHECKSUM_HEADER: &str = "x-basalt-crc64";
@@ -53,6 +57,22 @@ pub struct PlannedDrive {
 pub struct ExtentPage {
     pub extents: Vec<Blocks>,
     pub next: Option<u64>,
+}
+
+/// How far a drive has verified the shards of its snapshot.
+#[derive(Serialize, Deserialize)]
+pub struct Verified {
+    pub bytes: u64,
+    /// Once it has ended: the damaged shards, or why not all were verified.
+    pub outcome: Option<std::result::Result<Vec<DamagedShard>, String>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct DamagedShard {
+    /// As in [`check::Checked::judged`].
+    pub payload: String,
+    /// Of what it was written for.
+    pub name: String,
 }
 
 /// A backup holds every object and secret, so only root may take one. While root's access is off,
@@ -107,6 +127,10 @@ pub(crate) async fn serve(
         "check-version" => {
             return Ok(response::json(json!(check::part(store, query).await?).to_string()));
         }
+        "verify" => {
+            let verified = describe(store, backup.verify(drive()?).await?).await;
+            return Ok(response::json(json!(verified).to_string()));
+        }
         "extents" => {
             let (extents, next) =
                 backup.extents(drive()?, BlockIndex(number(query, "from")?)).await?;
@@ -130,6 +154,22 @@ pub(crate) async fn serve(
         _ => return Err(S3Error::not_implemented(&format!("The backup operation {operation}"))),
     }
     Ok(response::json("null"))
+}
+
+async fn describe(store: &Store, Verification { bytes, outcome }: Verification) -> Verified {
+    let outcome = match outcome {
+        None => None,
+        Some(Err(error)) => Some(Err(error.to_string())),
+        Some(Ok(damaged)) => {
+            let names = Names::load(store).await;
+            let shards = damaged.iter().map(|(payload, key)| DamagedShard {
+                payload: payload.to_string(),
+                name: names.of(key),
+            });
+            Some(Ok(shards.collect()))
+        }
+    };
+    Verified { bytes, outcome }
 }
 
 fn blocks_of(extents: &[Extent]) -> Vec<Blocks> {

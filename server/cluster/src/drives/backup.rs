@@ -57,6 +57,9 @@ pub struct Record {
     pub left_out: Vec<usize>,
     /// `None` if the server did not read all versions.
     pub unreadable_versions: Option<u64>,
+    /// Those with a damaged shard that were gone from the server before they could be read.
+    #[serde(default)]
+    pub doubtful_versions: u64,
     pub files: Vec<FileRecord>,
 }
 

@@ -1,14 +1,15 @@
-//! Finds out whether a version can be read, by verifying as many of its shards as a read needs.
+//! Finds out whether a version or another record can be read, by verifying as many of its shards as a read needs.
 //! It uses no cache of object data, and needs no encryption key.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use basalt_engine::checksum::RUN_BLOCKS;
-use basalt_engine::record::Layout;
-use basalt_engine::request::Request;
+use basalt_engine::record::{Kind, Layout, Record};
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
+use basalt_engine::units::{CATALOG_PREFIX, DriveIndex, Key, Keyspace, PayloadId, SetIndex};
 use basalt_store::error::{Error, Result};
 use basalt_store::payload::window::{ShardFault, Window};
 use basalt_store::version::VersionName;
@@ -21,6 +22,7 @@ use crate::Jobs;
 
 /// How long drives may take for one read.
 const READ_DEADLINE: Duration = Duration::from_secs(20);
+const PAGE_KEYS: u32 = 128;
 const CONCURRENT_RUNS: usize = 2;
 /// A version may be overwritten or moved while it is read, so one failure proves nothing.
 const ATTEMPTS: usize = 3;
@@ -37,42 +39,111 @@ pub enum Readability {
     Unfinished(Position),
 }
 
+#[derive(Clone, Copy)]
+pub enum Subject<'a> {
+    /// With its bucket and key.
+    Version(&'a str, &'a Bytes, VersionName),
+    /// One of [`Inspector::other_records`].
+    Record(SetIndex, &'a Key),
+}
+
+pub struct Reading {
+    pub readability: Readability,
+    /// About how much space the checked part takes on the drives.
+    pub stored_bytes: u64,
+    /// The payloads to which a final verdict applies.
+    pub judged: Vec<PayloadId>,
+}
+
 impl Inspector {
-    /// Reads a version `from` a position on, and stops early after `until`. Also returns about how
-    /// much space the checked part takes on the drives.
+    /// One page of the keys of a set that are no versions of objects, and the key to continue after.
+    pub async fn other_records(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+    ) -> Result<(Vec<Key>, Option<Key>)> {
+        let sets = self.store.sets();
+        let scan = || Request::Scan { after: after.clone(), limit: PAGE_KEYS };
+        let (mut keys, mut ends, mut voters) = (BTreeSet::new(), Vec::new(), 0);
+        let drives = DriveSet::all(sets.drive_count(set));
+        for (drive, reply) in sets.poll(set, drives, READ_DEADLINE, scan).await {
+            let Reply::Scanned { entries, more } = reply else { continue };
+            voters += usize::from(sets.is_voting(set, drive));
+            ends.extend(entries.last().filter(|_| more).map(|last| last.key.clone()));
+            keys.extend(entries.into_iter().map(|entry| entry.key));
+        }
+        if let short_by @ 1.. = sets.quorums(set).read.saturating_sub(voters) {
+            let short_by = short_by as u32;
+            return Err(Error::Unavailable { set, action: "list its records", short_by });
+        }
+        let end = ends.into_iter().min();
+        keys.retain(|key| !is_version(key) && end.as_ref().is_none_or(|end| key <= end));
+        // Noncurrent versions are the last keyspace, and a bucket's catalog follows its objects.
+        let next =
+            end.filter(|end| end.space() != Keyspace::Versions).map(|end| match is_version(&end) {
+                true => Key::new(Keyspace::Objects, end.bucket(), &[CATALOG_PREFIX]),
+                false => end,
+            });
+        Ok((keys.into_iter().collect(), next))
+    }
+
+    /// Reads the subject's data `from` a position on, and stops early after `until`.
     pub fn check_readable<'a>(
         &'a self,
-        (bucket, key, version): (&'a str, &'a Bytes, VersionName),
-        from: Option<Position>,
+        subject: Subject<'a>,
+        mut from: Option<Position>,
         until: Option<Moment>,
-    ) -> LocalBoxFuture<'a, (Readability, u64)> {
+    ) -> LocalBoxFuture<'a, Reading> {
         Box::pin(async move {
-            let (this, mut outcome) = (self.store.for_records().inspector(), None);
-            let (mut from, mut stored_bytes) = (from, 0);
+            let this = self.store.for_records().inspector();
+            let (mut readability, mut stored_bytes) = (Readability::Readable, 0);
+            let mut payloads = Vec::new();
             for _ in 0..ATTEMPTS {
+                payloads.clear();
                 let read: Result<Readability> = async {
-                    let it = self.store.objects().object(bucket, key, Some(version), false).await?;
-                    let payloads = this.store.payload_io().payloads_of(&it.key, &it.record).await?;
-                    let progress = (&mut from, &mut stored_bytes);
-                    Ok(this.read_runs(&it.key, &payloads, progress, until).await)
+                    let Some((key, record)) = self.record_of(subject).await? else {
+                        return Ok(Readability::Readable);
+                    };
+                    payloads = record.payloads().collect();
+                    if record.kind() == Kind::Lost {
+                        return Ok(Readability::Unreadable("its data is lost".to_owned()));
+                    }
+                    payloads = this.store.payload_io().payloads_of(&key, &record).await?;
+                    Ok(this.read_runs(&key, &payloads, (&mut from, &mut stored_bytes), until).await)
                 }
                 .await;
-                outcome = Some(match read {
-                    Ok(readability) => readability,
+                readability = read.unwrap_or_else(|it| Readability::Unreadable(it.to_string()));
+                if !matches!(readability, Readability::Unreadable(_)) {
+                    break;
+                }
+            }
+            let is_final = !matches!(readability, Readability::Unfinished(_));
+            let judged = payloads.iter().filter(|_| is_final).map(|it| it.payload).collect();
+            Reading { readability, stored_bytes, judged }
+        })
+    }
+
+    /// `None` if the subject no longer exists, or has moved to another key or set.
+    async fn record_of(&self, subject: Subject<'_>) -> Result<Option<(Key, Record)>> {
+        match subject {
+            Subject::Version(bucket, key, version) => {
+                match self.store.objects().object(bucket, key, Some(version), false).await {
+                    Ok(object) => Ok(Some((object.key, object.record))),
                     Err(
                         Error::NoSuchBucket
                         | Error::NoSuchKey
                         | Error::NoSuchVersion
                         | Error::IsMarker { .. },
-                    ) => Readability::Readable,
-                    Err(error) => Readability::Unreadable(error.to_string()),
-                });
-                if !matches!(outcome, Some(Readability::Unreadable(_))) {
-                    break;
+                    ) => Ok(None),
+                    Err(error) => Err(error),
                 }
             }
-            (outcome.expect("there was an attempt"), stored_bytes)
-        })
+            Subject::Record(set, key) => {
+                let head = self.store.for_records().registers().decide_head(set, key).await?;
+                let head = head.filter(|(_, it)| matches!(it.kind(), Kind::Data | Kind::Lost));
+                Ok(head.map(|(_, record)| (key.clone(), record)))
+            }
+        }
     }
 
     /// Starts again if `from` is not in these payloads, and leaves it at a run that fails.
@@ -147,6 +218,10 @@ impl Inspector {
     }
 }
 
+fn is_version(key: &Key) -> bool {
+    matches!(key.space(), Keyspace::Objects | Keyspace::Versions) && !key.is_catalog_record()
+}
+
 fn run_count(layout: &Layout) -> u64 {
     if layout.is_small() { 1 } else { layout.shard_blocks().0.div_ceil(RUN_BLOCKS) }
 }
@@ -177,8 +252,8 @@ mod tests {
             };
             store.objects().put(put, &mut BytesSource::new(vec![7; bytes].into())).await.unwrap();
             let check = async |key: &Bytes, from, until| {
-                let version = ("bucket", key, VersionName::Null);
-                store.inspector().check_readable(version, from, until).await.0
+                let version = Subject::Version("bucket", key, VersionName::Null);
+                store.inspector().check_readable(version, from, until).await.readability
             };
             let (mut from, mut runs) = (None, Vec::new());
             while let Readability::Unfinished(position) =
