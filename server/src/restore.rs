@@ -73,6 +73,11 @@ pub fn run(restore: &Restore, global: &GlobalFlags) -> Result<(), CommandError> 
         CommandError { remedy: format!("{}. {state}", error.remedy), ..error }
     })?;
     whole.notes().iter().chain(&replacement.notes(&whole)).for_each(|it| progress::show_line(it));
+    if let Some(doubt) = whole.doubt() {
+        progress::show_line(&format!(
+            "This restore may have no readable objects: {doubt}. Read them before you rely on it."
+        ));
+    }
     if is_shown {
         let pools = &whole.marker().arguments;
         progress::show(&format!(
@@ -92,11 +97,25 @@ fn verify(input: &mut Input, paths: &[PathBuf], is_shown: bool) -> Result<(), Co
         inventory::check_count(whole.drives.len(), paths.len())?;
     }
     whole.notes().iter().for_each(|note| progress::show_line(note));
+    if let Some(doubt) = whole.doubt() {
+        return Err(CommandError::machine(
+            "it cannot be known whether the backup is whole",
+            doubt,
+            inventory::TRY_ELSEWHERE,
+        ));
+    }
     if let Some(count @ 1..) = whole.unreadable_versions() {
         return Err(CommandError::machine(
             "the backup's files are intact, but it holds objects that cannot be read",
             format!("{count} versions were damaged on the server, and `basalt backup` named them"),
             "keep an earlier backup too. This one restores all other objects",
+        ));
+    }
+    if let count @ 1.. = whole.doubtful_versions() {
+        return Err(CommandError::machine(
+            "the backup's files are intact, but it holds damage that parity may not cover",
+            format!("{count} versions had a damaged shard, and `basalt backup` named them"),
+            "keep another backup too. This one restores all other objects",
         ));
     }
     if is_shown {
@@ -137,6 +156,7 @@ fn put(
     replacement: &mut Replacement,
     is_shown: bool,
 ) -> Result<Whole, CommandError> {
+    surveyed.iter().try_for_each(|estimate| replacement.check_trust(estimate))?;
     if let Some(estimate) = &surveyed
         && replacement.fit(&estimate.bytes())? != Fit::Beside
     {
@@ -145,6 +165,7 @@ fn put(
             replacement.needs_removal(&estimate.bytes())?;
         }
         let whole = read(input, &mut Meter::new("verifying", Some(estimate), None, is_shown))?;
+        replacement.check_trust(&whole)?;
         if replacement.needs_removal(&whole.bytes())? {
             replacement.remove_old(&whole.marker().identity())?;
         }

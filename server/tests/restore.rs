@@ -193,13 +193,32 @@ fn a_drive_that_the_backup_left_out_is_emptied_and_healed() {
     refuse(&cluster, "basalt backup $URL --to tuesday", 1, "is left out");
     cluster.stop(0);
     fs::rename(cluster.path("away"), cluster.path("d2")).unwrap();
-    for _ in 0..2 {
-        let said = succeed(&cluster, "basalt restore tuesday d{1...4} --confirm data-loss");
+    for restore in ["basalt restore --confirm data-loss", "rm -r d?; basalt restore"] {
+        let said = succeed(&cluster, &format!("{restore} tuesday d{{1...4}}"));
         assert!(said.contains("d2 is left empty"), "{said}");
         assert_eq!(names(&cluster, "d2"), "basalt.replace");
         check_restored(&mut cluster, FOUR);
         strip_records(&cluster, "tuesday");
     }
+}
+
+#[test]
+fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_drive() {
+    let mut cluster = backed_up(FOUR);
+    cluster.stop(0);
+    strip_records(&cluster, "monday");
+    succeed(&cluster, "rm -r monday/drive[34]");
+    let before = fingerprint(&cluster, "d?");
+    for backup in ["monday", "- < <(tar -cS monday)"] {
+        for rest in ["--verify", "d{1...4} --confirm data-loss", "n{1...3} d4 --confirm data-loss"]
+        {
+            refuse(&cluster, &format!("basalt restore {backup} {rest}"), 1, "records neither");
+            assert_eq!(fingerprint(&cluster, "d?"), before, "{backup} {rest}");
+        }
+    }
+    let said = succeed(&cluster, "basalt restore monday r{1...4}");
+    assert!(said.contains("records neither") && !said.contains("which parity"), "{said}");
+    check_restored(&mut cluster, "r{1...4}");
 }
 
 #[test]

@@ -7,10 +7,12 @@ use basalt_cluster::drives::backup::{COPY_FILE, Complete, FILE, FileRecord, Mark
 use basalt_config::error::CommandError;
 use basalt_engine::superblock::Superblock;
 
-/// The default parity of a set is half of its drives, but at most this.
-const DEFAULT_PARITY_MAX: usize = 4;
 const OTHER_BACKUP: &str = "use another backup. Without one, `basalt export` reads what is left \
     in the backup's drives (docs/operating/rescue.md)";
+
+/// The remedy for a backup that is in [doubt](Whole::doubt).
+pub(super) const TRY_ELSEWHERE: &str = "add the missing drives if the backup had them. Otherwise \
+    restore it to empty directories, start a server on them, and read its objects";
 
 /// What a superblock says. It stands in for the record that a backup of release 0.4.0 lacks.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +106,7 @@ impl Inventory {
             None => {
                 let labels = Vec::from_iter(self.drives.values().filter_map(|it| it.label));
                 check_labels(&labels).map_err(|cause| (cause, OTHER_BACKUP))?;
-                whole.left_out().next().filter(|_| !covers_all_sets(&labels, whole.drives.len()))
+                whole.left_out().next().filter(|_| !may_cover_all_sets(&labels, whole.drives.len()))
             }
         };
         match missing {
@@ -185,13 +187,13 @@ fn check_labels(labels: &[Label]) -> Result<(), String> {
     }
 }
 
-/// Whether the default parity makes up for the drives that are absent. Without a record, nothing
-/// tells a drive that was left out from one that was lost later.
-fn covers_all_sets(labels: &[Label], drive_count: usize) -> bool {
+/// Whether the highest parity would make up for the drives that are absent. Without a record, the
+/// actual one is [not known](Whole::doubt).
+fn may_cover_all_sets(labels: &[Label], drive_count: usize) -> bool {
     let sets = BTreeMap::from_iter(labels.iter().map(|it| (it.set, it.set_drives)));
     let is_covered = |(set, drives): (&u16, &usize)| {
         let present = labels.iter().filter(|it| it.set == *set).count();
-        present + (drives / 2).min(DEFAULT_PARITY_MAX) >= *drives
+        present + drives / 2 >= *drives
     };
     sets.values().sum::<usize>() == drive_count && sets.iter().all(is_covered)
 }
@@ -229,10 +231,33 @@ impl Whole {
         self.marker().record.as_ref()?.unreadable_versions
     }
 
+    pub(super) fn doubtful_versions(&self) -> u64 {
+        self.marker().record.as_ref().map_or(0, |record| record.doubtful_versions)
+    }
+
+    /// Why the backup may be unable to give back any object.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let absent = Vec::from_iter(self.left_out().map(|number| format!("drive{number}")));
+        (self.marker().record.is_none() && !absent.is_empty()).then(|| {
+            format!(
+                "it lacks {}, and a backup of release 0.4.0 records neither which drives it left \
+                 out nor whether its parity replaces them",
+                absent.join(", ")
+            )
+        })
+    }
+
     /// What the backup lacks, and what could not be checked.
     pub(super) fn notes(&self) -> Vec<String> {
-        let left_out =
-            self.left_out().map(|it| format!("The backup lacks drive{it}, which parity replaces."));
+        let left_out = self.left_out().map(|it| match self.unreadable_versions() {
+            Some(0) => format!("The backup lacks drive{it}, which parity replaces."),
+            _ => format!(
+                "The backup lacks drive{it}. Objects with too little parity cannot be read."
+            ),
+        });
+        let doubtful = Some(self.doubtful_versions()).filter(|count| *count > 0).map(|count| {
+            format!("{count} versions in this backup have damage that parity may not cover.")
+        });
         let unchecked = match (&self.marker().record, self.unreadable_versions()) {
             (None, _) => Some(
                 "This backup is from release 0.4.0 and records no checksums. Its markers, superblocks \
@@ -246,7 +271,7 @@ impl Whole {
                 "{count} versions in this backup cannot be read; see docs/runbooks/unrecoverable-object.md."
             )),
         };
-        left_out.chain(unchecked).collect()
+        left_out.chain(unchecked).chain(doubtful).collect()
     }
 }
 

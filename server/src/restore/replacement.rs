@@ -27,6 +27,8 @@ pub(super) struct Replacement {
     /// An interrupted restore has already given up whatever the drives hold.
     is_resumed: bool,
     has_begun: bool,
+    /// The first directory with a drive that is not given up.
+    occupied: Option<PathBuf>,
     /// The index of the drive whose file is being written.
     current: usize,
 }
@@ -47,6 +49,7 @@ impl Replacement {
         made.0.iter_mut().try_for_each(Drive::claim)?;
         let markers = Vec::from_iter(made.0.iter().map(Drive::marker));
         let mut is_resumed = markers.iter().any(|it| matches!(it, Some(Marker::Restoring(_))));
+        let mut occupied = None;
         for (drive, marker) in made.0.iter().zip(&markers) {
             let list = |roles: &[Role]| drive.list(roles).map_err(|error| drive.failed(&error));
             if is_given_up(marker.as_ref(), &markers) {
@@ -54,6 +57,7 @@ impl Replacement {
             }
             let (own, foreign) = (list(&[Role::Drive])?, list(&[Role::Foreign])?);
             is_resumed &= own.is_empty();
+            occupied = occupied.or_else(|| own.first().map(|_| drive.path.clone()));
             if let Some(held) = own.first().or(foreign.first()).filter(|_| !is_confirmed) {
                 return Err(CommandError::usage(
                     format!("{} is not empty", drive.path.display()),
@@ -64,7 +68,7 @@ impl Replacement {
             }
         }
         let drives = std::mem::take(&mut made.0);
-        let replacement = Self { drives, is_resumed, has_begun: false, current: 0 };
+        let replacement = Self { drives, is_resumed, has_begun: false, occupied, current: 0 };
         replacement.each(Drive::remove_staged).map(|()| replacement)
     }
 
@@ -75,6 +79,19 @@ impl Replacement {
     /// Whether the old drives are no longer usable.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun || self.is_resumed
+    }
+
+    /// A backup that may not be whole takes the place of no drive, even with consent.
+    pub(super) fn check_trust(&self, whole: &Whole) -> Result<(), CommandError> {
+        let Some((path, doubt)) = self.occupied.as_ref().zip(whole.doubt()) else { return Ok(()) };
+        Err(CommandError::machine(
+            format!(
+                "the drive {} is not replaced by a backup that may not be whole",
+                path.display()
+            ),
+            doubt,
+            inventory::TRY_ELSEWHERE,
+        ))
     }
 
     pub(super) fn fit(&self, bytes: &[u64]) -> Result<Fit, CommandError> {
@@ -142,6 +159,7 @@ impl Replacement {
     /// Puts the staged files of a backup in place, once they are known to be `whole`.
     pub(super) fn commit(&mut self, whole: &Whole) -> Result<(), CommandError> {
         inventory::check_count(whole.drives.len(), self.count())?;
+        self.check_trust(whole)?;
         self.each(Drive::sync_staged)?;
         self.remove_old(&whole.marker().identity())?;
         for drive in &mut self.drives {
@@ -163,7 +181,7 @@ impl Replacement {
         let note = |drive: &Drive| {
             let (path, foreign) = (drive.path.display(), drive.list(&[Role::Foreign]));
             match foreign.unwrap_or_default().first() {
-                None => format!("{path} is left empty, and the server heals it."),
+                None => format!("{path} is left empty, and the server heals what parity covers."),
                 Some(other) => format!(
                     "{path} has no drive. The server heals it once you have moved {} and any other files of yours elsewhere.",
                     other.display()
