@@ -156,7 +156,10 @@ fn put(
     replacement: &mut Replacement,
     is_shown: bool,
 ) -> Result<Whole, CommandError> {
-    surveyed.iter().try_for_each(|estimate| replacement.check_trust(estimate))?;
+    if let Some(estimate) = &surveyed {
+        replacement.check_trust(estimate)?;
+        replacement.note_sizes(&estimate.bytes());
+    }
     if let Some(estimate) = &surveyed
         && replacement.fit(&estimate.bytes())? != Fit::Beside
     {

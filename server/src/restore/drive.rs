@@ -12,16 +12,19 @@ use basalt_cluster::drives::{self, DATA_FILE, Loss, REPLACE_MARKER_FILE};
 use basalt_cluster::takeover::fence::SYSTEM_DIRECTORY;
 use basalt_cluster::takeover::marker::{Marker as Takeover, Stage};
 use basalt_config::error::CommandError;
+use basalt_config::topology::capacity;
 use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::{Space, sync_directory};
 use basalt_engine::runtime::files::PREVIOUS_FOLDER;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-use super::space::Room;
+use super::space::{Room, SPARE_BYTES};
 use crate::backup::unnamed;
 
 pub(super) struct Drive {
     pub(super) path: PathBuf,
+    /// The space for its new files. `None` while the backup is read from a pipe.
+    pub(super) needed_bytes: Option<u64>,
     /// The directories that were made for it, outermost first.
     made: Vec<PathBuf>,
     _locks: Vec<File>,
@@ -37,7 +40,7 @@ impl Drive {
     /// Makes the directory if it is missing. Dropping the drive removes it again while it is empty.
     pub(super) fn make(path: &Path) -> Result<Self, CommandError> {
         let (made, _locks, staged) = Default::default();
-        let mut drive = Self { path: path.to_owned(), made, _locks, staged };
+        let mut drive = Self { path: path.to_owned(), needed_bytes: None, made, _locks, staged };
         let missing = path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists());
         for directory in Vec::from_iter(missing).into_iter().rev() {
             let parent = directory.parent().filter(|it| !it.as_os_str().is_empty());
@@ -218,10 +221,30 @@ impl Drive {
     }
 
     pub(super) fn failed(&self, error: &io::Error) -> CommandError {
-        let remedy = match error.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-                "free some space, or restore from a file or directory, which needs none beside the old drive"
+        let if_full = match self.needed_bytes.map(capacity::text) {
+            Some(needed) => format!("free {needed} for this drive, and repeat the command"),
+            None => {
+                "free some space, or restore from a file or directory, which can take the space \
+                     of the old drive"
+                    .to_owned()
             }
+        };
+        self.failure(error, &if_full)
+    }
+
+    /// The marker is written while the old drive still has its space.
+    pub(super) fn failed_to_mark(&self, error: &io::Error) -> CommandError {
+        let if_full = format!(
+            "free {} for each drive, and repeat the command: a restore marks the drives before it \
+             removes their files",
+            capacity::text(SPARE_BYTES)
+        );
+        self.failure(error, &if_full)
+    }
+
+    fn failure(&self, error: &io::Error, if_full: &str) -> CommandError {
+        let remedy = match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => if_full,
             _ => "check the drive and its file system, and repeat the command",
         };
         let what = format!("the restore failed at {}", self.path.display());

@@ -94,6 +94,13 @@ impl Replacement {
         ))
     }
 
+    /// Notes what each drive is to get, for the message about a full file system.
+    pub(super) fn note_sizes(&mut self, bytes: &[u64]) {
+        for (drive, bytes) in self.drives.iter_mut().zip(bytes) {
+            drive.needed_bytes = Some(space::with_spare(*bytes));
+        }
+    }
+
     pub(super) fn fit(&self, bytes: &[u64]) -> Result<Fit, CommandError> {
         let rooms = self.drives.iter().map(|it| it.room().map_err(|error| it.failed(&error)));
         Ok(space::fit(&rooms.collect::<Result<Vec<_>, _>>()?, bytes))
@@ -103,7 +110,10 @@ impl Replacement {
     pub(super) fn needs_removal(&self, bytes: &[u64]) -> Result<bool, CommandError> {
         match self.fit(bytes)? {
             Fit::Never(shortage) => {
-                Err(self.too_small(shortage, "", "free some space, or name larger drives"))
+                // Rounded up, so that the amount is enough as it is shown.
+                let lacking = (shortage.needed_bytes - shortage.available_bytes).div_ceil(1 << 20);
+                let remedy = format!("free {lacking} MiB, or name larger drives");
+                Err(self.too_small(shortage, "", &remedy))
             }
             fit => Ok(fit != Fit::Beside),
         }
@@ -150,7 +160,10 @@ impl Replacement {
     /// The point of no return. `identity` is that of the backup, if it is known yet.
     pub(super) fn remove_old(&mut self, identity: &str) -> Result<(), CommandError> {
         // A drive that cannot be written is found while the old ones still work.
-        self.each(|drive| drive.stage_marker(&Marker::Restoring(identity.to_owned())))?;
+        let marker = Marker::Restoring(identity.to_owned());
+        for drive in &self.drives {
+            drive.stage_marker(&marker).map_err(|error| drive.failed_to_mark(&error))?;
+        }
         self.has_begun = true;
         self.each(Drive::place_marker)?;
         self.each(Drive::remove_old)

@@ -2,7 +2,7 @@
 
 /// Left for the file system's own records and the markers: a share of the data, and a fixed amount.
 const SPARE_DIVISOR: u64 = 200;
-const SPARE_BYTES: u64 = 256 << 10;
+pub(super) const SPARE_BYTES: u64 = 256 << 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct Room {
@@ -28,6 +28,10 @@ pub(super) enum Fit {
     Never(Shortage),
 }
 
+pub(super) fn with_spare(data_bytes: u64) -> u64 {
+    data_bytes.saturating_add(data_bytes / SPARE_DIVISOR + SPARE_BYTES)
+}
+
 /// `bytes` are what each drive is to get.
 pub(super) fn fit(rooms: &[Room], bytes: &[u64]) -> Fit {
     let shortage = |counts_old: bool| {
@@ -36,8 +40,7 @@ pub(super) fn fit(rooms: &[Room], bytes: &[u64]) -> Fit {
             for (index, other) in rooms.iter().enumerate() {
                 if other.file_system == room.file_system {
                     if let Some(data @ 1..) = bytes.get(index).copied() {
-                        let spare = data / SPARE_DIVISOR + SPARE_BYTES;
-                        needed_bytes = needed_bytes.saturating_add(data).saturating_add(spare);
+                        needed_bytes = needed_bytes.saturating_add(with_spare(data));
                     }
                     available_bytes += if counts_old { other.old_bytes } else { 0 };
                 }

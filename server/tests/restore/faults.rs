@@ -87,9 +87,18 @@ fn a_backup_that_fits_only_in_place_is_verified_first_and_never_taken_from_a_pip
     fs::write(cluster.path("small/basalt.backup"), marker).unwrap();
     succeed(&cluster, &format!("cat monday.tar | basalt restore - small; {compare}"));
 
+    // The old drive is large enough, but the file system has no room for the marker.
+    succeed(&cluster, "head -c 1M /dev/zero >> small/basalt.data; ! cat /dev/zero > small/mine");
+    let before = fingerprint(&cluster, "small");
+    refuse(&cluster, &restore("monday"), 1, "free 256");
+    assert_eq!(fingerprint(&cluster, "small"), before);
+    succeed(&cluster, &format!("truncate -s -256K small/mine; {}; {compare}", restore("monday")));
+    succeed(&cluster, "rm small/mine");
+
     succeed(&cluster, "truncate -s 2M small/basalt.data; head -c 8M /dev/zero > small/mine");
     let before = fingerprint(&cluster, "small");
     refuse(&cluster, &restore("monday"), 1, "the backup does not fit onto small");
+    refuse(&cluster, &restore("monday"), 1, " MiB, or name larger drives");
     assert_eq!(fingerprint(&cluster, "small"), before);
 }
 
