@@ -318,6 +318,8 @@ fn a_backup_with_unreadable_versions_is_written_names_them_and_fails() {
 fn a_backup_with_an_unreadable_policy_or_part_of_an_open_upload_names_them_and_fails() {
     let mut cluster = start("d");
     let client = cluster.client(0);
+    // The listing of records has to skip more than a page of objects.
+    (0..130).for_each(|number| client.put(&format!("/lake/more/{number}"), b"sound"));
     let resources = Vec::from_iter((0..500).map(|it| format!("arn:aws:s3:::lake/needle{it:05}/*")));
     let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
         { "Effect": "Allow", "Action": ["s3:GetObject"], "Resource": resources },

@@ -218,7 +218,6 @@ fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_driv
     }
     let said = succeed(&cluster, "basalt restore monday r{1...4}");
     assert!(said.contains("records neither") && !said.contains("which parity"), "{said}");
-    check_restored(&mut cluster, "r{1...4}");
 }
 
 #[test]

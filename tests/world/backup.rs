@@ -160,6 +160,14 @@ async fn copy(
     let disk = SimDisk::new(prng.next_u64(), node::disk_length(SEGMENTS));
     let storage = disk.open(&cluster.world);
     storage.grow(*length).await.expect("the copy fits");
+    // Whatever was freed, moved or written since the snapshot, no shard of it seems damaged.
+    let damaged = loop {
+        match backup.verify(snapshot.position).await?.outcome {
+            Some(outcome) => break outcome.expect("the drive verifies all its shards"),
+            None => cluster.pass(Duration::from_millis(10)).await,
+        }
+    };
+    assert_eq!(damaged, []);
     let (mut extents, mut next): (Vec<Extent>, _) = (head.clone(), Some(BlockIndex(0)));
     loop {
         for extent in extents {
