@@ -64,7 +64,8 @@ impl Segments {
         self.released = None;
     }
 
-    /// Whether some of `stored` was written after the snapshot, which must still hold all its segments.
+    /// Whether some of `stored` was written after the snapshot, which must still hold all its
+    /// segments.
     pub(crate) fn is_after_snapshot(&self, stored: &StoredLocation) -> bool {
         stored.spans().any(|(from, _)| {
             let at = BlockIndex(from / BLOCK_BYTES as u64);

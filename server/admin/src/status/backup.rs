@@ -1,6 +1,6 @@
 //! The admin routes of `basalt backup`, and who may call them. The command drives the backup: it
-//! begins one, has each drive verify its shards, lists and reads its extents, ends it,
-//! and has the objects [`check`]ed.
+//! begins one, has each drive verify its shards, lists and reads its extents, ends it, and has the
+//! objects [`check`]ed.
 
 pub mod check;
 mod names;

@@ -1,5 +1,5 @@
-//! Finds out whether a version or another record can be read, by verifying as many of its shards as a read needs.
-//! It uses no cache of object data, and needs no encryption key.
+//! Finds out whether a version or another record can be read, by verifying as many of its shards
+//! as a read needs. It uses no cache of object data, and needs no encryption key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

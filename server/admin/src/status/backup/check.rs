@@ -1,6 +1,6 @@
 //! The routes by which `basalt backup` has the server read every version and every other record, to
-//! name those that the backup cannot give back. The server keeps no state, and
-//! every call takes a bounded time.
+//! name those that the backup cannot give back. The server keeps no state, and every call takes a
+//! bounded time.
 //!
 //! `check` reads the small versions of one page of a listing. It returns the large ones, which
 //! `check-version` reads part by part. The buckets come first, and then each set's other records.
