@@ -59,7 +59,8 @@ impl Times {
     }
 }
 
-/// What the clocks of clients have shown since a step. A later variant overrides an earlier one.
+/// What the clocks of clients have shown since a step. Among readers, a later variant overrides an
+/// earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Clients {
     Unknown,
@@ -76,9 +77,13 @@ struct State {
     step_ms_max: u64,
     expected_offset_ms: AtomicI64,
     confirmed_offset_ms: AtomicI64,
-    /// A [`Clients`] value.
+    /// The [`Clients`] value of all clients so far.
     clients: AtomicU8,
+    /// The [`Clients`] value of the latest writer, which overrides that.
+    writer: AtomicU8,
     is_outvoted: AtomicBool,
+    /// No peer's clock has agreed with the expected time, which is thus only that of the start.
+    is_unwitnessed: AtomicBool,
 }
 
 impl NodeClock {
@@ -89,7 +94,9 @@ impl NodeClock {
             expected_offset_ms: now.offset_of(now.system).into(),
             confirmed_offset_ms: UNCONFIRMED.into(),
             clients: (Clients::Unknown as u8).into(),
+            writer: (Clients::Unknown as u8).into(),
             is_outvoted: false.into(),
+            is_unwitnessed: false.into(),
         }))
     }
 
@@ -100,8 +107,11 @@ impl NodeClock {
         if self.has_stepped(&times) {
             let expected = times.expected;
             // If either time may be right, a late date and an early confirmed time destroy nothing.
-            let is_open = confirmed_offset_ms == CONFIRMS_ITSELF
-                && state.clients.load(Relaxed) != Clients::KeepExpected as u8;
+            let shown = [&state.writer, &state.clients].map(|it| it.load(Relaxed));
+            let shown = shown.into_iter().find(|it| *it != Clients::Unknown as u8);
+            let is_alone = matches!(confirmed_offset_ms, CONFIRMS_ITSELF | UNCONFIRMED)
+                || state.is_unwitnessed.load(Relaxed);
+            let is_open = is_alone && shown != Some(Clients::KeepExpected as u8);
             (times.wall, times.confirmed) = match is_open {
                 true => (system.max(expected), system.min(expected)),
                 false => (expected, expected),
@@ -126,6 +136,7 @@ impl NodeClock {
     pub fn expect(&self, now: &Times, time: WallMs) {
         self.0.expected_offset_ms.store(now.offset_of(time), Relaxed);
         self.0.clients.store(Clients::Unknown as u8, Relaxed);
+        self.0.writer.store(Clients::Unknown as u8, Relaxed);
     }
 
     /// A majority of the nodes has reached `time` as of `now`.
@@ -142,9 +153,19 @@ impl NodeClock {
         self.0.is_outvoted.store(is_outvoted, Relaxed);
     }
 
+    pub fn set_unwitnessed(&self, is_unwitnessed: bool) {
+        self.0.is_unwitnessed.store(is_unwitnessed, Relaxed);
+    }
+
     /// Notes what a client's clock shows after a step.
     pub fn note_client(&self, client: Clients) {
         self.0.clients.fetch_max(client as u8, Relaxed);
+    }
+
+    /// Notes what a writer's clock shows, so that its write is dated accordingly. A probe on this
+    /// machine shares a wrong step, and must not misdate the objects of others.
+    pub fn note_writer(&self, writer: Clients) {
+        self.0.writer.store(writer as u8, Relaxed);
     }
 }
 
@@ -184,6 +205,17 @@ mod tests {
             assert_eq!(after_step(&clock, 5000), [5010, 10]);
             assert_eq!(after_step(&clock, -5000), [10, -4990]);
         }
+    }
+
+    #[test]
+    fn the_latest_writer_decides_about_a_step() {
+        let clock = lone();
+        clock.note_writer(Clients::FollowStep);
+        clock.note_writer(Clients::KeepExpected);
+        clock.note_client(Clients::FollowStep);
+        assert_eq!(after_step(&clock, 5000), [10, 10]);
+        clock.note_writer(Clients::FollowStep);
+        assert_eq!(after_step(&clock, 5000), [5010, 10]);
     }
 
     #[test]

@@ -216,6 +216,7 @@ fn markers<'a>(
             left_out,
             unreadable_versions,
             doubtful_versions,
+            check_failed: checked.is_none_or(|it| it.failure.is_some()),
             files,
         });
         let complete = Complete { taken: taken.clone(), arguments: arguments.clone(), record };

@@ -463,6 +463,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let overview = Overview::new(&runtime, places, nodes.clone(), inlets.looks);
     let reshaper = pools::reshaper(&shared, &store, &overview);
     reshaper.follow(&runner, &hosts, shared.config.cores);
+    doubts::announce_copy(&shared, &store, &overview);
     let admin = (&witness, &freeze, pages.activity_reporter());
     let for_peers =
         for_peers(&runtime, &shared, &mailbox, &store, &nodes, admin, (&minio, jobs, reshaper));

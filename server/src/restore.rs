@@ -118,6 +118,13 @@ fn verify(input: &mut Input, paths: &[PathBuf], is_shown: bool) -> Result<(), Co
             "keep another backup too. This one restores all other objects",
         ));
     }
+    if whole.marker().record.as_ref().is_some_and(|record| record.check_failed) {
+        return Err(CommandError::machine(
+            "the backup's files are intact, but its objects were not all checked",
+            "the server's check failed when the backup was taken, and `basalt backup` said why",
+            "keep another backup too, or restore this one elsewhere and read its objects",
+        ));
+    }
     if is_shown {
         let verdict = match whole.marker().record {
             Some(_) => "Every file matches its recorded length and checksum",

@@ -148,6 +148,17 @@ fn a_node_with_a_wrong_clock_is_named_and_follows_the_majority() {
 }
 
 #[test]
+fn a_reader_that_shares_the_wrong_clock_misdates_no_write_of_others() {
+    let cluster = cluster_of(1);
+    let began = write(&cluster, 0).1;
+    step(&cluster, 0, 365 * DAY);
+    let mut probe = cluster.command(&["ls", "store"]);
+    probe.env("MC_HOST_store", format!("http://{USER}:{SECRET}@{}", cluster.addresses[0]));
+    assert!(with_clock_of(&cluster, 0, &mut probe).output().unwrap().status.success());
+    assert!((0..DAY).contains(&(write(&cluster, 0).1 - began)), "the node dates by its clock");
+}
+
+#[test]
 fn a_single_node_holds_a_step_back_until_it_is_confirmed_also_across_a_restart() {
     let mut cluster = cluster_of(1);
     let (version, began) = write(&cluster, 0);

@@ -152,8 +152,8 @@ fn one_command_activates_all_marked_nodes_of_a_cluster() {
     assert!(refusal.contains(&format!("{} is not activated", cluster.addresses[2])), "{refusal}");
     cluster.start_nodes(&[2], &[]);
     assert!(warning(&cluster, 2).is_some());
-    let is_active = |node| warning(&cluster, node).is_none();
-    cluster.wait_until("the activation", || activate(&cluster).is_ok() && (0..3).all(is_active));
+    cluster.wait_until("the activation", || activate(&cluster).is_ok());
+    assert!((0..3).all(|node| warning(&cluster, node).is_none()));
 }
 
 #[test]
@@ -171,4 +171,48 @@ fn a_copy_stays_one_after_its_marked_drives_are_gone() {
     cluster.stop(0);
     cluster.start(&["new{1...2}"]);
     cluster.wait_until("the warning", || warning(&cluster, 0).is_some());
+}
+
+#[test]
+fn one_marked_node_makes_its_running_peers_warn() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 3);
+    cluster.drives = (0..3).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();
+    cluster.start(&[]);
+    for _ in 0..2 {
+        cluster.stop(0);
+        std::fs::write(cluster.path("d0/basalt.copy"), "").unwrap();
+        cluster.start_nodes(&[0], &[]);
+        cluster.wait_until("all warn", || (0..3).all(|node| warning(&cluster, node).is_some()));
+        cluster.wait_until("the activation", || activate(&cluster).is_ok());
+        assert!((0..3).all(|node| warning(&cluster, node).is_none()));
+    }
+}
+
+#[test]
+fn a_copy_leaves_the_directories_of_the_originals_reshape_alone() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 2);
+    cluster.start_nodes(&[ORIGINAL], &["d1"]);
+    ["d2", "d3"].iter().for_each(|name| std::fs::create_dir(cluster.path(name)).unwrap());
+    let reshape = |cluster: &Cluster, node: usize, operation: &str, drives: &[&str]| {
+        let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[node]);
+        let arguments = [&["admin", "reshape", operation, "store"], drives].concat();
+        let output = cluster.run(&arguments, &[("MC_HOST_store", &alias)]);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    };
+    reshape(&cluster, ORIGINAL, "start", &[cluster.path("d{1...3}").to_str().unwrap()]);
+    let backup = cluster.command(&["backup", &cluster.url(ORIGINAL), "--to", "monday"]).output();
+    assert!(backup.unwrap().status.success());
+    let plan = std::fs::read(cluster.path("d1/basalt.reshape")).unwrap();
+    cluster.start_nodes(&[COPY], &["monday/drive1"]);
+    cluster.await_line(COPY, &["when this backup was taken is cancelled"]);
+    reshape(&cluster, COPY, "cancel", &[]);
+    cluster.stop(COPY);
+    assert_eq!(text(&std::fs::read(cluster.path("d1/basalt.reshape")).unwrap()), text(&plan));
+
+    // A copy of the drive's files also has the plan, and starts while the original holds its locks.
+    reshape(&cluster, ORIGINAL, "cancel", &[]);
+    let name = "basalt.reshape";
+    std::fs::copy(cluster.path("d1").join(name), cluster.path("monday/drive1").join(name)).unwrap();
+    cluster.start_nodes(&[COPY], &["monday/drive1"]);
+    assert!(cluster.path("d1").join(name).exists());
 }

@@ -344,6 +344,46 @@ fn a_restore_over_a_complete_reshape_is_refused_until_either_remedy() {
 }
 
 #[test]
+fn a_restore_to_a_planned_reshape_is_not_replaced_by_the_later_drives() {
+    let mut cluster = cluster(1);
+    let all = directories(&cluster, 1..=3);
+    restart_alone(&mut cluster, &all[..1]);
+    let kept = Kept::write(&cluster.client(0));
+    reshape(&cluster, "start", &all).unwrap();
+    assert!(
+        cluster
+            .run(&["backup", &cluster.url(0), "--to", "monday"], &basalt_harness::ROOT)
+            .status
+            .success()
+    );
+    cluster.stop(0);
+    copy_drives(&cluster, ("n0", "planned"), ".", &[1]);
+    restart_alone(&mut cluster, &all);
+    await_phase(&cluster, "complete");
+    cluster.stop(0);
+
+    let restored = cluster.run(&["restore", "monday", &all[0], "--confirm", "data-loss"], &[]);
+    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    restart_alone(&mut cluster, &all[..1]);
+    await_phase(&cluster, "cancelled");
+    restart_alone(&mut cluster, &all[..1]);
+    kept.check(&cluster.client(0));
+
+    // A copy of the files has the plan, and nothing marks it.
+    cluster.stop(0);
+    shell(&cluster, "rm -r n0/d1/*");
+    copy_drives(&cluster, ("planned", "n0"), ".", &[1]);
+    assert_refused(
+        &cluster,
+        &all[..1],
+        &["the reshape has since used", "n0/d2, ", "move basalt.data*"],
+    );
+    shell(&cluster, "rm n0/d[23]/basalt.*");
+    restart_alone(&mut cluster, &all[..1]);
+    kept.check(&cluster.client(0));
+}
+
+#[test]
 fn a_restore_over_a_running_or_cancelled_reshape_is_refused_until_the_remedy() {
     for is_cancelled in [false, true] {
         let (mut cluster, five, kept) = back_up_and_reshape();

@@ -221,6 +221,14 @@ fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_driv
 }
 
 #[test]
+fn a_backup_whose_check_failed_is_not_called_whole() {
+    let cluster = backed_up(FOUR);
+    let failed = r#"s/"check_failed":false/"check_failed":true/"#;
+    succeed(&cluster, &format!("sed -i '{failed}' monday/drive*/basalt.backup"));
+    refuse(&cluster, "basalt restore --verify monday", 1, "not all checked");
+}
+
+#[test]
 fn a_backup_of_0_4_0_is_restored_and_says_what_was_not_checked() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);

@@ -28,6 +28,8 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
     replicated.write_batch().await.expect("the node accepts writes");
     events.write_batch().await;
     cluster.world.sleep(cluster.world.delay(Duration::ZERO..EXPOSURE / 2)).await;
+    let begun = cluster.request(("POST", "/watched/open?uploads", &[], b"")).await;
+    let upload = format!("/watched/open?uploadId={}", begun.expect("no fault").element("UploadId"));
     cluster.is_copy.set(true);
     cluster.kill(0);
     let writes = || ["PUT", "POST", "DELETE"].map(|it| cluster.outside.requests_from(0, it));
@@ -45,6 +47,7 @@ pub(super) async fn run(cluster: &Rc<Cluster>) {
     }
     cluster.recover().await;
     assert_eq!(writes(), before, "the copy has sent PUT, POST or DELETE");
+    cluster.request(("GET", &upload, &[], b"")).await.expect("a copy keeps open uploads");
 
     assert_eq!(activation::activate(&cluster.store(), Vec::new()).await, Ok(true));
     tiered.forget_restores();

@@ -122,6 +122,7 @@ impl AdminApi {
         };
         let target = &signed.target;
         let mut administrator = self.administrator(&signed).await?;
+        self.auth.note_signed(arrival);
         watch.authenticated(&administrator.signer().user);
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(Some(administrator.signer()));

@@ -17,6 +17,8 @@ use basalt_store::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
 use bytes::Bytes;
 
+use futures_util::future::join_all;
+
 use crate::drives::backup::COPY_FILE;
 use crate::drives::copy;
 use crate::health::Overview;
@@ -27,6 +29,10 @@ const RECORD: &str = "copy/inactive";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The name under which a peer asks this node to activate itself.
 pub const CALL: &str = "activate";
+/// The name under which a peer that is a copy asks this node to read the record again.
+pub const RECHECK_CALL: &str = "recheck-copy";
+const ANNOUNCE_ATTEMPTS: usize = 60;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether `drive` is marked as a copy. It blocks.
@@ -57,6 +63,10 @@ pub async fn establish(store: &Store) {
             (None, true) => store.values().update(before, Some(Bytes::new())).await?,
             (None, false) => {}
         }
+        // An activation may have overtaken this attempt.
+        if warnings.is_dismissed(Warning::Copy) {
+            remove_record(&store).await?;
+        }
         Ok::<(), Error>(())
     };
     while let Err(error) = attempt().await {
@@ -65,8 +75,46 @@ pub async fn establish(store: &Store) {
     }
 }
 
+/// Tells the running peers that this node is a copy, if it is. The others read the record when they
+/// start.
+pub async fn announce(store: Store, overview: Overview) {
+    let Overview { nodes, places, .. } = &overview;
+    let tell = async |node| {
+        for _ in 0..ANNOUNCE_ATTEMPTS {
+            if !store.sets().is_copy()
+                || nodes.report_within(CALL_TIMEOUT, node, RECHECK_CALL).await.is_ok()
+            {
+                return;
+            }
+            store.runtime().sleep(ANNOUNCE_INTERVAL).await;
+        }
+    };
+    join_all(places.all_nodes().filter(|node| *node != places.this).map(tell)).await;
+}
+
+/// Makes a running node a copy if the record exists.
+pub async fn recheck(store: &Store) -> Result<()> {
+    let (values, warnings) = (store.for_records().values(), store.sets().warnings());
+    let exists = async || values.get_for_update(RECORD).await.map(|it| it.bytes.is_some());
+    if !store.sets().is_copy() && exists().await? {
+        warnings.readmit(Warning::Copy);
+        hold(&warnings);
+        // An activation may have overtaken the read.
+        if !exists().await? {
+            warnings.dismiss(Warning::Copy);
+        }
+    }
+    Ok(())
+}
+
 /// Activates every node. Returns whether any was a copy.
 pub async fn activate_all(store: &Store, overview: &Overview) -> Result<bool> {
+    let was_copy = activate_each(store, overview).await?;
+    // A node that was starting may have announced itself to those before it.
+    Ok(was_copy && activate_each(store, overview).await.map(|_| true)?)
+}
+
+async fn activate_each(store: &Store, overview: &Overview) -> Result<bool> {
     let Overview { nodes, places, .. } = overview;
     let on_node = async |node| {
         if node == places.this {
@@ -76,7 +124,8 @@ pub async fn activate_all(store: &Store, overview: &Overview) -> Result<bool> {
         let answer = nodes.report_within(CALL_TIMEOUT, node, CALL).await;
         answer.map(|was_copy| was_copy == "true").map_err(|cause| Error::Backup {
             reason: format!(
-                "node {} is not activated: {cause}. Repeat the command when it runs this release",
+                "node {} is not activated: {cause}. The nodes that responded are active now. That \
+                 node can make them a copy again when it starts, so repeat the command then",
                 places.endpoint(node)
             ),
             is_temporary: false,
@@ -105,13 +154,19 @@ pub async fn activate(store: &Store, drives: Vec<PathBuf>) -> Result<bool> {
         ),
         is_temporary: false,
     })?;
-    let values = store.for_records().values();
-    values.update(values.get_for_update(RECORD).await?, None).await?;
-    let was_copy = store.sets().warnings().clear(Warning::Copy, SUBJECT);
+    remove_record(store).await?;
+    let was_copy = store.sets().warnings().dismiss(Warning::Copy);
+    // A node that has just started may have stored it meanwhile.
+    remove_record(store).await?;
     if was_copy {
         tracing::info!(
             "an administrator has activated this server, which now replaces the original"
         );
     }
     Ok(was_copy)
+}
+
+async fn remove_record(store: &Store) -> Result<()> {
+    let values = store.for_records().values();
+    values.update(values.get_for_update(RECORD).await?, None).await
 }

@@ -105,6 +105,9 @@ impl Layout {
         let newest = copies.into_iter().filter(is_ours).max_by_key(|plan| plan.revision);
         let Some(plan) = newest else { return Ok(self) };
         let layouts = plan.change.layouts()?;
+        if self.given.is_foreign_to(&layouts) {
+            return choice::choose(&plan, &layouts, &self.given, false).map(|_| self);
+        }
         let own = self.given.directories_in(&layouts.combined);
         probe(&Vec::from_iter(BTreeSet::from_iter(own.iter().chain(responding).cloned())))?;
         let has_drives =

@@ -4,7 +4,7 @@
 //! The health endpoints, the metrics, `admin info` and the console all show this one list. The code
 //! that raises a warning also logs it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Further subjects of a kind are only logged, which bounds the memory.
@@ -43,14 +43,23 @@ type BySubject = BTreeMap<String, String>;
 
 /// The cores of a node share it through clones.
 #[derive(Clone, Default, Debug)]
-pub struct Warnings(Arc<Mutex<BTreeMap<Warning, BySubject>>>);
+pub struct Warnings(Arc<Mutex<State>>);
+
+#[derive(Default, Debug)]
+struct State {
+    raised: BTreeMap<Warning, BySubject>,
+    dismissed: BTreeSet<Warning>,
+}
 
 impl Warnings {
     /// Returns whether `subject` had no such warning, in which case the caller logs it. Health is
     /// public, so `text` names no bucket or key. It says what happened and what to do.
     pub fn raise(&self, kind: Warning, subject: &str, text: String) -> bool {
         let mut all = self.lock();
-        let raised = all.entry(kind).or_default();
+        if all.dismissed.contains(&kind) {
+            return false;
+        }
+        let raised = all.raised.entry(kind).or_default();
         let is_new = !raised.contains_key(subject);
         if !is_new || raised.len() < SUBJECTS_MAX {
             raised.insert(subject.to_owned(), text);
@@ -60,18 +69,33 @@ impl Warnings {
 
     /// Returns whether `subject` had such a warning.
     pub fn clear(&self, kind: Warning, subject: &str) -> bool {
-        self.lock().get_mut(&kind).is_some_and(|raised| raised.remove(subject).is_some())
+        self.lock().raised.get_mut(&kind).is_some_and(|raised| raised.remove(subject).is_some())
+    }
+
+    /// Clears a kind, and ignores it until [`Self::readmit`]. Returns whether it was raised.
+    pub fn dismiss(&self, kind: Warning) -> bool {
+        let mut all = self.lock();
+        all.dismissed.insert(kind);
+        all.raised.remove(&kind).is_some_and(|raised| !raised.is_empty())
+    }
+
+    pub fn readmit(&self, kind: Warning) {
+        self.lock().dismissed.remove(&kind);
+    }
+
+    pub fn is_dismissed(&self, kind: Warning) -> bool {
+        self.lock().dismissed.contains(&kind)
     }
 
     pub fn count(&self, kind: Warning) -> usize {
-        self.lock().get(&kind).map_or(0, BySubject::len)
+        self.lock().raised.get(&kind).map_or(0, BySubject::len)
     }
 
     /// The first different texts of a kind, as one line.
     pub fn summary(&self, kind: Warning) -> Option<String> {
         const SHOWN: usize = 3;
         let all = self.lock();
-        let mut texts = Vec::from_iter(all.get(&kind)?.values().map(String::as_str));
+        let mut texts = Vec::from_iter(all.raised.get(&kind)?.values().map(String::as_str));
         texts.sort_unstable();
         texts.dedup();
         let shown = texts[..texts.len().min(SHOWN)].join(" ");
@@ -82,7 +106,7 @@ impl Warnings {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Warning, BySubject>> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -90,6 +114,15 @@ impl Warnings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dismissed_warning_is_not_raised_again() {
+        let warnings = Warnings::default();
+        warnings.raise(Warning::Copy, "", "First.".into());
+        assert!(warnings.dismiss(Warning::Copy));
+        assert!(!warnings.raise(Warning::Copy, "", "Second.".into()));
+        assert!(!warnings.dismiss(Warning::Copy) && warnings.is_dismissed(Warning::Copy));
+    }
 
     #[test]
     fn a_warning_is_new_once_and_lasts_until_it_is_cleared() {

@@ -94,6 +94,7 @@ impl TokenService {
             self.auth.authenticator.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
+        self.auth.note_signed(arrival);
         watch.authenticated(&owner.name);
         if let Some(traced) = body.flight.traced() {
             let access_key = head.access_key().unwrap_or_default().to_owned();

@@ -3,6 +3,7 @@
 
 use basalt_cluster::activation;
 use basalt_cluster::clock::{lone, majority};
+use basalt_cluster::health::Overview;
 use basalt_engine::node_clock::NodeClock;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Spawn};
@@ -30,6 +31,15 @@ pub(super) fn when_established(shared: &Shared, store: &Store, start: impl FnOnc
             start();
         });
     });
+}
+
+/// If this is the first core of a node with a marked drive, tells the peers that it is a copy.
+pub(super) fn announce_copy(shared: &Shared, store: &Store, overview: &Overview) {
+    if overview.nodes.runtime().core() == CoreId(0) && store.sets().is_copy() {
+        let (runtime, task) =
+            (store.runtime().clone(), activation::announce(store.clone(), overview.clone()));
+        when_established(shared, store, move || runtime.spawn(task));
+    }
 }
 
 /// Makes this core use the node's clock.

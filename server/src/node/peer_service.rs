@@ -135,6 +135,9 @@ impl Service for RunningPeerService {
             Call::Report { name } if name == activation::CALL => {
                 self.clone().activate().boxed_local()
             }
+            Call::Report { name } if name == activation::RECHECK_CALL => {
+                self.clone().recheck_copy().boxed_local()
+            }
             Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {
                 self.witness.clone().poll(topic, after).map(CallAnswer::StreamBatch).boxed_local()
@@ -167,6 +170,13 @@ impl RunningPeerService {
         let drives = self.slots.iter().map(|(.., drive)| drive.path.clone()).collect();
         match activation::activate(&self.store, drives).await {
             Ok(was_copy) => CallAnswer::Report(was_copy.to_string()),
+            Err(error) => CallAnswer::Refused(error.to_string()),
+        }
+    }
+
+    async fn recheck_copy(self) -> CallAnswer {
+        match activation::recheck(&self.store).await {
+            Ok(()) => CallAnswer::Report(String::new()),
             Err(error) => CallAnswer::Refused(error.to_string()),
         }
     }

@@ -1,7 +1,12 @@
 //! Temporary credentials over HTTP.
 
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::WallSkew;
 use basalt_fixture::admin::{self, ROOT, put_sealed};
 use basalt_fixture::world::{Response, World, refused, world};
+use basalt_iam::identity::Holder;
 use basalt_s3::testing::{ALICE, CAROL, NOW_MS, TestRequest};
 use serde_json::json;
 
@@ -54,6 +59,33 @@ fn they_may_what_their_user_may_and_their_policy_allows() {
     let token = bound.element("SessionToken").to_owned();
     refused(&get(&world, &bound, "/carols/key", &token), 403, "AccessDenied");
     assert_eq!(get(&world, &bound, "/carols", &token).status, 200);
+}
+
+#[test]
+fn those_from_a_clock_that_was_far_ahead_end_when_it_is_corrected() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/carols", &[], b"").status, 200);
+    world.runtime.set_wall(WallSkew::default());
+    let base_ms = world.runtime.wall().0.cast_signed();
+    let set_clock = |ahead_ms: i64| {
+        world.runtime.set_wall(WallSkew {
+            offset_ms: NOW_MS.cast_signed() + ahead_ms - base_ms,
+            drift_ppm: 0,
+        });
+    };
+    let status_after_a_step = |ahead_ms| {
+        set_clock(ahead_ms);
+        let identities = world.server().identities().clone();
+        let made = world.simulation.block_on(&world.runtime, async move {
+            let lasting = Duration::from_secs(900);
+            identities.make_temporary(Holder::User(CAROL.0), lasting, None).await.unwrap()
+        });
+        set_clock(0);
+        let signer = (kept(&made.access_key), kept(made.secret.reveal()));
+        let request = TestRequest::new("GET", "/carols", "UNSIGNED-PAYLOAD").by(signer);
+        world.send(&request.with("x-amz-security-token", &made.token).sign(), b"").status
+    };
+    assert_eq!([600_000, 365 * 86_400_000].map(status_after_a_step), [200, 400]);
 }
 
 #[test]

@@ -58,6 +58,8 @@ impl State {
     ) {
         match &mut self.departed {
             Some(departed) if departed.passed >= Some(payload) => {}
+            // The walk begins after the snapshot is taken.
+            Some(Departed { passed: Some(_), .. }) if self.segments.is_after_snapshot(stored) => {}
             Some(departed) if departed.shards.len() < DEPARTED_MAX => {
                 let shard = Shard { payload, key: key.clone(), stored: stored.clone() };
                 departed.shards.push((number, shard));

@@ -74,12 +74,14 @@ pub struct Comparison {
     surprising: Since,
     unconfirmed: Since,
     disagreeing: BTreeMap<NodeIndex, Since>,
+    /// A peer's clock has agreed with the expected time since the start.
+    has_witness: bool,
 }
 
 impl Comparison {
     pub fn new(clock: NodeClock, this: NodeIndex, names: Vec<String>) -> Self {
         let (surprising, unconfirmed, disagreeing) = Default::default();
-        Self { clock, this, names, surprising, unconfirmed, disagreeing }
+        Self { clock, this, names, surprising, unconfirmed, disagreeing, has_witness: false }
     }
 
     /// Runs on one core of the node. `nodes` has the node of each drive, by set. Only the nodes of
@@ -132,6 +134,10 @@ impl Comparison {
         }
 
         let expected = agreed.map_or(now.expected, |it| it.middle);
+        self.has_witness |= readings.iter().any(|(node, (time, source))| {
+            *node != self.this && *source != Source::Refusal && !are_apart(*time, expected)
+        });
+        self.clock.set_unwitnessed(!self.has_witness);
         for (node, name) in (0..).map(NodeIndex).zip(&self.names) {
             let wrong = readings.get(&node).map(|it| it.0).filter(|it| are_apart(*it, expected));
             let since = self.disagreeing.entry(node).or_default();
@@ -140,7 +146,7 @@ impl Comparison {
                 self.clock.set_outvoted(has_lasted && agreed.is_some());
             }
             let ahead_ms = |time: WallMs| time.0.cast_signed() - expected.0.cast_signed();
-            report(warnings, name, wrong.filter(|_| has_lasted).map(ahead_ms));
+            report(warnings, name, wrong.filter(|_| has_lasted).map(ahead_ms), self.has_witness);
         }
         let is_unconfirmed = agreed.is_none() && now.confirmed.0 == 0;
         report_unconfirmed(
@@ -154,13 +160,28 @@ fn are_apart(one: WallMs, other: WallMs) -> bool {
     one.0.abs_diff(other.0) >= CLOCK_DIFFERENCE_MAX_MS
 }
 
-fn report(warnings: &Warnings, node: &str, ahead_ms: Option<i64>) {
+fn report(warnings: &Warnings, node: &str, ahead_ms: Option<i64>, has_witness: bool) {
     let Some(difference) = ahead_ms.map(difference) else {
         if warnings.clear(Warning::Clock, node) {
             tracing::info!(node, "the node's clock no longer disagrees");
         }
         return;
     };
+    if !has_witness {
+        let text = format!(
+            "The clock of {node} is {difference}, by the time with which this node started. No other \
+             node has confirmed that time. Set all clocks by NTP, first this node's."
+        );
+        if warnings.raise(Warning::Clock, node, text) {
+            tracing::warn!(
+                node,
+                difference,
+                "a clock differs from the time with which this node started, and no other node has \
+                 confirmed that time; set all clocks by NTP, first this node's"
+            );
+        }
+        return;
+    }
     let text = format!("The clock of {node} is {difference}, and is ignored. Set it by NTP.");
     if warnings.raise(Warning::Clock, node, text) {
         tracing::warn!(
@@ -264,6 +285,17 @@ mod tests {
         assert_eq!(node.compare(1, &[0]), [0, 0]);
         assert_eq!(node.compare(9, &[YEAR, 0, 0, 0]), [0, 0]);
         assert_eq!(node.compare(1, &[YEAR, YEAR]), [YEAR, YEAR]);
+    }
+
+    #[test]
+    fn a_node_without_a_witness_dates_by_its_corrected_clock_and_blames_no_other() {
+        for voters in [1, 4] {
+            let mut node = Node { voters, ..Node::new() };
+            node.compare(1, &[0]);
+            let [dating, confirmed] = node.compare(3, &[YEAR]);
+            assert!(dating == YEAR && confirmed <= 0, "{dating}, {confirmed}");
+            assert!(node.warning().contains("No other node has confirmed that time"));
+        }
     }
 
     #[test]

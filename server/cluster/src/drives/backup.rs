@@ -60,6 +60,9 @@ pub struct Record {
     /// Those with a damaged shard that were gone from the server before they could be read.
     #[serde(default)]
     pub doubtful_versions: u64,
+    /// The server's check of shards or versions began, and did not finish.
+    #[serde(default)]
+    pub check_failed: bool,
     pub files: Vec<FileRecord>,
 }
 

@@ -43,6 +43,13 @@ impl CommandLine {
     pub(super) fn directories_in(&self, other: &Topology) -> Vec<PathBuf> {
         self.index_in(other).map(|node| other.directories_of(node)).unwrap_or_default()
     }
+
+    /// Whether the plan has only other directories for this node. The drives were then copied or moved,
+    /// and those directories may be the original's.
+    pub(super) fn is_foreign_to(&self, layouts: &Layouts) -> bool {
+        let (own, planned) = (self.directories(), self.directories_in(&layouts.combined));
+        !planned.is_empty() && !planned.iter().any(|directory| own.contains(directory))
+    }
 }
 
 /// The layout that the plan ends with.

@@ -58,6 +58,11 @@ impl Reshaper {
             |plan: &Reshape| !plan.phase.is_finished() || node.copies.latest().is_some();
         let Some(plan) = plan.filter(is_needed) else { return Ok(()) };
         let layouts = plan.change.layouts().map_err(|error| error.one_line())?;
+        if given.is_foreign_to(&layouts) {
+            let obstacle = "it runs in other directories than those for which the reshape was \
+                            planned; end the reshape with `basalt admin reshape cancel`";
+            return if plan.phase.is_finished() { Ok(()) } else { Err(obstacle.to_owned()) };
+        }
         let [old, new] = [&layouts.before, &layouts.after].map(|it| given.directories_in(it));
         let keeps_none = !new.iter().any(|directory| old.contains(directory));
         let directories = BTreeSet::from_iter(old.iter().chain(&new));
@@ -94,7 +99,9 @@ impl Reshaper {
         }
         let (node, path, plan) = (Arc::clone(&self.node), directory.to_owned(), plan.clone());
         let written = runtime.spawn_blocking(move || {
-            let written = match takes_copy(&path, may_be_empty) {
+            let is_listed = node.layout.topology.directories_of(node.layout.this).contains(&path);
+            let is_open = is_listed || !is_used_without(&path, &plan);
+            let written = match is_open && takes_copy(&path, may_be_empty) {
                 true => write(&path, &plan).map(|()| true),
                 false => Ok(false),
             };
@@ -103,6 +110,12 @@ impl Reshaper {
         });
         written.await.inspect_err(|_| _ = self.node.copies.set_busy(directory, false))?
     }
+}
+
+/// Whether a directory has a drive and no copy of this plan. A server that was restored to the time
+/// of the plan finds the original's new drives so.
+fn is_used_without(directory: &Path, plan: &Reshape) -> bool {
+    directory.join(DATA_FILE).is_file() && read(directory).is_none_or(|known| known.id != plan.id)
 }
 
 fn takes_copy(directory: &Path, may_be_empty: bool) -> bool {

@@ -30,7 +30,7 @@ impl Reshaper {
         if runtime.core() == CoreId(0) {
             match plan {
                 Some(plan) => runtime.spawn(self.clone().advance(plan.id)),
-                None => runtime.spawn(self.clone().catch_up()),
+                None => runtime.spawn(self.clone().catch_up(self.store.sets().is_copy())),
             }
         }
         if let Some(plan) = plan {
@@ -58,7 +58,20 @@ impl Reshaper {
     }
 
     /// A node that was offline or replaced may have missed a command, or the deletion of drives.
-    async fn catch_up(self) {
+    async fn catch_up(self, started_as_copy: bool) {
+        // The directories of a restored plan may hold the original's later drives, whose records would
+        // have the restored ones deleted.
+        while started_as_copy
+            && self.committed_plan().await.is_some_and(|it| it.phase == ReshapePhase::Planned)
+        {
+            match self.store.rebalancer().cancel_reshape().await {
+                Ok(_) => tracing::warn!(
+                    "the reshape that was planned when this backup was taken is cancelled; start it \
+                     again if you need it"
+                ),
+                Err(_) => self.pause().await,
+            }
+        }
         self.pause().await;
         let committed = self.committed_plan().await;
         self.note_obstacle(self.store_copies(committed.clone()).await.err());

@@ -13,7 +13,7 @@ use basalt_jobs::{Reshape, ReshapePhase};
 use super::choice::{self, CommandLine};
 use super::directories::drive_in;
 use super::removal;
-use crate::drives::{DATA_FILE, RESHAPE_FILE, hung, previous};
+use crate::drives::{DATA_FILE, RESHAPE_FILE, copy, hung, previous};
 use crate::format::Identity;
 
 pub(super) fn check(
@@ -51,6 +51,22 @@ pub(super) fn check(
         && old.iter().all(|(_, drive)| predates(plan, drive))
     {
         return Err(from_before(plan, path, &own));
+    }
+    if !plan.phase.is_finished() && old.iter().all(|(_, drive)| predates(plan, drive)) {
+        let new = drives.iter().filter(|(_, it)| plan.new.sets.contains(&it.set.0));
+        let has_removal =
+            new.clone().any(|(_, it)| it.sets.removed.contains(SetIndex(plan.old.sets.start)));
+        // A start moves the old drive out of a shared directory before any new drive is formed.
+        let (shared, node) =
+            (layouts.combined.shared_directories(), given.index_in(&layouts.combined));
+        let is_shared = |path| shared.iter().any(|it| (Some(it.node), &it.path) == (node, path));
+        let is_restored = |path| has_removal || is_shared(path) || copy::is_marked(path);
+        let later = Vec::from_iter(new.map(|(path, _)| path.clone()));
+        if let Some((path, _)) = old.iter().find(|(path, _)| is_restored(path))
+            && !later.is_empty()
+        {
+            return Err(before_later_drives(plan, path, &later));
+        }
     }
     let removed = drives.iter().find(|(_, drive)| plan.removed_sets().contains(&drive.set.0));
     match removed {
@@ -93,6 +109,24 @@ fn from_before(plan: &Reshape, drive: &Path, own: &[PathBuf]) -> CommandError {
             names(own),
             plan.change.former_command_line(),
             drive.display()
+        ),
+    )
+}
+
+fn before_later_drives(plan: &Reshape, drive: &Path, later: &[PathBuf]) -> CommandError {
+    refusal(
+        format!(
+            "{} is from before the reshape, probably restored from a backup, but the reshape has since \
+             used {}. Both may hold objects, and neither is deleted",
+            drive.join(DATA_FILE).display(),
+            names(later)
+        ),
+        format!(
+            "to run on restored drives, move {DATA_FILE}* and {RESHAPE_FILE} out of {}, do the same with the \
+             new pool's drives on any other node, and start with `{}`. To go on with the reshaped pool \
+             instead, move those files out of the restored drives",
+            names(later),
+            plan.change.former_command_line(),
         ),
     )
 }

@@ -175,10 +175,12 @@ impl Identities {
         let keys = self.keys().await?;
         let Some((claims, session_token)) = verify(&keys, kind, token) else { return Ok(None) };
         let delegator = Delegator { access_key: claims.delegator.clone(), session_token };
+        // A later end is from a clock that was far ahead.
+        let left_ms = claims.expires_ms.saturating_sub(self.store.runtime().wall().0);
         let is_valid = |caller: &ResolvedDelegator| {
             caller.mark == claims.mark
                 && claims.issued_ms > caller.revoked_ms
-                && self.store.runtime().wall().0 < claims.expires_ms
+                && (1..=LIFETIME_MS + basalt_store::DAY_MS).contains(&left_ms)
         };
         let caller = self.resolve(&delegator, &keys).await?.filter(is_valid);
         Ok(caller.map(|caller| (claims, caller.subject)))

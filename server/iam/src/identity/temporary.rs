@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_store::DAY_MS;
 use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -206,6 +207,9 @@ impl Identities {
             let Some(VerifiedToken { claims, secret, is_from_peer }) = token else {
                 return Ok(None);
             };
+            if self.is_from_the_future(&claims).await? {
+                return Ok(None);
+            }
             let owner = match (&claims.federated_user, &claims.visit) {
                 (Some(federated_user), None) => {
                     self.federated_owner(&unpack(federated_user)?).await?
@@ -247,6 +251,17 @@ impl Identities {
             };
             Ok(Some(owner.by_derived_key(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
         })
+    }
+
+    /// Whether a clock that was far ahead issued the credentials. They would outlast their duration
+    /// by as much.
+    async fn is_from_the_future(&self, claims: &Claims) -> Result<bool> {
+        if claims.iat_ms <= self.store.runtime().wall().0 + DAY_MS {
+            return Ok(false);
+        }
+        // A right clock also dates credentials just after a misdated revocation.
+        let user = Box::pin(self.cached_if::<User>(&claims.parent, Option::is_some)).await?;
+        Ok(user.is_none_or(|user| claims.iat_ms != user.revoked_ms + 1))
     }
 
     /// The user or root, if credentials issued at that time and with that fingerprint are still

@@ -92,6 +92,11 @@ impl Worker for TableWorker {
         Schedule::every(INTERVAL)
     }
 
+    /// A copy's maintenance settings may be the reason for the restore.
+    async fn should_run(&mut self, context: &Context) -> bool {
+        !self.catalog.store.sets().is_copy() && context.is_owner().await
+    }
+
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, reporter) = (&self.catalog.store, context.reporter());
         let mut findings = Findings::default();

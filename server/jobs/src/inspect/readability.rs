@@ -26,6 +26,8 @@ const PAGE_KEYS: u32 = 128;
 const CONCURRENT_RUNS: usize = 2;
 /// A version may be overwritten or moved while it is read, so one failure proves nothing.
 const ATTEMPTS: usize = 3;
+/// Before the next attempt, if the key was contended or its drives did not respond.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A payload of a version, and a run of it.
 pub type Position = (PayloadId, u64);
@@ -112,6 +114,15 @@ impl Inspector {
                     Ok(this.read_runs(&key, &payloads, (&mut from, &mut stored_bytes), until).await)
                 }
                 .await;
+                if let Err(
+                    Error::Conflict
+                    | Error::Busy
+                    | Error::Unknown { .. }
+                    | Error::Unavailable { .. },
+                ) = read
+                {
+                    self.store.runtime().sleep(RETRY_PAUSE).await;
+                }
                 readability = read.unwrap_or_else(|it| Readability::Unreadable(it.to_string()));
                 if !matches!(readability, Readability::Unreadable(_)) {
                     break;

@@ -208,6 +208,7 @@ impl Authorizer {
         };
         let path = &head.target.raw_path;
         verify(path).or_else(|_| verify(&path.replace('%', "%25")))?;
+        self.note_signed(arrival);
         let access_key = claim.access_key.to_owned();
         Ok((Delegator { access_key, session_token: token.map(str::to_owned) }, identity, document))
     }

@@ -32,6 +32,8 @@ pub struct Arrival {
     pub now_ms: u64,
     /// After a step of the system clock, which of the two times the request states.
     pub client: Clients,
+    /// Whether the request may change something and has just been signed, unlike a presigned URL.
+    pub is_writer: bool,
 }
 
 impl Authorizer {
@@ -39,8 +41,12 @@ impl Authorizer {
     pub fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
         let (proxies, now) = (&self.trusted_proxies, self.store.runtime().times());
         let (WallMs(now_ms), client) = time_for(head, &now);
+        let is_writer = client != Clients::Unknown
+            && !head.method.is_safe()
+            && head.headers.contains_key("authorization");
         if let Some(relayed) = head.extensions.get::<Arrival>() {
-            return Arrival { now_ms, client, ..*relayed };
+            // The console signs with this node's own time, which is no evidence.
+            return Arrival { now_ms, client: Clients::Unknown, is_writer: false, ..*relayed };
         }
         let is_secure = proxies.is_secure(peer, &head.headers);
         // MinIO's policies see the protocol of the server's own connection.
@@ -51,15 +57,19 @@ impl Authorizer {
             is_from_trusted_proxy: proxies.contains(peer),
             now_ms,
             client,
+            is_writer,
         }
     }
 
     /// Takes the time of a verified signature as a sign of whether a step of the clock is right.
-    pub(crate) fn note_signed(&self, arrival: Arrival) {
+    pub fn note_signed(&self, arrival: Arrival) {
         if arrival.client != Clients::Unknown
             && let Some(clock) = self.store.runtime().node_clock()
         {
-            clock.note_client(arrival.client);
+            match arrival.is_writer {
+                true => clock.note_writer(arrival.client),
+                false => clock.note_client(arrival.client),
+            }
         }
     }
 }

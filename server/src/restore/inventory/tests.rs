@@ -36,6 +36,26 @@ fn a_backup_is_whole_without_the_drives_that_it_left_out() {
 }
 
 #[test]
+fn without_a_record_half_of_a_large_set_may_be_absent_and_leaves_a_doubt() {
+    let with_drives = |count: usize| {
+        let mut inventory = backup(false, &[2, 3, 4]);
+        let (marker, files) = (inventory.drive(1).marker.clone(), inventory.drive(1).files.clone());
+        let Some(Marker::Complete(marker)) = marker else { panic!("the backup is complete") };
+        for drive in 1..=count {
+            let position = drive as u8;
+            let label = Label { deployment: 1, set: 0, position, set_drives: 16, length: 100 };
+            let marker = Complete { arguments: "drive{1...16}".into(), ..marker.clone() };
+            let (marker, files) = (Some(Marker::Complete(marker)), files.clone());
+            *inventory.drive(drive) =
+                FoundDrive { marker, was_started: false, files, label: Some(label) };
+        }
+        inventory.find_flaw().ok()
+    };
+    assert!(with_drives(8).unwrap().doubt().unwrap().contains("drive9, drive10"));
+    assert!(with_drives(7).is_none());
+}
+
+#[test]
 fn every_difference_from_the_record_is_named() {
     assert_eq!(flaw(true, |_| {}), "");
     assert_eq!(flaw(true, |it| drop(it.drives.remove(&2))), "drive2 is missing");

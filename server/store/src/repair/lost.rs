@@ -162,8 +162,9 @@ impl Repair {
     }
 
     /// Whether a payload of the record has too few intact shards on the drives of `set` that reply.
-    /// If more drives are missing than the parity, that is true of every object and proves nothing,
-    /// so the others are assumed to have their shards.
+    /// If more drives are missing than the payload's parity, that proves nothing, so the others are
+    /// assumed to have their shards. The learner then waits, which keeps a drive that is only
+    /// unmounted from being replaced automatically.
     pub(super) async fn is_unrecoverable(&self, set: SetIndex, key: &Key, record: &Record) -> bool {
         let listed = self.payload_io().payloads_of(key, record).await;
         let mut layouts = listed.unwrap_or_else(|_| record.payloads().collect());
@@ -175,7 +176,8 @@ impl Repair {
         let online: DriveSet = replied.map(|(drive, _)| *drive).collect();
         let missing = (drives - online) | (drives - self.sets().voting_drives(set));
         let parity = self.sets().parity(set, StorageClass::Standard);
-        let assumed = vec![missing.len() > usize::from(parity); layouts.len()];
+        let is_beyond = |it: &Layout| missing.len() > usize::from(parity.min(it.parity_shards));
+        let assumed = Vec::from_iter(layouts.iter().map(is_beyond));
         let mut census = ShardCensus::of(layouts);
         for drive in drives.iter() {
             match replies.iter().find(|(from, _)| *from == drive) {

@@ -127,7 +127,8 @@ impl Sweep<'_> {
     fn has_rested(&self, record: &Record) -> bool {
         let now = self.uploads.runtime().confirmed_wall().0;
         let rested = Duration::from_millis(now.saturating_sub(record.modified_ms()));
-        rested >= self.age
+        // On a copy, an upload is old only because the backup is.
+        rested >= self.age && (self.age.is_zero() || !self.uploads.sets().is_copy())
     }
 
     /// The names of the upload that `key`, its own or a part's, belongs to.
