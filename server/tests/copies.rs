@@ -216,3 +216,35 @@ fn a_copy_leaves_the_directories_of_the_originals_reshape_alone() {
     cluster.start_nodes(&[COPY], &["monday/drive1"]);
     assert!(cluster.path("d1").join(name).exists());
 }
+
+#[test]
+fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 2);
+    cluster.start_nodes(&[COPY], &["old{1...2}"]);
+    cluster.client(COPY).put("/lake", b"");
+    let backup = cluster.command(&["backup", &cluster.url(COPY), "--to", "monday"]).output();
+    assert!(backup.unwrap().status.success());
+    cluster.stop(COPY);
+    let both = ["old{1...2}", "new{1...2}"];
+    let add_pool = |cluster: &mut Cluster| {
+        ["new1", "new2"].iter().for_each(|name| std::fs::create_dir(cluster.path(name)).unwrap());
+        cluster.start_nodes(&[COPY], &both);
+        cluster.stop(COPY);
+    };
+    add_pool(&mut cluster);
+    let restore = cluster.run(&["restore", "monday", both[0], "--confirm", "data-loss"], &[]);
+    assert!(restore.status.success(), "{}", text(&restore.stderr));
+
+    for activates in [false, true] {
+        cluster.start_nodes(&[COPY], &both[..1]);
+        cluster.client(COPY).put("/lake/late", b"late");
+        assert!(!activates || activate(&cluster).is_ok());
+        cluster.stop(COPY);
+        let refusal = cluster.refused_start(&both, &basalt_harness::ROOT).1;
+        assert!(refusal.contains("new1 is not part of the restored backup"), "{refusal}");
+    }
+    ["new1", "new2"].iter().for_each(|name| std::fs::remove_dir_all(cluster.path(name)).unwrap());
+    add_pool(&mut cluster);
+    cluster.start_nodes(&[COPY], &both);
+    assert_eq!(cluster.client(COPY).get("/lake/late"), b"late");
+}

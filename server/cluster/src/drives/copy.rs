@@ -10,8 +10,8 @@ use std::path::Path;
 use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 
-use super::backup::{COPY_FILE, FILE};
-use super::{is_previous, previous};
+use super::backup::{COPY_FILE, FILE, RESTORED_FILE};
+use super::is_previous;
 
 /// A reshape moves a drive into a folder, and leaves the file in the directory.
 fn directory_of(drive: &Path) -> &Path {
@@ -34,6 +34,14 @@ pub(crate) fn unmark(drive: &Path) -> io::Result<()> {
     if !is_marked(drive) {
         return Ok(());
     }
-    previous::remove_files(directory_of(drive), &[FILE, COPY_FILE])?;
-    sync_directory(directory_of(drive))
+    let directory = directory_of(drive);
+    note_use(directory)?;
+    match deletion::replace(
+        directory.join(COPY_FILE),
+        directory.join(RESTORED_FILE),
+        Grounds::OwnFile,
+    ) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        renamed => renamed.and_then(|()| sync_directory(directory)),
+    }
 }
