@@ -42,7 +42,7 @@ pub fn prepare(mut settings: Settings) -> Result<ServerConfig, CommandError> {
     drives::restored::check(&responding)?;
     let probe = |paths: &[PathBuf]| responding_paths(&settings.topology, paths).map(drop);
     let layout = Layout::given(settings.topology.clone(), this).prepare(&responding, probe)?;
-    if layout.topology.nodes.len() < 2 && layout.reshape().is_none() {
+    if layout.reshape().is_none() {
         drives::restored::check_later_sets(&responding)?;
     }
     let (this, given_paths) = (layout.this, paths);

@@ -248,3 +248,25 @@ fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
     cluster.start_nodes(&[COPY], &both);
     assert_eq!(cluster.client(COPY).get("/lake/late"), b"late");
 }
+
+#[test]
+fn a_node_of_a_restored_cluster_refuses_its_drive_of_a_later_pool() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 2);
+    let shell = |cluster: &Cluster, script: &str| {
+        let status =
+            Command::new("sh").args(["-ec", script]).current_dir(cluster.path("")).status();
+        assert!(status.unwrap().success());
+    };
+    cluster.start_nodes(&[0], &["old{1...2}"]);
+    cluster.stop(0);
+    shell(&cluster, "mkdir copy new1 new2; cp -r --sparse=always old? copy");
+    cluster.start_nodes(&[0], &["old{1...2}", "new{1...2}"]);
+    cluster.stop(0);
+    shell(&cluster, "rm -r old?; mv copy/* .; touch old1/basalt.copy");
+    // The node checks its own drives before it asks any peer.
+    let pools = [(0, "old{1...2}"), (0, "new{1...2}"), (1, "other{1...2}")];
+    let pools = pools.map(|(node, drives)| cluster.drive_url(node, drives));
+    let refusal =
+        cluster.refused_start(&pools.each_ref().map(String::as_str), &basalt_harness::ROOT).1;
+    assert!(refusal.contains("new1 is not part of the restored backup"), "{refusal}");
+}

@@ -37,8 +37,7 @@ pub fn check(paths: &[PathBuf]) -> Result<(), CommandError> {
 }
 
 /// Refuses the drives of sets that the deployment got after the backup that it was restored from.
-/// Their records are of a history that the restore has abandoned. `paths` are all drives of a node
-/// without peers.
+/// Their records are of a history that the restore has abandoned. `paths` are this node's drives.
 pub fn check_later_sets(paths: &[PathBuf]) -> Result<(), CommandError> {
     let marker_in =
         |path: &Path| [COPY_FILE, RESTORED_FILE].into_iter().find(|name| path.join(name).is_file());
@@ -63,13 +62,14 @@ pub fn check_later_sets(paths: &[PathBuf]) -> Result<(), CommandError> {
     Err(CommandError::machine(
         format!("drive {path} is not part of the restored backup"),
         format!(
-            "{} was restored from a time before the deployment had that drive",
+            "{} was restored from a backup, and does not know that drive's erasure set",
             first.display()
         ),
         format!(
             "start with the command line from the time of the backup. Leave out {}: the restored \
              drives need nothing from there. Empty those directories before you add them again. If \
-             you meant to restore only some erasure sets, delete {marker} from their drives",
+             you meant to restore only some drives, or if a start was interrupted while it added \
+             empty drives, delete {marker} from the restored drives instead",
             later.join(", ")
         ),
     ))
