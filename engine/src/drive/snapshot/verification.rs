@@ -76,7 +76,7 @@ impl State {
     }
 }
 
-/// Returns the damaged shards, each with the key under which it was staged. `advance` is told the
+/// Returns the damaged shards, each with the key under which it was staged. `advance` receives the
 /// verified bytes, and fails once the snapshot has ended.
 pub(super) async fn run<R: Runtime, S: Storage>(
     drive: &Drive<R, S>,
