@@ -150,6 +150,7 @@ fn the_superblock() {
         position: 2,
         sets: SetCount::new(1, 2),
         forming: true,
+        provisional: false,
         salt: OWNER.salt,
         drive_keys: DriveKeys::default(),
         regions: Regions {

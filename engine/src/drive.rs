@@ -356,6 +356,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().superblock.forming
     }
 
+    /// Whether the drive's set was added, and the earlier sets may not have recorded that yet.
+    pub fn is_provisional(&self) -> bool {
+        self.state.borrow().superblock.provisional
+    }
+
     /// Durably marks the drive as an initialised member of its deployment.
     pub async fn mark_formed(self: &Rc<Self>) -> Result<()> {
         self.state.borrow_mut().superblock.forming = false;

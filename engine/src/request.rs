@@ -302,7 +302,8 @@ pub enum Request {
         limit: u32,
     },
     /// Raises the number of sets in the superblock. `Done` once it is durable. A node passes this on to
-    /// its drives only after it has stopped serving nodes that list fewer sets.
+    /// its drives only after it has stopped serving nodes that list fewer sets. An added set gets it
+    /// only after the earlier sets, because it also confirms a provisional drive.
     RecordSetCount {
         formed: u16,
     },
@@ -616,8 +617,13 @@ pub struct DriveStatus {
     pub corrupt: u64,
     /// Pages of the index that cannot be read. The drive fails the requests that need one, and serves all others.
     pub unreadable_pages: u64,
-    /// The drive is a torn or partial copy, and is still being checked or has lost shards. Only a drive without peers finds that.
+    /// The drive is a torn or partial copy, and is still being checked or has lost shards. Only the drive's own
+    /// node learns this field and the following ones.
     pub is_torn: bool,
     /// It is still finding out whether it is a torn copy.
     pub is_comparing: bool,
+    /// Its file is a copy of one that was not closed.
+    pub is_live_copy: bool,
+    /// As in the superblock.
+    pub is_provisional: bool,
 }

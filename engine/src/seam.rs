@@ -141,6 +141,11 @@ pub trait Storage: 'static {
         BlockCount(u64::MAX)
     }
 
+    /// A number that stays the same across restarts, and differs for a copy of the storage. 0 if unknown.
+    fn instance(&self) -> u64 {
+        0
+    }
+
     /// Fills `buffer` from the blocks at `at`. The content is undefined after an error, and blocks behind the end are one.
     fn read(&self, at: BlockIndex, buffer: Buffer) -> impl Future<Output = (Buffer, Result<()>)>;
 

@@ -52,11 +52,14 @@ const REMOVED_POOLS_AT: usize = SEVERAL_FILES_AT + 1;
 /// From format 8 on: the format that the drive would have without redundant metadata, and whether it has that.
 const PLAIN_FORMAT_AT: usize = 1196;
 const REDUNDANT_AT: usize = PLAIN_FORMAT_AT + 2;
+/// Releases that do not know this field ignore it, and write zeros.
+const INSTANCE_AT: usize = REDUNDANT_AT + 2;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 const CLOSED: u8 = 2;
+const PROVISIONAL: u8 = 4;
 
 const _: () = assert!(DRIVE_KEYS_AT[1] + DRIVE_KEY_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
@@ -118,8 +121,12 @@ pub struct Files {
     pub truncated_at: Option<BlockIndex>,
     /// The drive has no peers, so its metadata survives a bad block by itself.
     pub has_redundant_metadata: bool,
-    /// The last checkpoint was written when the drive was closed. Only recorded with redundant metadata.
+    /// The last checkpoint was written when the drive was closed. Release 0.4.0 records that only with
+    /// redundant metadata.
     pub was_closed: bool,
+    /// The [`Storage::instance`](crate::seam::Storage::instance) that the drive was last known to be
+    /// whole in; 0 where it is not recorded.
+    pub instance: u64,
 }
 
 impl Files {
@@ -166,6 +173,11 @@ pub struct SetCount {
 }
 
 impl SetCount {
+    /// Whether `set` came with a pool after the first start.
+    pub fn is_added(&self, set: SetIndex) -> bool {
+        self.founded > 0 && set.0 >= self.founded
+    }
+
     pub fn new(founded: u16, formed: u16) -> Self {
         Self { founded, formed, removed: RemovedPools::default() }
     }
@@ -185,6 +197,9 @@ pub struct Superblock {
     pub sets: SetCount,
     /// Set from the format of the drive until all drives of the deployment are formatted.
     pub forming: bool,
+    /// Set from the format of an added set until the earlier sets have recorded it. Releases that do
+    /// not know the flag ignore it, and clear it.
+    pub provisional: bool,
     /// Mixed into the checksums of frames; see `format`.
     pub salt: u64,
     pub drive_keys: DriveKeys,
@@ -259,7 +274,9 @@ impl Superblock {
             put(PLAIN_FORMAT_AT, &self.plain_format().to_le_bytes());
             put(REDUNDANT_AT, &[1]);
         }
-        let flags = u8::from(self.forming) * FORMING + u8::from(self.files.was_closed) * CLOSED;
+        let flags = u8::from(self.forming) * FORMING
+            + u8::from(self.files.was_closed) * CLOSED
+            + u8::from(self.provisional) * PROVISIONAL;
         put(10, &[copy as u8, flags]);
         put(12, &(LENGTH as u32).to_le_bytes());
         put(16, &self.drive.0.to_le_bytes());
@@ -301,6 +318,7 @@ impl Superblock {
         }
         put(LENGTH_AT, &self.files.length.0.to_le_bytes());
         put(TRUNCATED_AT, &self.files.truncated_at.map_or(0, |at| at.0).to_le_bytes());
+        put(INSTANCE_AT, &self.files.instance.to_le_bytes());
         let crc = crc64(&buffer[..CRC_AT]);
         buffer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         buffer
@@ -362,6 +380,7 @@ impl Superblock {
                 removed: RemovedPools::decode(&block[REMOVED_POOLS_AT..])?,
             },
             forming: block[11] & FORMING != 0,
+            provisional: block[11] & PROVISIONAL != 0,
             salt: read_u64(block, 72),
             drive_keys: DriveKeys { present, previous },
             regions: Regions {
@@ -384,6 +403,7 @@ impl Superblock {
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
                 has_redundant_metadata,
                 was_closed: block[11] & CLOSED != 0,
+                instance: read_u64(block, INSTANCE_AT),
             },
             map: SetMap {
                 generation: read_u32(block, GENERATION_AT),
@@ -415,6 +435,7 @@ mod tests {
             position: 4,
             sets: SetCount::new(2, 11),
             forming: true,
+            provisional: false,
             salt: 5,
             drive_keys: DriveKeys::default()
                 .rotated([1; DRIVE_KEY_BYTES])

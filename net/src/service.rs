@@ -162,7 +162,10 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             };
             let link = answers.clone();
             runtime.spawn(async move {
-                link.send(Kind::CallAnswer, pack_call_answer(number, &answer.await));
+                link.send(
+                    Kind::CallAnswer,
+                    pack_call_answer(agreed.version, number, &answer.await),
+                );
             });
             Ok(())
         }

@@ -42,9 +42,6 @@ pub fn prepare(mut settings: Settings) -> Result<ServerConfig, CommandError> {
     drives::restored::check(&responding)?;
     let probe = |paths: &[PathBuf]| responding_paths(&settings.topology, paths).map(drop);
     let layout = Layout::given(settings.topology.clone(), this).prepare(&responding, probe)?;
-    if layout.reshape().is_none() {
-        drives::restored::check_later_sets(&responding)?;
-    }
     let (this, given_paths) = (layout.this, paths);
     let paths = layout.topology.located().directories_of(this);
     if layout.topology != settings.topology {
@@ -391,6 +388,7 @@ fn leaves_data_unreachable(refusal: &FormationRefusal) -> bool {
         FormationRefusal::NotAllBlank { occasion: FormatReason::NewPool, .. }
             | FormationRefusal::WrongPosition { .. }
             | FormationRefusal::TooFewToAdd { .. }
+            | FormationRefusal::AfterBackup { .. }
     )
 }
 
@@ -414,7 +412,13 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         FormationRefusal::FewerSets { .. } | FormationRefusal::OtherOrder { .. } => {
             "name every pool in the order in which they were added, beginning with those of the \
              first start. Leave a pool out only after `mc admin decommission status` shows it \
-             as complete. To change the drives of a pool, use `basalt admin reshape`"
+             as complete. After a restore, use the command line from the time of the backup. To \
+             change the drives of a pool, use `basalt admin reshape`"
+        }
+        FormationRefusal::AfterBackup { .. } => {
+            "start every node with the command line from the time of the backup. The restored drives \
+             need nothing from the later pool. Empty its drives before you add them again, or first \
+             copy their objects out with `basalt export`"
         }
         FormationRefusal::Uncounted { .. } => {
             "if that set is new, start once without its pool, on all drives, and add it afterwards; \
@@ -425,7 +429,8 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
         }
         FormationRefusal::OtherSetSize { .. } => {
             "name the drives of each pool as when it was formatted, with the same \
-             BASALT_ERASURE_SET_DRIVE_COUNT if that was set. Then change a pool's drives with \
+             BASALT_ERASURE_SET_DRIVE_COUNT if that was set. After a restore, that is the command \
+             line from the time of the backup. Then change a pool's drives with \
              `basalt admin reshape`, or add new drives as a separate pool, in an argument after the others"
         }
     }

@@ -18,6 +18,7 @@ fn identity(number: u8) -> Identity {
         position: DriveIndex(number % 2),
         sets: SetCount::new(2, 2),
         forming: false,
+        is_confirmed: false,
         map: SetMap { epoch: Epoch(1), generation: 0, drives: members.collect() },
     }
 }

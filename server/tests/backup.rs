@@ -462,3 +462,41 @@ fn a_server_on_four_drives_that_were_copied_one_by_one_says_so_and_is_not_health
         answer.is_ok_and(|answer| answer.status == 503)
     });
 }
+
+/// Each drive has another version of the object, and none is old enough to be out of date.
+#[test]
+fn drives_that_were_copied_within_a_second_fail_the_health_check_while_an_object_is_lost() {
+    let mut cluster = start("d{1...4}");
+    let copy = |cluster: &Cluster, drive: &str, to: &str| {
+        fs::create_dir_all(cluster.path(to)).unwrap();
+        succeed(Command::new("cp").arg("-r").arg(cluster.path(drive)).arg(cluster.path(to)));
+    };
+    for drive in ["d1", "d2", "d3", "d4"] {
+        cluster.client(0).put("/lake/hot", drive.repeat(150_000).as_bytes());
+        cluster.client(0).put("/lake/hot", &[7; 300_000]);
+        copy(&cluster, drive, "torn");
+    }
+    cluster.kill(0);
+    ["d1", "d2", "d3", "d4"].iter().for_each(|drive| copy(&cluster, drive, "whole"));
+    let health = |cluster: &Cluster| {
+        let answer = cluster.client(0).exchange("GET", "/minio/health/cluster", &[], b"");
+        (
+            answer.header("x-basalt-state") == Some("healthy"),
+            answer.header("x-basalt-torn-drives").is_some(),
+            answer.status,
+        )
+    };
+
+    cluster.begin(0, &["torn/d{1...4}"]);
+    cluster.await_line(0, &["erasure set"]);
+    cluster.wait_until("a failed health check", || {
+        let (is_healthy, _, status) = health(&cluster);
+        assert!(!is_healthy);
+        status == 503
+    });
+    cluster.stop(0);
+
+    cluster.start(&["whole/d{1...4}"]);
+    cluster.await_line(0, &["were copied without a stop"]);
+    cluster.wait_until("the state healthy", || health(&cluster) == (true, false, 200));
+}

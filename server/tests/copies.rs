@@ -229,6 +229,7 @@ fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
     let add_pool = |cluster: &mut Cluster| {
         ["new1", "new2"].iter().for_each(|name| std::fs::create_dir(cluster.path(name)).unwrap());
         cluster.start_nodes(&[COPY], &both);
+        await_confirmation(cluster);
         cluster.stop(COPY);
     };
     add_pool(&mut cluster);
@@ -241,7 +242,7 @@ fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
         assert!(!activates || activate(&cluster).is_ok());
         cluster.stop(COPY);
         let refusal = cluster.refused_start(&both, &basalt_harness::ROOT).1;
-        assert!(refusal.contains("new1 is not part of the restored backup"), "{refusal}");
+        assert!(refusal.contains("set 2 is not part of the restored backup"), "{refusal}");
     }
     ["new1", "new2"].iter().for_each(|name| std::fs::remove_dir_all(cluster.path(name)).unwrap());
     add_pool(&mut cluster);
@@ -250,23 +251,42 @@ fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
 }
 
 #[test]
-fn a_node_of_a_restored_cluster_refuses_its_drive_of_a_later_pool() {
+fn a_restored_cluster_refuses_a_later_pool_on_nodes_of_its_own() {
     let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 2);
     let shell = |cluster: &Cluster, script: &str| {
         let status =
             Command::new("sh").args(["-ec", script]).current_dir(cluster.path("")).status();
         assert!(status.unwrap().success());
     };
+    let pools = [(0, "old{1...2}"), (1, "new{1...2}")];
+    let pools = pools.map(|(node, drives)| cluster.drive_url(node, drives));
+    let pools = pools.each_ref().map(String::as_str);
     cluster.start_nodes(&[0], &["old{1...2}"]);
     cluster.stop(0);
     shell(&cluster, "mkdir copy new1 new2; cp -r --sparse=always old? copy");
-    cluster.start_nodes(&[0], &["old{1...2}", "new{1...2}"]);
+    cluster.set("BASALT_CONFIRM", "pools");
+    cluster.start_nodes(&[0, 1], &pools);
+    await_confirmation(&cluster);
     cluster.stop(0);
-    shell(&cluster, "rm -r old?; mv copy/* .; touch old1/basalt.copy");
-    // The node checks its own drives before it asks any peer.
-    let pools = [(0, "old{1...2}"), (0, "new{1...2}"), (1, "other{1...2}")];
-    let pools = pools.map(|(node, drives)| cluster.drive_url(node, drives));
-    let refusal =
-        cluster.refused_start(&pools.each_ref().map(String::as_str), &basalt_harness::ROOT).1;
-    assert!(refusal.contains("new1 is not part of the restored backup"), "{refusal}");
+    // No file marks the restored drives, and the node of the later pool still runs.
+    shell(&cluster, "rm -r old?; mv copy/* .");
+    cluster.begin(0, &pools);
+    let (code, said) = cluster.await_exit(0);
+    assert!(code == Some(1) && said.contains("set 2 is not part of the restored backup"), "{said}");
+    cluster.start_nodes(&[0], &["old{1...2}"]);
+}
+
+/// Waits until the drives `new1` and `new2` know that the earlier sets have recorded their pool.
+fn await_confirmation(cluster: &Cluster) {
+    use std::os::unix::fs::FileExt;
+
+    const FLAGS_AT: u64 = 11;
+    const PROVISIONAL: u8 = 4;
+    let is_confirmed = |drive: &&str| {
+        let (file, mut flags) = (std::fs::File::open(cluster.path(drive).join("basalt.data")), [0]);
+        file.unwrap().read_exact_at(&mut flags, FLAGS_AT).unwrap();
+        flags[0] & PROVISIONAL == 0
+    };
+    cluster
+        .wait_until("the confirmation of the pool", || ["new1", "new2"].iter().all(is_confirmed));
 }

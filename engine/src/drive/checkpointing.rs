@@ -205,13 +205,16 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         superblock.sequence = drive.state.borrow().superblock.sequence + 1;
         superblock.files = drive.state.borrow().superblock.files;
         superblock.sets = drive.state.borrow().superblock.sets;
+        superblock.provisional = drive.is_provisional();
         superblock.drive_keys =
             drive.state.borrow().next_drive_keys(superblock.format, &drive.runtime);
         let is_verified = drive.shard_check.is_resolved(&drive.state.borrow());
         superblock.files.length = drive.storage.geometry().length;
         superblock.files.truncated_at = superblock.files.truncated_at.filter(|_| !is_verified);
-        superblock.files.was_closed =
-            superblock.files.has_redundant_metadata && drive.state.borrow().closing && is_verified;
+        superblock.files.was_closed = drive.state.borrow().closing && is_verified;
+        if is_verified {
+            superblock.files.instance = drive.storage.instance();
+        }
         superblock.root = Root {
             manifest: Some(manifest),
             manifest_copy,

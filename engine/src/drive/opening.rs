@@ -15,6 +15,7 @@ use super::panics::contained;
 use super::read_copies::ReadCopier;
 use super::read_leases::Readers;
 use super::shard_check::ShardCheck;
+use super::torn_copy::LastStop;
 use super::truncation::restore_length;
 use super::upgrade::upgrade_layout;
 use super::{
@@ -98,6 +99,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             position: format.position,
             sets: format.sets,
             forming: true,
+            // The map of a replacement names its predecessor.
+            provisional: format.sets.is_added(format.set)
+                && format.map.drives.iter().any(|member| member.drive == format.drive),
             salt: runtime.random_u64(),
             drive_keys: DriveKeys::default().rotated(runtime.random_secret()),
             regions,
@@ -159,6 +163,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             superblock.drive_keys = found.drive_keys.rotated(runtime.random_secret());
         }
         superblock.files.are_several |= storage.geometry().length > storage.first_file_max();
+        if found.files.instance == 0 {
+            superblock.files.instance = storage.instance();
+        }
         if superblock != found {
             superblock.sequence += 1;
             superblock::write(&storage, &superblock).await?;
@@ -175,8 +182,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         }
         let had_mirrors = superblock.files.has_redundant_metadata;
-        let may_be_torn = !superblock.files.was_closed
-            || loaded.head.sequence != superblock.root.journal_sequence;
+        let stop = LastStop::of(&found, loaded.head.sequence, storage.instance());
         if upgrade_layout(&storage, &mut superblock, &loaded).await? {
             loaded.state.get_mut().forget_index(&runtime);
             loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
@@ -186,7 +192,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Self::of(runtime, storage, loaded);
         drive.installed.replace(installed);
         drive.begin_life().await?;
-        ShardCheck::start(&drive, may_be_torn && drive.map().drive_count() == 1);
+        ShardCheck::start(&drive, stop);
         if has_mirrors && !had_mirrors {
             drive.mirror_writer.mirror_all(&drive);
         }

@@ -277,6 +277,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             unreadable_pages: state.index.tree.losses.count() as u64,
             is_torn: self.shard_check.is_torn(&state),
             is_comparing: self.shard_check.is_comparing(),
+            is_live_copy: self.shard_check.is_live_copy(),
+            is_provisional: state.superblock.provisional,
         }
     }
 }

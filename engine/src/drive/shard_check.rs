@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use super::torn_copy::LastStop;
 use super::verify::verify_payload;
 use super::{CorruptShard, Drive, State, torn_copy};
 use crate::error::{Class, Result};
@@ -29,6 +30,7 @@ pub(super) struct ShardCheck {
     is_checked: Cell<bool>,
     was_torn: Cell<bool>,
     is_comparing: Cell<bool>,
+    is_live_copy: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
     /// Corrupt shards that no local record references. They are reported as scrub results, and the
@@ -37,8 +39,11 @@ pub(super) struct ShardCheck {
 }
 
 impl ShardCheck {
-    /// Starts the check, if the superblock records a truncation or the drive `may_be_torn`.
-    pub(super) fn start(drive: &Rc<Drive<impl Runtime, impl Storage>>, may_be_torn: bool) {
+    /// Starts the check, if the superblock records a truncation or the drive may be torn.
+    pub(super) fn start(drive: &Rc<Drive<impl Runtime, impl Storage>>, stop: LastStop) {
+        let is_lone = drive.map().drive_count() == 1;
+        let may_be_torn = stop == LastStop::Copied || (stop == LastStop::Abrupt && is_lone);
+        drive.shard_check.is_live_copy.set(stop == LastStop::Copied);
         let truncated_at = drive.state.borrow().superblock.files.truncated_at;
         let all = drive.state.borrow().live_segments_from(BlockIndex(0));
         let cut = truncated_at.map(|at| drive.state.borrow().live_segments_from(at));
@@ -46,8 +51,7 @@ impl ShardCheck {
             return drive.shard_check.is_checked.set(true);
         }
         // No other drive can heal what a partial copy of a lone drive lacks.
-        let is_partial =
-            drive.map().drive_count() == 1 && cut.as_ref().is_some_and(|cut| !cut.is_empty());
+        let is_partial = is_lone && cut.as_ref().is_some_and(|cut| !cut.is_empty());
         drive.shard_check.was_torn.set(is_partial);
         drive.shard_check.is_comparing.set(may_be_torn);
         let weak = Rc::downgrade(drive);
@@ -76,7 +80,8 @@ impl ShardCheck {
                     set,
                     position,
                     shards,
-                    "the torn drive was checked: the objects of its lost shards cannot be read"
+                    "the torn drive was checked: the objects of its lost shards cannot be read, unless other \
+                     drives can heal them"
                 );
             } else if is_needed {
                 tracing::info!(
@@ -167,6 +172,10 @@ impl ShardCheck {
     /// The next lost shard that no local record references, for the scrub to report.
     pub(super) fn next_part(&self) -> Option<CorruptShard> {
         self.parts.borrow_mut().pop_front()
+    }
+
+    pub(super) fn is_live_copy(&self) -> bool {
+        self.is_live_copy.get()
     }
 
     pub(super) fn is_comparing(&self) -> bool {

@@ -288,6 +288,8 @@ async fn read_head(
     superblock.files.length = length;
     // The checkpoint may be of an orderly stop, but a server should check the copy all the same.
     superblock.files.was_closed = false;
+    // The snapshots of a set's drives are of one moment, unlike other copies of running drives.
+    superblock.files.instance = 0;
     let mut head: BTreeMap<_, _> = superblock.encode_copies().collect();
     let (ring, tail) = (superblock.regions.journal, superblock.root.journal_at);
     let ranges = match tail <= end.at {

@@ -109,13 +109,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(copies.chosen().is_some_and(is_last))
     }
 
-    /// Makes the number of erasure sets durable, unless the stored number is at least as high.
+    /// Makes the number of erasure sets durable, unless the stored number is at least as high. The
+    /// drive is no longer provisional afterwards.
     pub(super) async fn record_set_count(&self, formed: u16) -> Result<()> {
-        if self.state.borrow().superblock.sets.formed >= formed {
+        if self.state.borrow().superblock.sets.formed >= formed && !self.is_provisional() {
             return Ok(());
         }
         self.check_writable()?;
-        let raise = |it: &mut Superblock| it.sets.formed = it.sets.formed.max(formed);
+        let raise = |it: &mut Superblock| {
+            (it.sets.formed, it.provisional) = (it.sets.formed.max(formed), false);
+        };
         let written = self.superblock_writer.rewrite(self, raise).await;
         written.map(drop).inspect_err(|error| self.fence(error.clone()))
     }

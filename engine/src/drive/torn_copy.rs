@@ -1,4 +1,4 @@
-//! Detects that a drive without peers is a *torn copy*: one that `tar`, `cp` or `rsync` made while
+//! Detects that a drive is a *torn copy*: one that `tar`, `cp` or `rsync` made while
 //! the server ran.
 //!
 //! Such a program reads the superblock and the journal first. If the server reuses space before the
@@ -8,6 +8,7 @@
 //! After each start that did not follow an orderly stop, shards in every segment are therefore
 //! compared with the index: all of them on a small drive, and a sample on a large one. Compaction
 //! frees whole segments, so a sample is enough to find the loss of objects that nobody deleted.
+//! A drive with peers does that only if its file is a copy, so that a crash costs a cluster no reads.
 
 use std::rc::{Rc, Weak};
 
@@ -20,6 +21,7 @@ use crate::error::{Class, Error, Result};
 use crate::format::{Extent, StoredLocation};
 use crate::index::rows::{payload_of, segment_name};
 use crate::seam::{Runtime, Storage};
+use crate::superblock::Superblock;
 use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::units::{BlockCount, BlockIndex, PayloadId};
@@ -28,6 +30,30 @@ use crate::units::{BlockCount, BlockIndex, PayloadId};
 const SAMPLE: usize = 1 << 16;
 /// The fewest in each segment.
 const SAMPLE_OF_SEGMENT_MIN: usize = 2;
+
+/// What a drive shows of the last process that used it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LastStop {
+    Orderly,
+    /// The process crashed, or its storage was copied in a way that leaves no trace.
+    Abrupt,
+    /// The process had not closed the storage of which this one is a copy.
+    Copied,
+}
+
+impl LastStop {
+    /// `next_batch` is the sequence that follows the journal's last batch.
+    pub(super) fn of(found: &Superblock, next_batch: u64, instance: u64) -> Self {
+        let files = found.files;
+        if files.was_closed && next_batch == found.root.journal_sequence {
+            Self::Orderly
+        } else if [0, instance].contains(&files.instance) {
+            Self::Abrupt
+        } else {
+            Self::Copied
+        }
+    }
+}
 
 /// Whether a shard in one of `segments` is not where the index has it. Blocks from `truncated_at`
 /// on are known to be lost. `None` if the drive was closed meanwhile.

@@ -401,6 +401,10 @@ impl Storage for DriveStorage {
         Geometry { length, length_max: self.length_max.get().max(length), unreserved, discards }
     }
 
+    fn instance(&self) -> u64 {
+        self.files.borrow()[0].storage.instance()
+    }
+
     fn first_file_max(&self) -> BlockCount {
         BlockCount(self.growing_at(BlockIndex(0)).1.0)
     }

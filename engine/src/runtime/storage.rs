@@ -46,6 +46,7 @@ struct Inner {
     ring: Rc<Ring>,
     path: PathBuf,
     place: FileIdentity,
+    instance: u64,
     length: Cell<BlockCount>,
     length_max: BlockCount,
     file_max: BlockCount,
@@ -60,6 +61,7 @@ struct Inner {
 /// File properties determined at open.
 struct FileProperties {
     place: FileIdentity,
+    instance: u64,
     length: BlockCount,
     file_max: BlockCount,
     is_device: bool,
@@ -117,13 +119,15 @@ impl DirectStorage {
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its I/O thread cannot start: {error}"), remedy)
         })??;
-        let FileProperties { place, length, file_max, is_device, discards, is_direct } = facts;
+        let FileProperties { place, instance, length, file_max, is_device, discards, is_direct } =
+            facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
                 ring,
                 path: path.to_path_buf(),
                 place,
+                instance,
                 length: Cell::new(length),
                 length_max: if is_device { length } else { length_max.max(length) },
                 file_max,
@@ -228,7 +232,18 @@ fn call_failed(operation: &'static str) -> impl Fn(io::Error) -> Error {
     }
 }
 
+/// A file's inode and time of creation, which no program copies. Device numbers change with a reboot.
+fn instance_of(file: &std::fs::Metadata) -> u64 {
+    let created =
+        file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    (file.ino().rotate_left(32) ^ created.map_or(0, |since| since.as_nanos() as u64)).max(1)
+}
+
 impl Storage for DirectStorage {
+    fn instance(&self) -> u64 {
+        self.inner.instance
+    }
+
     fn geometry(&self) -> Geometry {
         Geometry {
             length: self.inner.length.get(),
@@ -434,6 +449,7 @@ fn open_file(
     }
     let facts = FileProperties {
         place: FileIdentity { device: metadata.dev(), inode: metadata.ino() },
+        instance: if is_device { 0 } else { instance_of(&metadata) },
         length: BlockCount(length_bytes / BLOCK_BYTES as u64),
         file_max: if is_device {
             BlockCount(length_bytes / BLOCK_BYTES as u64)

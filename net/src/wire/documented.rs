@@ -100,8 +100,9 @@ fn the_body_of_each_kind_of_message() {
     let answers =
         replies.map(|reply| line("answer", kind(&reply), pack_answers(vec![(7, drive, reply)])));
     let calls = calls().map(|call| line("call", kind(&call), pack_call(7, &call)));
-    let call_answers = call_answers()
-        .map(|answer| line("answer to a call", kind(&answer), pack_call_answer(7, &answer)));
+    let call_answers = call_answers().map(|answer| {
+        line("answer to a call", kind(&answer), pack_call_answer(VERSION, 7, &answer))
+    });
     let lines: Vec<String> = asks.chain(answers).chain(calls).chain(call_answers).collect();
     let sent = format!("```messages\n{}\n```", lines.join("\n"));
     assert!(page().contains(&sent), "test-vectors.md should show:\n{sent}");

@@ -37,7 +37,8 @@ use basalt_engine::request::{Reply, Request};
 /// Since 11, nodes recognise erasure sets that were declared lost, and drives stage a shard in one
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
 /// compressed. Since 13, drives queue the writers of contended keys. Since 14, nodes move objects to
-/// another pool for each other. Since 15, beacons carry the sender's system time.
+/// another pool for each other. Since 15, beacons carry the sender's system time, and drive reports
+/// say whether an added set is confirmed.
 pub const VERSION: u8 = 15;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
@@ -67,6 +68,8 @@ pub const VERSION_STAGE_LAST: u8 = 12;
 pub const VERSION_TURNS: u8 = 13;
 /// From this version on, beacons carry the sender's system time.
 pub const VERSION_BEACON_TIME: u8 = 15;
+/// The first version whose drive reports say whether an added set is confirmed.
+pub const VERSION_CONFIRMED_SETS: u8 = 15;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 
@@ -132,8 +135,8 @@ pub fn pack_call(number: u32, call: &Call) -> EncodedMessage {
     EncodedMessage { body: call::pack(number, call), payload: Vec::new() }
 }
 
-pub fn pack_call_answer(number: u32, answer: &CallAnswer) -> EncodedMessage {
-    EncodedMessage { body: call::pack_answer(number, answer), payload: Vec::new() }
+pub fn pack_call_answer(version: u8, number: u32, answer: &CallAnswer) -> EncodedMessage {
+    EncodedMessage { body: call::pack_answer(version, number, answer), payload: Vec::new() }
 }
 
 pub fn open_call(body: Body) -> Result<(u32, Call), Malformed> {

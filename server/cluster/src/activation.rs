@@ -31,7 +31,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub const CALL: &str = "activate";
 /// The name under which a peer that is a copy asks this node to read the record again.
 pub const RECHECK_CALL: &str = "recheck-copy";
-const ANNOUNCE_ATTEMPTS: usize = 60;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -75,17 +74,13 @@ pub async fn establish(store: &Store) {
     }
 }
 
-/// Tells the running peers that this node is a copy, if it is. The others read the record when they
-/// start.
+/// Tells each peer that this node is a copy, if it is, and however long the peer is unreachable.
 pub async fn announce(store: Store, overview: Overview) {
     let Overview { nodes, places, .. } = &overview;
     let tell = async |node| {
-        for _ in 0..ANNOUNCE_ATTEMPTS {
-            if !store.sets().is_copy()
-                || nodes.report_within(CALL_TIMEOUT, node, RECHECK_CALL).await.is_ok()
-            {
-                return;
-            }
+        while store.sets().is_copy()
+            && nodes.report_within(CALL_TIMEOUT, node, RECHECK_CALL).await.is_err()
+        {
             store.runtime().sleep(ANNOUNCE_INTERVAL).await;
         }
     };

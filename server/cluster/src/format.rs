@@ -16,7 +16,7 @@
 //! nothing until W drives of every set record
 //! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
 //! empty, and a recorded set whose drives are all blank is reported and left untouched, until the
-//! operator gives it up.
+//! operator gives it up. [`later_pool`] refuses a set that a restore has made unrecorded again.
 //!
 //! A cluster node polls its peers and calls [`decide`] until the decision is not to wait. A single
 //! node decides at once ([`plan`]). [`grace`] limits the wait for sets whose nodes are down.
@@ -26,6 +26,7 @@ pub mod command_line;
 mod error;
 pub mod grace;
 pub mod initialize;
+mod later_pool;
 pub mod round;
 
 use std::collections::BTreeSet;
@@ -52,6 +53,8 @@ pub struct Identity {
     pub position: DriveIndex,
     pub sets: SetCount,
     pub forming: bool,
+    /// Its set was added, and the earlier sets have recorded that.
+    pub is_confirmed: bool,
     pub map: SetMap,
 }
 
@@ -59,7 +62,8 @@ impl Identity {
     pub fn of(superblock: &Superblock) -> Self {
         let Superblock { drive, deployment, set, sets, forming, .. } = *superblock;
         let (position, map) = (DriveIndex(superblock.position), superblock.map.clone());
-        Self { drive, deployment, set, position, sets, forming, map }
+        let is_confirmed = sets.is_added(set) && !superblock.provisional;
+        Self { drive, deployment, set, position, sets, forming, is_confirmed, map }
     }
 
     /// Whether the drive was formatted as a replacement and the crash came before its set knew it:
@@ -92,8 +96,9 @@ impl From<LocationContents> for PositionState {
         match found {
             LocationContents::Blank => Self::Blank,
             LocationContents::Ours(identity) => {
-                let Identity { drive, deployment, set, position, sets, forming, map } = identity;
-                Self::Drive { drive, deployment, set, position, sets, forming, map }
+                let Identity { drive, deployment, set, position, sets, forming, is_confirmed, map } =
+                    identity;
+                Self::Drive { drive, deployment, set, position, sets, forming, is_confirmed, map }
             }
             LocationContents::Unusable(reason) => Self::Unusable(reason),
             LocationContents::Unreached => unreachable!("every node knows its own seats"),
@@ -106,9 +111,25 @@ impl From<PositionState> for LocationContents {
     fn from(standing: PositionState) -> Self {
         match standing {
             PositionState::Blank => Self::Blank,
-            PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
-                Self::Ours(Identity { drive, deployment, set, position, sets, forming, map })
-            }
+            PositionState::Drive {
+                drive,
+                deployment,
+                set,
+                position,
+                sets,
+                forming,
+                is_confirmed,
+                map,
+            } => Self::Ours(Identity {
+                drive,
+                deployment,
+                set,
+                position,
+                sets,
+                forming,
+                is_confirmed,
+                map,
+            }),
             PositionState::Unusable(reason) => Self::Unusable(reason),
         }
     }
@@ -261,6 +282,7 @@ pub fn decide(
         return Ok(Decision::Wait(waiting));
     }
     let deployment = deployment(found)?;
+    later_pool::check(found, deployment)?;
     let sets = count_sets(found, deployment)?;
     let plan = resume(&found[..usize::from(sets.formed)], deployment, sets)?;
     if plan.maps.len() == found.len() {

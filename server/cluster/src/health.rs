@@ -5,6 +5,7 @@
 
 mod backlog;
 mod capacity;
+mod copied;
 pub mod local_changes;
 mod maintenance;
 mod minio_files;
@@ -163,6 +164,7 @@ pub async fn poll_forever(
     let mut redundancy = Redundancy::new(places.clone());
     let mut readiness = Readiness::new(connectivity);
     let mut backlogs: Vec<Backlog> = (0..store.sets().count()).map(|_| Backlog::new()).collect();
+    let mut copies = Vec::from_iter(backlogs.iter().map(|_| copied::CopyCheck::default()));
     let mut capacities = vec![LastReported::default(); store.sets().count().into()];
     let (mut looked, mut works) =
         (runtime.now(), vec![SetProgress::new(); store.sets().count().into()]);
@@ -175,6 +177,7 @@ pub async fn poll_forever(
         readiness.update(&places, &mut fresh).await;
         let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
         for set in &mut fresh {
+            set.copy = copies[usize::from(set.set.0)].verdict(&store, set).await;
             minio_files.add_to(set);
             shared_space.divide(set, |other| store.sets().is_in_use(other));
             let works = &mut works[usize::from(set.set.0)];
@@ -196,7 +199,7 @@ pub async fn poll_forever(
 /// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
 fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
     let state = State::of_all(sets);
-    let torn = sets.iter().flat_map(|set| &set.drives).filter(|(_, it)| it.is_torn).count();
+    let torn = sets.iter().map(SetState::torn_drives).sum::<usize>();
     let is_good = match question {
         Health::Live => true,
         Health::Ready => !sets.is_empty() && !sets.iter().any(|set| set.is_cut_off),

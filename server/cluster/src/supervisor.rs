@@ -293,6 +293,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 position: self.position,
                 sets: self.sets.get(),
                 forming: drive.is_forming(),
+                is_confirmed: self.sets.get().is_added(self.set) && !drive.is_provisional(),
                 map: drive.map(),
             }),
             None => self.location.look().await,

@@ -220,6 +220,7 @@ impl RunningPeerService {
                     position,
                     sets,
                     forming: false,
+                    is_confirmed: sets.is_added(set) && !status.is_provisional,
                     map: status.map,
                 },
                 _ => LocalDriveLocation::new(runtime, drive).look_with_timeout().await.into(),

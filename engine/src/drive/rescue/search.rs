@@ -118,6 +118,7 @@ impl Frames {
             position: 0,
             sets: SetCount::default(),
             forming: false,
+            provisional: false,
             salt: newest.salt,
             drive_keys: DriveKeys::default(),
             // One segment covers every location that a row may have.

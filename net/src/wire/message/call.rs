@@ -198,6 +198,8 @@ pub enum PositionState {
         position: DriveIndex,
         sets: SetCount,
         forming: bool,
+        /// Its set was added, and the earlier sets have recorded that. Older nodes never say so.
+        is_confirmed: bool,
         map: engine::SetMap,
     },
     Unusable(String),
@@ -260,6 +262,9 @@ enum WireAnswer {
     // Since version 11.
     Rebuilt(u16),
     Pools(PoolState),
+    // Since version 15.
+    /// Also with whether each drive is confirmed.
+    PositionReportsAfterAddition(Vec<(WirePositionReport, Vec<u8>, bool)>),
 }
 
 #[derive(Archive, Serialize)]
@@ -390,8 +395,15 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
     Ok((numbered.number.to_native(), call))
 }
 
-pub(super) fn pack_answer(number: u32, answer: &CallAnswer) -> Body {
+pub(super) fn pack_answer(version: u8, number: u32, answer: &CallAnswer) -> Body {
     let answer = match answer {
+        CallAnswer::PositionReports(reports)
+            if version >= super::VERSION_CONFIRMED_SETS && reports.iter().any(is_confirmed) =>
+        {
+            let row =
+                |it| (WirePositionReport::from(it), removed_pools(it).encode(), is_confirmed(it));
+            WireAnswer::PositionReportsAfterAddition(reports.iter().map(row).collect())
+        }
         CallAnswer::Report(json) => WireAnswer::Report(json.clone()),
         CallAnswer::Rebuilt(drives) => WireAnswer::Rebuilt(pack_drives(*drives)),
         CallAnswer::Positions(all) => {
@@ -436,14 +448,11 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             CallAnswer::PositionReports(reports.open(body)?)
         }
         ArchivedWireAnswer::PositionReportsAfterRemoval(pairs) => {
-            let reports = pairs.iter().map(|pair| {
-                let mut report = pair.0.open(body)?;
-                if let PositionState::Drive { sets, .. } = &mut report.state {
-                    sets.removed =
-                        RemovedPools::decode(&pair.1).ok_or(Malformed("removed pools"))?;
-                }
-                Ok(report)
-            });
+            let reports = pairs.iter().map(|it| completed(it.0.open(body)?, &it.1, false));
+            CallAnswer::PositionReports(reports.collect::<Result<_, Malformed>>()?)
+        }
+        ArchivedWireAnswer::PositionReportsAfterAddition(rows) => {
+            let reports = rows.iter().map(|it| completed(it.0.open(body)?, &it.1, it.2));
             CallAnswer::PositionReports(reports.collect::<Result<_, Malformed>>()?)
         }
         ArchivedWireAnswer::Report(json) => CallAnswer::Report(json.to_string()),
@@ -486,18 +495,18 @@ impl From<&PositionReport> for WirePositionReport {
     fn from(report: &PositionReport) -> Self {
         let state = match &report.state {
             PositionState::Blank => WireStanding::Blank,
-            PositionState::Drive { drive, deployment, set, position, sets, forming, map } => {
-                WireStanding::Drive {
-                    drive: drive.0,
-                    deployment: deployment.0,
-                    set: set.0,
-                    position: position.0,
-                    founded_sets: sets.founded,
-                    formed_sets: sets.formed,
-                    forming: *forming,
-                    map: SetMap::from(map),
-                }
-            }
+            PositionState::Drive {
+                drive, deployment, set, position, sets, forming, map, ..
+            } => WireStanding::Drive {
+                drive: drive.0,
+                deployment: deployment.0,
+                set: set.0,
+                position: position.0,
+                founded_sets: sets.founded,
+                formed_sets: sets.formed,
+                forming: *forming,
+                map: SetMap::from(map),
+            },
             PositionState::Unusable(reason) => WireStanding::Unusable(reason.clone()),
         };
         Self { set: report.set.0, position: report.position.0, state }
@@ -525,6 +534,7 @@ impl Open for ArchivedWirePositionReport {
                 position: DriveIndex(*position),
                 sets: SetCount::new(founded_sets.to_native(), formed_sets.to_native()),
                 forming: *forming,
+                is_confirmed: false,
                 map: map.open(body)?,
             },
             ArchivedWireStanding::Unusable(reason) => {
@@ -541,4 +551,21 @@ fn removed_pools(report: &PositionReport) -> RemovedPools {
         PositionState::Drive { sets, .. } => sets.removed,
         PositionState::Blank | PositionState::Unusable(_) => RemovedPools::default(),
     }
+}
+
+fn is_confirmed(report: &PositionReport) -> bool {
+    matches!(report.state, PositionState::Drive { is_confirmed: true, .. })
+}
+
+/// Adds the fields that later versions send beside a report.
+fn completed(
+    mut report: PositionReport,
+    removed: &[u8],
+    confirmed: bool,
+) -> Result<PositionReport, Malformed> {
+    if let PositionState::Drive { sets, is_confirmed, .. } = &mut report.state {
+        sets.removed = RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?;
+        *is_confirmed = confirmed;
+    }
+    Ok(report)
 }

@@ -489,9 +489,11 @@ impl Open for ArchivedStatus {
             payload_bytes: self.payload_bytes.to_native(),
             scrubbed_bytes: self.scrubbed_bytes.to_native(),
             corrupt: self.corrupt.to_native(),
-            // A drive that another node asks has peers.
+            // These are not sent.
             is_torn: false,
             is_comparing: false,
+            is_live_copy: false,
+            is_provisional: false,
         })
     }
 }

@@ -198,6 +198,8 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         unreadable_pages: 5,
         is_torn: false,
         is_comparing: false,
+        is_live_copy: false,
+        is_provisional: false,
         payload_bytes: 6,
         scrubbed_bytes: 7,
         corrupt: 8,
@@ -401,7 +403,7 @@ fn minio_message() -> super::MinioMessage {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
+pub(in crate::wire) fn call_answers() -> [CallAnswer; 12] {
     let standings = [
         PositionState::Blank,
         PositionState::Unusable("it is a foreign directory".to_owned()),
@@ -412,6 +414,7 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
             position: DriveIndex(2),
             sets: SetCount::new(1, 300),
             forming: true,
+            is_confirmed: false,
             map: map(),
         },
     ];
@@ -424,6 +427,10 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
     let mut after_removal = reports.clone();
     if let PositionState::Drive { sets, .. } = &mut after_removal[2].state {
         sets.removed = removed_pools();
+    }
+    let mut after_addition = after_removal.clone();
+    if let PositionState::Drive { is_confirmed, .. } = &mut after_addition[2].state {
+        *is_confirmed = true;
     }
     let description = CallAnswer::Description(Description {
         version: "0.1.0".to_owned(),
@@ -448,7 +455,15 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 11] {
         CallAnswer::Report("{}".to_owned()),
         CallAnswer::Rebuilt(rebuild_job().drives),
         CallAnswer::Pools(super::PoolState::Pending),
+        CallAnswer::PositionReports(after_addition),
     ]
+}
+
+#[test]
+fn an_older_node_gets_drive_reports_without_the_confirmation() {
+    let answers = call_answers();
+    let packed = pack_call_answer(super::VERSION_CONFIRMED_SETS - 1, 6, &answers[11]);
+    assert_eq!(packed.body.to_vec(), pack_call_answer(VERSION, 6, &answers[7]).body.to_vec());
 }
 
 #[test]
@@ -458,7 +473,7 @@ fn calls_and_their_answers_arrive_as_they_were_sent() {
         assert_eq!(open_call(packed.body), Ok((5, call)));
     }
     for answer in call_answers() {
-        let packed = pack_call_answer(6, &answer);
+        let packed = pack_call_answer(VERSION, 6, &answer);
         assert_eq!(open_call_answer(packed.body), Ok((6, answer)));
     }
 }

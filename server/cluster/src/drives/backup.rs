@@ -20,8 +20,6 @@ use super::{DATA_FILE, Fault};
 pub const FILE: &str = "basalt.backup";
 /// The name of [`FILE`] once a server has started on the drive.
 pub const COPY_FILE: &str = "basalt.copy";
-/// The name of [`COPY_FILE`] after the activation.
-pub const RESTORED_FILE: &str = "basalt.restored";
 const INCOMPLETE: &str = "This backup is incomplete. No server starts on it.\n";
 const RESTORING: &str = "A restore to this drive has not finished. Repeat `basalt restore`.\n";
 const COMPLETE: &str = "This backup is complete.\n";

@@ -66,7 +66,7 @@ impl<'a> Contents<'a> {
                 MARKER_FILE if kind.is_file() => contents.accepts_minio = true,
                 NEW_MARKER_FILE if kind.is_file() => {}
                 backup::FILE if kind.is_file() => contents.is_backup = true,
-                backup::COPY_FILE | backup::RESTORED_FILE if kind.is_file() => {}
+                backup::COPY_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
                 RESHAPE_FILE | NEW_RESHAPE_FILE if kind.is_file() => {}
                 PREVIOUS_FOLDER if previous::holds_drive(directory) => contents.has_previous = true,

@@ -10,7 +10,7 @@ use std::path::Path;
 use basalt_engine::runtime::deletion::{self, Grounds};
 use basalt_engine::runtime::file_system::sync_directory;
 
-use super::backup::{COPY_FILE, FILE, RESTORED_FILE};
+use super::backup::{COPY_FILE, FILE};
 use super::is_previous;
 
 /// A reshape moves a drive into a folder, and leaves the file in the directory.
@@ -36,12 +36,8 @@ pub(crate) fn unmark(drive: &Path) -> io::Result<()> {
     }
     let directory = directory_of(drive);
     note_use(directory)?;
-    match deletion::replace(
-        directory.join(COPY_FILE),
-        directory.join(RESTORED_FILE),
-        Grounds::OwnFile,
-    ) {
+    match deletion::remove_file(directory.join(COPY_FILE), Grounds::OwnFile) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        renamed => renamed.and_then(|()| sync_directory(directory)),
+        removed => removed.and_then(|()| sync_directory(directory)),
     }
 }

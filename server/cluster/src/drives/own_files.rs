@@ -30,7 +30,7 @@ pub fn role_of(name: &str) -> Role {
     let is_restored = |name| backup::is_data_file(name) || name == backup::FILE;
     match name {
         _ if is_restored(name) => Role::Drive,
-        backup::COPY_FILE | backup::RESTORED_FILE | RESHAPE_FILE | NEW_RESHAPE_FILE => Role::Drive,
+        backup::COPY_FILE | RESHAPE_FILE | NEW_RESHAPE_FILE => Role::Drive,
         MARKER_FILE | NEW_MARKER_FILE => Role::Drive,
         REPLACE_MARKER_FILE | notice::FILE | notice::FORMER_FILE => Role::Note,
         LOST_AND_FOUND | ROOT_CREDENTIALS_FILE | NEW_ROOT_CREDENTIALS_FILE => Role::Ignored,

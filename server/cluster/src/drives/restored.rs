@@ -1,14 +1,12 @@
 //! Refuses a start on drives whose [backup markers](super::backup) show that a restore stopped half
-//! way, mixed two backups, or has fewer drives than the command line, also at a later start. Nothing
-//! here writes.
+//! way, mixed two backups, or has fewer drives than the command line. Nothing here writes.
 
 use std::path::{Path, PathBuf};
 
 use basalt_config::error::CommandError;
 
-use super::backup::{self, COPY_FILE, Complete, FILE, Marker, RESTORE_AGAIN, RESTORED_FILE};
-use super::{DATA_FILE, DriveRequirements, Fault, Loss, State, current_state, previous};
-use crate::format::{Identity, LocationContents};
+use super::backup::{self, COPY_FILE, Complete, FILE, Marker, RESTORE_AGAIN};
+use super::{DATA_FILE, DriveRequirements, Fault, Loss, State, current_state};
 
 #[derive(Clone, Debug)]
 enum Seen {
@@ -34,45 +32,6 @@ pub fn check(paths: &[PathBuf]) -> Result<(), CommandError> {
     }
     let seen = Vec::from_iter(paths.iter().map(|path| (path.as_path(), look(path))));
     judge(&seen)
-}
-
-/// Refuses the drives of sets that the deployment got after the backup that it was restored from.
-/// Their records are of a history that the restore has abandoned. `paths` are this node's drives.
-pub fn check_later_sets(paths: &[PathBuf]) -> Result<(), CommandError> {
-    let marker_in =
-        |path: &Path| [COPY_FILE, RESTORED_FILE].into_iter().find(|name| path.join(name).is_file());
-    if !paths.iter().any(|path| marker_in(path).is_some()) {
-        return Ok(());
-    }
-    let drives = Vec::from_iter(paths.iter().filter_map(|path| match previous::look(path)? {
-        LocationContents::Ours(drive) if drive.is_of_formed_set() => Some((path, drive)),
-        _ => None,
-    }));
-    let marked = drives.iter().filter_map(|(path, drive)| Some((path, drive, marker_in(path)?)));
-    let Some((first, restored, marker)) = marked.min_by_key(|it| it.1.set) else { return Ok(()) };
-    let ours = drives.iter().filter(|(_, drive)| drive.deployment == restored.deployment);
-    let is_known = |drive: &Identity| drive.set.0 < restored.sets.formed;
-    // A restored drive may be older than the others, which then count the later sets.
-    if ours.clone().any(|(_, it)| is_known(it) && it.sets.formed > restored.sets.formed) {
-        return Ok(());
-    }
-    let later = ours.filter(|(_, drive)| !is_known(drive)).map(|it| it.0.display().to_string());
-    let later = Vec::from_iter(later);
-    let Some(path) = later.first() else { return Ok(()) };
-    Err(CommandError::machine(
-        format!("drive {path} is not part of the restored backup"),
-        format!(
-            "{} was restored from a backup, and does not know that drive's erasure set",
-            first.display()
-        ),
-        format!(
-            "start with the command line from the time of the backup. Leave out {}: the restored \
-             drives need nothing from there. Empty those directories before you add them again. If \
-             you meant to restore only some drives, or if a start was interrupted while it added \
-             empty drives, delete {marker} from the restored drives instead",
-            later.join(", ")
-        ),
-    ))
 }
 
 fn incomplete(path: &Path, fault: Fault) -> CommandError {

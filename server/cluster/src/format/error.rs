@@ -48,6 +48,12 @@ pub enum LayoutMismatch {
         u32::from(set.0) + 1
     )]
     Uncounted { set: SetIndex },
+    #[error(
+        "set {} is not part of the restored backup: it has been in use, but the drives of the \
+         earlier sets are from before its pool was added",
+        u32::from(set.0) + 1
+    )]
+    AfterBackup { set: SetIndex },
     #[error("the drives belong to several deployments: {one} and {other}")]
     SeveralDeployments { one: DeploymentId, other: DeploymentId },
     #[error(

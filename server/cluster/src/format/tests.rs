@@ -23,6 +23,7 @@ fn ours(position: u8, forming: bool) -> LocationContents {
         position: DriveIndex(position),
         sets: SetCount::new(1, 1),
         forming,
+        is_confirmed: false,
         map: map(1),
     })
 }

@@ -111,7 +111,10 @@ pub(super) async fn look(
     state
 }
 
-async fn with_timeout<T>(clock: &impl Runtime, work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn with_timeout<T>(
+    clock: &impl Runtime,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     match select(pin!(work), pin!(liveness::sleep_in_steps(clock, TIMEOUT_POLLS))).await {
         Either::Left((done, _)) => Some(done),
         Either::Right(_) => None,

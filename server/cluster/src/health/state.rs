@@ -81,6 +81,16 @@ impl DriveState {
     }
 }
 
+/// What is known of a set whose drives may be copies of different moments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CopyVerdict {
+    /// They agree, or are no such copies.
+    Sound,
+    Unchecked,
+    /// Objects cannot be read.
+    Torn,
+}
+
 /// What the drives of a set answered in one look. A status alone does not show that a drive serves requests, so each
 /// drive is also sent an ordinary request, the probe.
 #[derive(Default)]
@@ -113,6 +123,7 @@ pub struct SetState {
     pub drives: Vec<(DriveIndex, DriveStatus)>,
     /// Objects are pending heal, not counting writes in flight.
     pub(crate) has_backlog: bool,
+    pub(super) copy: CopyVerdict,
     /// `None` unless the set has keys of MinIO to convert.
     pub minio: Option<MinioRedundancy>,
     /// This node cannot write to the set, and clients should use another node.
@@ -156,6 +167,7 @@ impl SetState {
             read_only,
             drives: statuses,
             has_backlog: false,
+            copy: CopyVerdict::Sound,
             minio: None,
             is_cut_off: false,
             works: SetProgress::new(),
@@ -170,6 +182,15 @@ impl SetState {
     /// What an operator should do, if MinIO's unconverted keys lack redundancy.
     pub fn minio_advice(&self) -> Option<&'static str> {
         self.minio?.advice()
+    }
+
+    /// This node's drives that are torn copies, and have lost objects that no other drive can heal.
+    pub(super) fn torn_drives(&self) -> usize {
+        let is_torn = |status: &DriveStatus| match self.members.len() {
+            1 => status.is_torn,
+            _ => status.is_live_copy && self.copy == CopyVerdict::Torn,
+        };
+        self.drives.iter().filter(|(_, status)| is_torn(status)).count()
     }
 
     /// The most keys that any drive has not settled, including writes in flight.
@@ -193,6 +214,7 @@ impl SetState {
             State::ReadOnly
         } else if sound < self.quorums.drives
             || self.has_backlog
+            || self.copy != CopyVerdict::Sound
             || self.minio.is_some_and(|minio| !minio.is_full())
         {
             State::Degraded

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use basalt_engine::subset::DriveSet;
 use basalt_store::set_name;
 
-use super::state::{DriveState, SetState, State};
+use super::state::{CopyVerdict, DriveState, SetState, State};
 use crate::layout::DeploymentInventory;
 
 pub(crate) struct Redundancy {
@@ -68,6 +68,12 @@ fn message(set: &SetState) -> String {
             Some(advice) => {
                 format!("erasure set degraded: {drives}; reads and writes continue, but {advice}")
             }
+            None if set.copy == CopyVerdict::Torn => format!(
+                "erasure set degraded: {drives}, but they are a torn copy with objects that cannot be read"
+            ),
+            None if set.copy == CopyVerdict::Unchecked => format!(
+                "erasure set degraded: {drives}, and copied drives are being compared; reads and writes continue"
+            ),
             None if set.with(DriveState::Voting).len() == set.quorums.drives => format!(
                 "erasure set degraded: {drives}, objects are pending heal; reads and writes continue"
             ),

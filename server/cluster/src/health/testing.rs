@@ -40,6 +40,8 @@ pub(super) fn answers(
             unreadable_pages: 0,
             is_torn: false,
             is_comparing: false,
+            is_live_copy: false,
+            is_provisional: false,
         };
         (DriveIndex(*position), status)
     };

@@ -78,6 +78,7 @@ fn only_the_committed_plan_lets_a_drive_of_its_own_time_be_deleted() {
         position: DriveIndex(0),
         sets: SetCount::new(1, formed),
         forming: false,
+        is_confirmed: false,
         map: SetMap { epoch: Epoch(1), generation: 0, drives: Vec::new() },
     };
     let copy = plan(Complete, 3);

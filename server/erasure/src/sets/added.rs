@@ -47,7 +47,13 @@ impl ErasureSets {
         Box::pin(async move {
             let formed = self.formed_count();
             if self.state.recorded_count.get() < formed {
-                try_join_all(self.indexes().map(|set| self.record_count_on(set, formed))).await?;
+                let (founded, added): (Vec<_>, Vec<_>) =
+                    self.indexes().partition(|set| set.0 < self.state.founded_sets);
+                try_join_all(founded.iter().map(|set| self.record_count_on(*set, formed))).await?;
+                // In turn, because the request tells an added set that the earlier ones know it.
+                for set in added {
+                    self.record_count_on(set, formed).await?;
+                }
                 self.state.recorded_count.update(|known| known.max(formed));
             }
             Ok(())

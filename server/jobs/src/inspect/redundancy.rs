@@ -1,7 +1,7 @@
 //! Counts the shards that versions have on the drives now, for the maintenance check and the list of degraded objects.
 //! Nothing here heals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
@@ -20,6 +20,8 @@ use crate::Jobs;
 /// The most unsettled keys that are listed of a set.
 pub const UNSETTLED_MAX: usize = 4000;
 const PAGE_KEYS: u32 = 1024;
+/// The unsettled keys of each drive that are searched for an unrecoverable one.
+const SEARCHED_KEYS: u32 = 32;
 /// How long a drive may take for one answer.
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -121,6 +123,45 @@ impl Inspector {
             }
         }
         Unsettled::Keys(keys)
+    }
+
+    /// Whether one of the first unsettled keys of these drives has too few shards left. Healing removes
+    /// the others, so it comes to the front. `None` if that is open.
+    pub async fn has_unrecoverable(&self, set: SetIndex, drives: DriveSet) -> Option<bool> {
+        let page = || Request::Unsettled { after: None, limit: SEARCHED_KEYS };
+        let replies = self.store.sets().poll(set, drives, DEADLINE, page).await;
+        let (mut keys, mut is_complete) = (BTreeSet::new(), replies.len() == drives.len());
+        for (_, reply) in replies {
+            match reply {
+                Reply::Scanned { entries, more } => {
+                    keys.extend(entries.into_iter().map(|entry| entry.key));
+                    is_complete &= !more;
+                }
+                _ => is_complete = false,
+            }
+        }
+        let verdicts = join_all(keys.iter().map(|key| self.is_unrecoverable(set, key))).await;
+        match verdicts.contains(&Some(true)) {
+            true => Some(true),
+            false => (is_complete && !verdicts.contains(&None)).then_some(false),
+        }
+    }
+
+    async fn is_unrecoverable(&self, set: SetIndex, key: &Key) -> Option<bool> {
+        let this = self.store.for_records().inspector();
+        let registers = this.store.registers();
+        let (slot, record) = match registers.decide_head(set, key).await {
+            Ok(Some(head)) => head,
+            Ok(None) | Err(Error::BucketClosing) => return Some(false),
+            Err(Error::Unreadable { .. }) => return Some(true),
+            Err(_) => return None,
+        };
+        let (shards, _) = this.shards_of(key, &record).await;
+        if shards.iter().all(|one| one.redundancy() != Redundancy::Unrecoverable) {
+            return Some(false);
+        }
+        // The shards of a version that has just been superseded are freed.
+        Some(registers.decide_head(set, key).await.ok()?.is_some_and(|head| head.0 == slot))
     }
 
     /// Whether the head of the key may become unreadable without the `drives` of each set.

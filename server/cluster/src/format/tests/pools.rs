@@ -17,6 +17,7 @@ pub(super) fn drive(set: u16, position: u8, (founded, formed): Known) -> Identit
         position: DriveIndex(position),
         sets: SetCount::new(founded, formed),
         forming: false,
+        is_confirmed: false,
         map: SetMap { epoch: Epoch(1), generation: 0, drives },
     }
 }
@@ -84,6 +85,33 @@ fn a_pool_that_was_half_formed_is_formed_anew_or_finished() {
     let finished = planned(&[formed(0, (1, 1)), marked, forming(2, (1, 3))]);
     assert_eq!((finished.forms, finished.founded_sets), (None, 1));
     assert!(finished.steps.iter().flatten().all(|step| matches!(step, Step::Open(_))));
+}
+
+fn confirmed(set: u16, known: Known) -> Vec<LocationContents> {
+    let confirmed = |position| Identity { is_confirmed: true, ..drive(set, position, known) };
+    (0..4).map(|position| LocationContents::Ours(confirmed(position))).collect()
+}
+
+#[test]
+fn a_used_set_that_the_earlier_sets_do_not_know_is_refused() {
+    let after_backup = |set| LayoutMismatch::AfterBackup { set: SetIndex(set) };
+    assert_eq!(refused(&[formed(0, (1, 1)), confirmed(1, (1, 2))]), after_backup(1));
+    assert_eq!(refused(&[formed(0, (2, 2)), gone(), confirmed(2, (2, 3))]), after_backup(2));
+    let third = [formed(0, (1, 2)), confirmed(1, (1, 2)), confirmed(2, (1, 3))];
+    assert_eq!(refused(&third), after_backup(2));
+}
+
+#[test]
+fn a_used_set_starts_if_the_earlier_sets_may_know_it() {
+    // One set of the first pool was restored, or one drive missed the addition.
+    planned(&[formed(0, (2, 2)), formed(1, (2, 3)), confirmed(2, (2, 3))]);
+    let mut one_outdated = gone();
+    one_outdated[0] = LocationContents::Ours(drive(0, 0, (1, 1)));
+    planned(&[one_outdated, confirmed(1, (1, 2))]);
+    // A drive was replaced before the first set had recorded the second.
+    let mut one_replaced = formed(1, (1, 2));
+    one_replaced[0] = confirmed(1, (1, 2)).remove(0);
+    planned(&[formed(0, (1, 1)), one_replaced]);
 }
 
 #[test]

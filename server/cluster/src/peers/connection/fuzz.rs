@@ -47,7 +47,7 @@ fn bodies() -> Vec<Vec<u8>> {
         pack_requests(VERSION, 7, SetIndex(0), requests),
         pack_answers(answers),
         pack_call(1, &mark),
-        pack_call_answer(1, &CallAnswer::PositionReports(reports)),
+        pack_call_answer(VERSION, 1, &CallAnswer::PositionReports(reports)),
     ];
     packed.into_iter().map(|packed| packed.body.to_vec()).collect()
 }
