@@ -31,6 +31,10 @@ pub(super) const OWN: &str = "_basalt";
 const DEPLOYMENT_FILE: &str = "deployment";
 const PARTIAL: &str = "partial";
 const REPLACED: &str = "replaced";
+/// Objects are decrypted, and their names are private too. The directory that was given may be open
+/// to others, so everything in it is created for the owner alone.
+const FILE_MODE: u32 = 0o600;
+const DIRECTORY_MODE: u32 = 0o700;
 
 /// What tells the file of an object from that of another version, and from a changed file.
 #[derive(Clone, Copy)]
@@ -134,7 +138,7 @@ fn open_directory(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
 fn make_directory(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
     match open_directory(&parent, name) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            match mkdirat(&parent, name, 0o777.into()) {
+            match mkdirat(&parent, name, DIRECTORY_MODE.into()) {
                 Ok(()) | Err(Errno::EXIST) => open_directory(parent, name),
                 Err(error) => Err(error.into()),
             }
@@ -147,7 +151,7 @@ fn make_directory(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
 fn create(directory: impl AsFd, name: &str) -> io::Result<File> {
     deletion::remove_file_at(&directory, name, Grounds::OwnFile)?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    Ok(openat(directory, name, flags, 0o666.into())?.into())
+    Ok(openat(directory, name, flags, FILE_MODE.into())?.into())
 }
 
 impl Directory {
@@ -155,8 +159,7 @@ impl Directory {
     pub(super) fn open(path: &Path, deployment: DeploymentId) -> Result<Self, CommandError> {
         let failed = |error| unwritable(path, &error);
         let what = || format!("{} cannot hold the export", path.display());
-        // It will hold decrypted objects.
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
+        fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).map_err(failed)?;
         let root = OwnedFd::from(File::open(path).map_err(failed)?);
         let own = File::from(make_directory(&root, OWN).map_err(failed)?);
         if matches!(own.try_lock(), Err(fs::TryLockError::WouldBlock)) {
