@@ -131,6 +131,32 @@ test("a public prefix opens only its own objects, and marks the bucket", async (
   assert.equal(await badge.count(), 0);
 });
 
+test("the server says which prefixes are open", async () => {
+  const anybody = (Resource, more) => ({
+    ...allow("s3:GetObject"),
+    Principal: "*",
+    Resource: `arn:aws:s3:::intranet${Resource}`,
+    ...more,
+  });
+  const setPolicy = (...Statement) =>
+    node.put("/intranet?policy", JSON.stringify({ Version: "2012-10-17", Statement }));
+  await node.put("/intranet");
+  await setPolicy(
+    anybody("/staff/*", { Condition: { IpAddress: { "aws:SourceIp": "10.0.0.0/8" } } }),
+  );
+  await open("intranet", "access");
+  await person.sees("Access: custom");
+  await seesIn(person, "Public prefixes", "Conditional");
+
+  await setPolicy(anybody("/open/*"), anybody("*"));
+  await person.open("buckets");
+  await open("intranet", "access");
+  await person.press("Delete open/*");
+  await person.press("Delete");
+  await person.sees("still have access through intranet*");
+  await person.press("Cancel");
+});
+
 test("object lock and a compliance default need confirmation", async () => {
   const mode = () => headerOfNewObject("vault", "x-amz-object-lock-mode");
   await person.open("buckets");

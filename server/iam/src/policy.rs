@@ -5,6 +5,7 @@
 //! is synchronous and uses no HTTP, storage or clock.
 
 pub mod action;
+mod anonymous;
 mod builtin;
 mod condition;
 mod cost;
@@ -23,6 +24,7 @@ mod principal;
 mod tables;
 
 pub use action::{Action, Scope};
+pub use anonymous::{AnonymousAccess, Grant};
 pub use builtin::{BUILTIN, DENIAL};
 pub use cost::check_cost;
 pub use dialect::Dialect;

@@ -167,8 +167,37 @@ export function setEncryption(
 
 export const policy = (bucket: string) =>
   json(relay("GET", setting(bucket, "policy"))).then(indented, unless("NoSuchBucketPolicy", ""));
-export const isPublic = async (bucket: string) =>
-  /true/i.test(xml.text(await ask("GET", setting(bucket, "policyStatus")), "IsPublic"));
+
+/** What the server's policy evaluator leaves open without credentials below a prefix. */
+export interface AnonymousAccess {
+  permission: "private" | "download" | "upload" | "public" | "custom";
+  /** The public access block suspends the policy. */
+  isBlocked: boolean;
+  grants: { resource: string; actions: string[]; isConditional: boolean; coversPrefix: boolean }[];
+}
+
+export async function anonymousAccess(bucket: string, prefix = ""): Promise<AnonymousAccess> {
+  const to = target({ bucket }, { policy: "", "x-basalt-anonymous-access": prefix });
+  const answer = await json<{ anonymousAccess?: AnonymousAccess }>(relay("GET", to)).catch(
+    unless("NoSuchBucketPolicy", null),
+  );
+  // A node of an earlier release returns the policy itself.
+  const permission = answer ? "custom" : "private";
+  return answer?.anonymousAccess ?? { permission, isBlocked: false, grants: [] };
+}
+
+/** `custom` is open to some anonymous clients, such as those of one network. */
+export async function access(bucket: string) {
+  const [anonymous, status] = await Promise.all([
+    anonymousAccess(bucket).catch(unless("AccessDenied", null)),
+    ask("GET", setting(bucket, "policyStatus")).catch(unless("AccessDenied", null)),
+  ]);
+  if (anonymous?.permission === "private") return "private";
+  if (status && /true/i.test(xml.text(status, "IsPublic"))) return "public";
+  if (anonymous) return anonymous.permission === "custom" ? "custom" : "public";
+  return status ? "not public" : undefined;
+}
+
 export const setPolicy = (bucket: string, document: string) =>
   put(bucket, "policy", document.trim());
 

@@ -1,5 +1,5 @@
-// Reads and edits the statements of a bucket policy that open objects to everybody. An edit keeps
-// denials, conditions and the rights of named principals.
+// Edits the statements of a bucket policy that open objects to everybody. An edit keeps denials,
+// conditions and the rights of named principals. What is open, before and after, the server says.
 
 import * as buckets from "./buckets";
 
@@ -14,9 +14,12 @@ interface Statement {
 }
 
 export interface PublicPrefix {
-  /** Matches keys, such as `images/*`. */
+  /** Matches keys, such as `images/*`. Outside the bucket's keys, it is the whole resource. */
   pattern: string;
   actions: string[];
+  isConditional: boolean;
+  /** Whether `remove` can find its statements. */
+  isRemovable: boolean;
 }
 
 const list = (many?: Many) => [many ?? []].flat();
@@ -40,18 +43,26 @@ async function edit(bucket: string, change: (statements: Statement[]) => Stateme
 }
 
 export async function all(bucket: string): Promise<PublicPrefix[]> {
-  const found = new Map<string, string[]>();
-  for (const { Resource, Action } of (await read(bucket)).Statement.filter(isOpen))
-    for (const resource of list(Resource).filter((one) => one.startsWith(objectsOf(bucket)))) {
-      const pattern = resource.slice(objectsOf(bucket).length);
-      found.set(pattern, [...new Set([...(found.get(pattern) ?? []), ...list(Action)])]);
-    }
-  return [...found].map(([pattern, actions]) => ({ pattern, actions }));
+  const { grants } = await buckets.anonymousAccess(bucket);
+  // The bucket itself is named only if no prefix accounts for its statements.
+  const ofObjects = grants.filter(({ resource }) => resource !== bucket);
+  const found = new Map<string, PublicPrefix>();
+  for (const { resource, actions, isConditional } of ofObjects.length > 0 ? ofObjects : grants) {
+    const isOfKeys = resource.startsWith(`${bucket}/`);
+    const id = `${isConditional} ${resource}`;
+    found.set(id, {
+      pattern: isOfKeys ? resource.slice(bucket.length + 1) : `arn:aws:s3:::${resource}`,
+      actions: [...new Set([...(found.get(id)?.actions ?? []), ...actions])],
+      isConditional,
+      isRemovable: isOfKeys && !isConditional,
+    });
+  }
+  return [...found.values()];
 }
 
 /** Allows downloads, but no listing. */
-export const add = (bucket: string, prefix: string) =>
-  edit(bucket, (statements) => [
+export async function add(bucket: string, prefix: string) {
+  await edit(bucket, (statements) => [
     ...statements,
     {
       Effect: "Allow",
@@ -60,9 +71,14 @@ export const add = (bucket: string, prefix: string) =>
       Resource: [`${objectsOf(bucket)}${prefix}*`],
     },
   ]);
+  const { permission, isBlocked } = await buckets.anonymousAccess(bucket, prefix);
+  if (permission !== "private") return;
+  const obstacle = isBlocked ? "the public access block" : "a denial in the access policy";
+  throw new Error(`The prefix is saved, but ${obstacle} keeps it private. Change that to open it.`);
+}
 
 /** Also withdraws the listing of the prefix, which `anonymous set download` allows. */
-export function remove(bucket: string, pattern: string) {
+export async function remove(bucket: string, pattern: string) {
   const [objects, prefix] = [objectsOf(bucket) + pattern, pattern.replace(/\*$/, "")];
   const reduced = (statement: Statement): Statement[] => {
     const listed = statement.Condition?.StringEquals;
@@ -78,9 +94,15 @@ export function remove(bucket: string, pattern: string) {
   };
   const onlyLocates = (statement: Statement) =>
     isOpen(statement) && list(statement.Action).join() === "s3:GetBucketLocation";
-  return edit(bucket, (statements) => {
+  await edit(bucket, (statements) => {
     const rest = statements.flatMap(reduced);
-    const isPrivate = rest.filter(isForEverybody).every(onlyLocates);
-    return isPrivate ? rest.filter((statement) => !onlyLocates(statement)) : rest;
+    const isLast = rest.filter(isForEverybody).every(onlyLocates);
+    return isLast ? rest.filter((statement) => !onlyLocates(statement)) : rest;
   });
+  const { grants } = await buckets.anonymousAccess(bucket, pattern.replace(/[*?].*/s, ""));
+  const left = grants.find((one) => one.coversPrefix || one.resource === `${bucket}/${pattern}`);
+  if (left)
+    throw new Error(
+      `Anonymous clients still have access through ${left.resource}. Edit the access policy to withdraw it.`,
+    );
 }

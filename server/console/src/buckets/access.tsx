@@ -90,7 +90,7 @@ export function PublicPrefixes({ bucket, can }: BucketProps) {
         />
       </FormDialog>,
     );
-  const item = ({ pattern, actions }: prefixes.PublicPrefix) => {
+  const item = ({ pattern, actions, isConditional, isRemovable }: prefixes.PublicPrefix) => {
     const remove = () =>
       confirmDeletion(`public access to ${pattern}`, "The objects stay.", () =>
         prefixes.remove(bucket, pattern),
@@ -98,8 +98,9 @@ export function PublicPrefixes({ bucket, can }: BucketProps) {
     return (
       <Item
         name={pattern}
+        badge={isConditional && <Badge tone="warn">Conditional</Badge>}
         facts={[["Allows", actions.join(", ")]]}
-        onDelete={mayEdit ? remove : undefined}
+        onDelete={mayEdit && isRemovable ? remove : undefined}
       />
     );
   };

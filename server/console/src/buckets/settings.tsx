@@ -54,10 +54,10 @@ export const BucketTabs = ({ bucket, current }: Of & { current: string }) => (
 
 /** Leaves out what the user may not read. */
 export function Summary({ bucket }: Of) {
-  const isPublic = useLoad(() => buckets.isPublic(bucket)).data;
+  const access = useLoad(() => buckets.access(bucket)).data;
   const versioning = useLoad(() => buckets.versioning(bucket)).data?.status;
   const known = [
-    isPublic !== undefined && `Access: ${isPublic ? "public" : "private"}`,
+    access && `Access: ${access}`,
     versioning !== undefined && `Versioning: ${versioning.toLowerCase() || "off"}`,
   ];
   return <>{known.filter(Boolean).join(" · ") || "\u00a0"}</>;

@@ -274,6 +274,18 @@ impl Condition {
         is_positive && self.key.is_existing_tag() && !matches!(self.test, Test::Absent(_))
     }
 
+    /// Whether it can hold for a listing that shows keys with `prefix`. In doubt, it can.
+    pub(super) fn may_list(&self, prefix: &str) -> bool {
+        let is_positive = !self.negated && !self.if_exists && self.set != Set::ForAll;
+        match &self.test {
+            Test::Text(patterns) if is_positive && self.key == Key::Named(Name::Prefix) => {
+                let mut heads = patterns.iter().map(Pattern::fixed_head);
+                heads.any(|head| head.starts_with(prefix) || prefix.starts_with(&head))
+            }
+            _ => true,
+        }
+    }
+
     /// Whether the result depends on a part of the request that `facts` lacks.
     pub(super) fn depends_on_request(&self, facts: &ConditionValues) -> bool {
         self.uses_existing_tags() || (self.key.is_from_request() && facts.get(&self.key).is_none())

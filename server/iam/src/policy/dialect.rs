@@ -23,21 +23,21 @@ impl Dialect {
         request: &AccessRequest<'_>,
         path: &str,
     ) -> bool {
-        if !statement.includes(request.caller) {
-            return false;
-        }
-        let action = request.action;
+        statement.includes(request.caller)
+            && self.covers(statement, request.action)
+            && match self {
+                Self::Minio if request.action.scope().is_of_s3() => {
+                    matches_in_minio(statement, request, path)
+                }
+                Self::S3 | Self::TakenOver | Self::Minio => statement.matches(request, path),
+            }
+    }
+
+    pub(super) fn covers(self, statement: &Statement, action: Action) -> bool {
         match self {
-            Self::Minio if action.scope().is_of_s3() => {
-                statement.minio_actions.contains(&action)
-                    && matches_in_minio(statement, request, path)
-            }
-            Self::TakenOver => {
-                covers_after_takeover(statement, action) && statement.matches(request, path)
-            }
-            Self::S3 | Self::Minio => {
-                statement.actions.contains(&action) && statement.matches(request, path)
-            }
+            Self::Minio if action.scope().is_of_s3() => statement.minio_actions.contains(&action),
+            Self::TakenOver => covers_after_takeover(statement, action),
+            Self::S3 | Self::Minio => statement.actions.contains(&action),
         }
     }
 }

@@ -149,6 +149,16 @@ impl Key {
         Name::ALL.iter().find(same).map(|name| Self::Named(*name))
     }
 
+    /// As a policy writes it.
+    pub(super) fn written(&self) -> String {
+        match self {
+            Self::Named(name) => name.text().to_owned(),
+            Self::ExistingObjectTag(tag) => format!("{EXISTING_TAG}{tag}"),
+            Self::RequestObjectTag(tag) => format!("{REQUEST_TAG}{tag}"),
+            Self::TypeOfCredentials => Name::PrincipalType.text().to_owned(),
+        }
+    }
+
     /// The length of the tag name, if the key has one.
     pub(super) fn tag_bytes(&self) -> usize {
         match self {

@@ -135,12 +135,59 @@ impl Pattern {
 
     /// Whether it could match `prefix` followed by some text. In doubt, it could.
     pub(super) fn may_match_with_prefix(&self, prefix: &str) -> bool {
+        let fixed = self.fixed_head();
+        fixed.starts_with(prefix) || (!self.is_fixed() && prefix.starts_with(&fixed))
+    }
+
+    /// The text before the first wildcard or variable.
+    pub(super) fn fixed_head(&self) -> String {
         let fixed = self.pieces.iter().map_while(|piece| match piece {
             Piece::Character(one) => Some(*one),
             Piece::One | Piece::Any | Piece::Variable(_) => None,
         });
-        let fixed = String::from_iter(fixed);
-        fixed.starts_with(prefix) || (!self.is_fixed() && prefix.starts_with(&fixed))
+        fixed.collect()
+    }
+
+    /// Whether it matches `prefix` followed by some text.
+    pub(super) fn matches_some_with_prefix(&self, prefix: &str, facts: &ConditionValues) -> bool {
+        let is_unset = |it: &Piece| matches!(it, Piece::Variable(_)) && it.value(facts).is_none();
+        if self.pieces.iter().any(is_unset) {
+            return false;
+        }
+        let mut rest = prefix.chars();
+        for piece in &self.pieces {
+            let mut comes_next = |one: char| rest.next().is_none_or(|next| next == one);
+            let fits = match piece {
+                Piece::Any => return true,
+                Piece::Character(one) => comes_next(*one),
+                Piece::Variable(_) => {
+                    piece.value(facts).is_some_and(|it| it.chars().all(comes_next))
+                }
+                Piece::One => {
+                    rest.next();
+                    true
+                }
+            };
+            if !fits {
+                return false;
+            }
+        }
+        rest.next().is_none()
+    }
+
+    /// As a policy writes it.
+    pub(super) fn written(&self) -> String {
+        let written = self.pieces.iter().map(|piece| match piece {
+            Piece::Character(one @ ('*' | '?')) => format!("${{{one}}}"),
+            Piece::Character(one) => one.to_string(),
+            Piece::One => "?".to_owned(),
+            Piece::Any => "*".to_owned(),
+            Piece::Variable(variable) => match &variable.default {
+                Some(default) => format!("${{{}, '{default}'}}", variable.key.written()),
+                None => format!("${{{}}}", variable.key.written()),
+            },
+        });
+        written.collect()
     }
 
     /// Whether it matches `folder` followed by some name without a slash.

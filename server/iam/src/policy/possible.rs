@@ -30,18 +30,18 @@ pub struct PlannedRequest<'a> {
 
 /// How many of the possible requests something applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Applies {
+pub(super) enum Applies {
     Never,
     Sometimes,
     Always,
 }
 
 impl Applies {
-    fn always_if(holds: bool) -> Self {
+    pub(super) fn always_if(holds: bool) -> Self {
         if holds { Self::Always } else { Self::Never }
     }
 
-    fn negated(self) -> Self {
+    pub(super) fn negated(self) -> Self {
         match self {
             Self::Never => Self::Always,
             Self::Sometimes => Self::Sometimes,

@@ -24,16 +24,24 @@ impl Authorizer {
     pub(super) fn choose_dialect(&self, requester: &mut Requester, request: Option<&Request>) {
         let is_file_user =
             || requester.user().is_some_and(|user| self.authenticator.is_file_user(user));
-        requester.dialect = if self.compat.get().has_minio_policies && !is_file_user() {
-            Dialect::Minio
-        } else if self.is_takeover && !is_file_user() {
-            Dialect::TakenOver
-        } else {
-            Dialect::S3
+        requester.dialect = match self.dialect() {
+            dialect if dialect != Dialect::S3 && !is_file_user() => dialect,
+            _ => Dialect::S3,
         };
         requester.operation = request.map(|request| request.operation);
         if requester.follows_minio() {
             adapt_values(&mut requester.facts, request);
+        }
+    }
+
+    /// The rules for all callers but the users of a file.
+    pub(crate) fn dialect(&self) -> Dialect {
+        if self.compat.get().has_minio_policies {
+            Dialect::Minio
+        } else if self.is_takeover {
+            Dialect::TakenOver
+        } else {
+            Dialect::S3
         }
     }
 }

@@ -27,7 +27,7 @@ impl PolicyCache {
         Self { parsed: RefCell::new(Lru::charged(pool, Purpose::BucketPolicies)) }
     }
 
-    pub(super) fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, S3Error> {
+    pub(crate) fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, S3Error> {
         let mut parsed = self.parsed.borrow_mut();
         if let Some((of, policy)) = parsed.get(bucket)
             && *of == text

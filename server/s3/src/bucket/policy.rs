@@ -4,13 +4,16 @@
 //! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
 //! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
-use basalt_iam::policy::{Json, POLICY_BYTES_MAX, Policy, PolicyError, PolicyOwner, compact};
+use basalt_iam::policy::{
+    AnonymousAccess, Grant, Json, POLICY_BYTES_MAX, Policy, PolicyError, PolicyOwner, compact,
+};
 use basalt_wire::text_encoding;
 use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http_body::Body;
+use serde_json::json;
 
 use super::BucketApi;
 use crate::auth::Authorized;
@@ -18,11 +21,13 @@ use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::document_within;
 use crate::protocol::configuration::POLICY;
-use crate::protocol::request::Request;
+use crate::protocol::request::{Request, check_key};
 use crate::protocol::response::{self, S3Response};
 
 /// Longest policy with its white space.
 const BODY_BYTES_MAX: usize = 128 << 10;
+/// With this parameter, GetBucketPolicy returns what the policy leaves open below a prefix.
+const ANONYMOUS_ACCESS: &str = "x-basalt-anonymous-access";
 
 impl BucketApi {
     pub(crate) async fn get_bucket_policy(
@@ -31,10 +36,49 @@ impl BucketApi {
         _authorized: Authorized,
     ) -> Result<S3Response, S3Error> {
         let kept = self.store.buckets().setting(request.bucket(), POLICY).await?;
-        let kept = kept.ok_or_else(|| S3Error::of(Code::NoSuchBucketPolicy))?;
-        let mut answer = response::text(String::from_utf8_lossy(&kept).into_owned());
+        let text = match (request.parameter(ANONYMOUS_ACCESS), kept) {
+            (Some(prefix), kept) => self.anonymous_access(request.bucket(), prefix, kept).await?,
+            (None, Some(kept)) => String::from_utf8_lossy(&kept).into_owned(),
+            (None, None) => return Err(S3Error::of(Code::NoSuchBucketPolicy)),
+        };
+        let mut answer = response::text(text);
         response::set(&mut answer, CONTENT_TYPE, "application/json");
         Ok(answer)
+    }
+
+    /// The document from which the client and the console learn whether a prefix is public.
+    async fn anonymous_access(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        policy: Option<Bytes>,
+    ) -> Result<String, S3Error> {
+        check_key(prefix.as_bytes())?;
+        // One that is not understood allows nothing.
+        let policy = policy.and_then(|text| self.auth.policies.read(bucket, text).ok());
+        let is_blocked = policy.as_ref().is_some_and(|policy| policy.is_public())
+            && self.auth.public_access(bucket).await?.restricts;
+        let access = match policy.filter(|_| !is_blocked) {
+            Some(policy) => policy.anonymous_access(bucket, prefix, self.auth.dialect()),
+            None => AnonymousAccess::default(),
+        };
+        let describe = |grant: &Grant| {
+            json!({
+                "resource": grant.resource,
+                "actions": Vec::from_iter(grant.actions.iter().map(ToString::to_string)),
+                "reads": grant.reads(),
+                "writes": grant.writes(),
+                "isConditional": grant.is_conditional,
+                "coversPrefix": grant.covers_prefix,
+            })
+        };
+        let described = json!({
+            "permission": access.permission(),
+            "isBlocked": is_blocked,
+            "isKeyReadable": access.is_key_readable,
+            "grants": Vec::from_iter(access.grants.iter().map(describe)),
+        });
+        Ok(json!({ "anonymousAccess": described }).to_string())
     }
 
     pub(crate) async fn put_bucket_policy<B: Body<Data = Bytes> + Unpin>(
