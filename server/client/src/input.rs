@@ -1,11 +1,50 @@
 //! Reads what a command does not take as an argument: secrets and documents.
 
+mod shape;
+
 use std::io::{self, IsTerminal};
 
 use console::Term;
 use serde_json::Value;
 
 use crate::error::{Context, Error, Result};
+use crate::output::without_empty;
+use Shape::{Any, Either, List, Object, Text};
+pub(crate) use shape::{CORRECT_IT, Shape};
+
+const TEXTS: Shape = Either(&[Text, List(&Text)]);
+const PRINCIPAL: Shape = Either(&[
+    TEXTS,
+    Object(&[("AWS", TEXTS), ("CanonicalUser", TEXTS), ("Federated", TEXTS), ("Service", TEXTS)]),
+]);
+const STATEMENT: Shape = Object(&[
+    ("Sid", Text),
+    ("Effect", Text),
+    ("Principal", PRINCIPAL),
+    ("NotPrincipal", PRINCIPAL),
+    ("Action", TEXTS),
+    ("NotAction", TEXTS),
+    ("Resource", TEXTS),
+    ("NotResource", TEXTS),
+    ("Condition", Any),
+]);
+/// Of a bucket, a user or an access key.
+pub(crate) const POLICY: Shape = Object(&[
+    ("Version", Text),
+    ("Id", Text),
+    ("Statement", Either(&[List(&STATEMENT), STATEMENT])),
+]);
+const ALIAS: Shape = Object(&[
+    ("url", Text),
+    ("accessKey", Text),
+    ("secretKey", Text),
+    ("sessionToken", Text),
+    ("api", Text),
+    ("path", Text),
+    ("license", Text),
+    ("apiKey", Text),
+    ("src", Text),
+]);
 
 /// Reads a line from standard input. A terminal shows the label, and does not echo a secret.
 pub(crate) fn prompt(label: &str, is_secret: bool) -> Result<String> {
@@ -35,8 +74,28 @@ pub(crate) fn read_input(file: Option<&str>) -> Result<String> {
     read.map_err(Error::from).and_then(decode).context(what)
 }
 
-pub(crate) fn read_json(file: Option<&str>) -> Result<Value> {
-    let document = serde_json::from_str(&read_input(file)?);
-    let document = document.map_err(|error| Error::new(error, "correct the document"));
-    document.context(|| format!("{} is not valid JSON", file.unwrap_or("standard input")))
+/// The JSON in a file or on standard input, with its members spelled as in `shape`.
+pub(crate) fn read_document(file: Option<&str>, shape: &Shape) -> Result<Value> {
+    read_with_text(file, shape).map(|(document, _)| document)
+}
+
+/// A policy as its author wrote it, so that a store's errors name the right lines. Only one with
+/// members in another letter case is rewritten.
+pub(crate) fn read_policy_text(file: &str) -> Result<String> {
+    read_with_text(Some(file), &POLICY).map(|(_, text)| text)
+}
+
+/// The output of `alias export`.
+pub(crate) fn read_alias(file: Option<&str>) -> Result<Value> {
+    read_document(file, &ALIAS).map(without_empty)
+}
+
+fn read_with_text(file: Option<&str>, shape: &Shape) -> Result<(Value, String)> {
+    let (text, source) = (read_input(file)?, file.unwrap_or("standard input"));
+    let given = shape::parse(&text).map_err(|error| Error::new(error, CORRECT_IT));
+    let given = given.context(|| format!("{source} is not valid JSON"))?;
+    let document = shape.conform(given.clone());
+    let document = document.context(|| format!("cannot use the document in {source}"))?;
+    let text = if document == given { text } else { document.to_string() };
+    Ok((document, text))
 }

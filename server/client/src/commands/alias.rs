@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::aliases::{Alias, is_valid_name};
 use crate::error::{Context, Error, Kind, Result};
-use crate::input::{prompt, read_input};
+use crate::input::{prompt, read_alias};
 use crate::output::without_empty;
 use crate::remote::call::Call;
 use crate::session::Session;
@@ -84,7 +84,7 @@ impl Command {
             }
             Self::Import { alias: name, file } => {
                 let remedy = "pass the output of `alias export`";
-                let alias = serde_json::from_str(&read_input(file.as_deref())?);
+                let alias = serde_json::from_value(read_alias(file.as_deref())?);
                 store(session, &name, alias.map_err(|error| Error::usage(error, remedy))?, false)?;
             }
         }

@@ -1,18 +1,22 @@
 //! `anonymous`, and its old name `policy`.
 
+mod exposure;
 mod policy;
+
+use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use wildmatch::WildMatch;
 
 use crate::error::{Context, Error, Result, unless};
-use crate::input::read_json;
+use crate::input::{POLICY, read_document};
 use crate::listing::Listing;
 use crate::location::{Location, RemotePath};
 use crate::output::without_empty;
 use crate::remote::call::Call;
 use crate::session::{Program, Session};
+use exposure::{Exposure, Grant, fixed_head};
 use policy::{Access, Policy};
 
 #[derive(Subcommand, Debug)]
@@ -82,7 +86,8 @@ impl Command {
             Self::Upload(target) => target.set(session, Permission::Upload),
             Self::Public(target) => target.set(session, Permission::Public),
             Self::SetJson { file, target: Target { target } } => {
-                write(&session.bucket(&target)?, &Policy::new(read_json(Some(&file))?)?)?;
+                let path = session.bucket(&target)?;
+                write(&path, &Policy::new(read_document(Some(&file), &POLICY)?)?)?;
                 let fields =
                     json!({ "operation": "set-json", "bucket": target, "permission": file });
                 session.output.success(
@@ -111,41 +116,37 @@ impl Target {
         let (mut policy, access) = (read(&path)?, Access { reads, writes });
         policy.set(path.bucket(), path.key(), access);
         write(&path, &policy)?;
-        let (prefix, mut reached) = (format!("{}/{}", path.bucket(), path.key()), access.name());
-        for (pattern, wider) in policy.public_resources() {
-            let is_covered = pattern.ends_with('*') && WildMatch::new(&pattern).matches(&prefix);
-            let literal = pattern.split(['*', '?']).next().unwrap_or_default();
-            let overlaps =
-                literal.starts_with(&prefix) || literal != pattern && prefix.starts_with(literal);
-            if overlaps && (wider.reads && !reads || wider.writes && !writes) {
-                let cause = format!(
-                    "the bucket policy still has the permission `{}` for `{pattern}`",
-                    wider.name()
-                );
-                let remains = Error::new(
-                    cause,
-                    "withdraw it with `set private` for a prefix, or else with `get-json` and `set-json`",
-                );
-                if is_covered && session.program == Program::Basalt {
-                    return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
-                }
-                session.output.warn(&remains);
-                reached = if is_covered { "custom" } else { reached };
+        let exposure = Exposure::of(&path)?;
+        let mut excess = Vec::from_iter(exposure.grants.iter().filter(|it| it.exceeds(access)));
+        excess.sort_by_key(|grant| (!grant.covers_prefix, !grant.names_objects()));
+        if let Some(grant) = excess.first() {
+            let remains = remains(grant, excess.len() - 1);
+            if grant.covers_prefix && session.program == Program::Basalt {
+                return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
             }
+            session.output.warn(&remains);
+        } else if access != Access::default() && exposure.permission != access.name() {
+            session.output.warn(&match exposure.is_blocked {
+                true => Error::new(
+                    "the bucket's public access block keeps anonymous clients out",
+                    "turn off its RestrictPublicBuckets to open the prefix",
+                ),
+                false => Error::new(
+                    "the bucket policy denies some of these requests",
+                    "review it with `get-json`",
+                ),
+            });
         }
-        let permission = policy.permission(path.bucket(), path.key());
+        let permission = exposure.permission;
+        let text = format!("Access permission for `{target}` is set to `{permission}`");
         let fields = json!({ "operation": "set", "bucket": target, "permission": permission });
-        session
-            .output
-            .success(fields, format!("Access permission for `{target}` is set to `{reached}`"));
+        session.output.success(fields, text);
         Ok(())
     }
 
     fn get(&self, session: &Session, operation: &str) -> Result<()> {
         let (Self { target }, path) = (self, session.in_bucket(&self.target)?);
-        let policy = read(&path)?;
-        let (permission, document) =
-            (policy.permission(path.bucket(), path.key()), policy.document());
+        let (document, permission) = (read(&path)?.document(), Exposure::of(&path)?.permission);
         let text = match operation {
             "get" => format!("Access permission for `{target}` is `{permission}`"),
             _ => format!("{:#}", document.clone().unwrap_or_else(|| json!({}))),
@@ -157,12 +158,18 @@ impl Target {
 
     fn list(&self, session: &Session) -> Result<()> {
         let path = session.in_bucket(&self.target)?;
-        let resources = read(&path)?.public_resources().into_iter();
-        for (resource, access) in
-            resources.filter(|(it, _)| it.starts_with(path.path()) || !it.contains('/'))
-        {
+        let grants = Exposure::of(&path)?.grants;
+        // The bucket itself is named only if no line for objects accounts for its statements.
+        let has_objects = grants.iter().any(Grant::names_objects);
+        let mut resources = BTreeMap::<&str, Vec<&Grant>>::new();
+        for grant in grants.iter().filter(|grant| grant.names_objects() == has_objects) {
+            resources.entry(&grant.resource).or_default().push(grant);
+        }
+        for (resource, grants) in resources {
+            let access = grants.iter().map(|it| it.access()).fold(Access::default(), Access::with);
             let allow = match (access.reads, access.writes) {
                 (true, true) => "readwrite",
+                _ if grants.iter().any(|grant| grant.exceeds(access)) => "custom",
                 (true, false) => "readonly",
                 (false, _) => "writeonly",
             };
@@ -176,18 +183,31 @@ impl Target {
 
     fn links(&self, session: &Session, is_recursive: bool) -> Result<()> {
         let path = session.in_bucket(&self.target)?;
-        for (resource, access) in read(&path)?.public_resources() {
-            let Some(prefix) = resource.strip_suffix('*').filter(|_| access.reads) else {
-                continue;
-            };
-            let prefix = match prefix {
-                _ if prefix.starts_with(path.path()) => prefix,
-                _ if path.path().starts_with(prefix) => path.path(),
-                _ => continue,
-            };
-            let location = Location::Remote(path.with_path(prefix.to_owned()));
+        let grants = Exposure::of(&path)?.grants;
+        let readable = Vec::from_iter(grants.iter().filter(|grant| grant.access().reads));
+        let patterns = Vec::from_iter(readable.iter().map(|it| WildMatch::new(&it.resource)));
+        let heads = readable.iter().map(|grant| fixed_head(&grant.resource));
+        let whole = format!("{}/{}", path.bucket(), path.key());
+        let mut prefixes =
+            Vec::from_iter(heads.map(|it| if it.starts_with(&whole) { it } else { &whole }));
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| {
+            later == earlier || is_recursive && later.starts_with(*earlier)
+        });
+        for prefix in prefixes {
+            let start = path.with_path(prefix.to_owned());
+            let exposure = Exposure::of(&start)?;
+            let is_all_public = matches!(&*exposure.permission, "download" | "public");
+            let location = Location::Remote(start);
             for entry in Listing::new(is_recursive, false, false).of(&location) {
                 let object = path.with_path(location.parent().join(&entry?.name).path().to_owned());
+                let is_public = is_all_public
+                    || patterns.iter().any(|pattern| pattern.matches(object.path()))
+                        && (exposure.is_key_readable.is_none()
+                            || Exposure::at(&object, object.key())?.is_key_readable == Some(true));
+                if !is_public {
+                    continue;
+                }
                 let url = format!(
                     "{}{}",
                     path.remote.url(),
@@ -200,8 +220,27 @@ impl Target {
     }
 }
 
-pub(super) fn permission_of(path: &RemotePath) -> Result<&'static str> {
-    Ok(read(path)?.permission(path.bucket(), path.key()))
+/// Describes a grant that `set` has not withdrawn.
+fn remains(grant: &Grant, others: usize) -> Error {
+    const SHOWN: usize = 3;
+    let mut actions = grant.actions[..grant.actions.len().min(SHOWN)].join(", ");
+    if grant.actions.len() > SHOWN {
+        actions += " and more";
+    }
+    let condition = if grant.is_conditional { " in some cases" } else { "" };
+    let others = if others > 0 { ", and has further grants" } else { "" };
+    let cause = format!(
+        "the bucket policy still allows anonymous clients {actions} for `{}`{condition}{others}",
+        grant.resource
+    );
+    Error::new(
+        cause,
+        "withdraw it with `set private` for a prefix, or else with `get-json` and `set-json`",
+    )
+}
+
+pub(super) fn permission_of(path: &RemotePath) -> Result<String> {
+    Ok(Exposure::of(path)?.permission)
 }
 
 fn read(path: &RemotePath) -> Result<Policy> {

@@ -1,12 +1,12 @@
 //! `ilm rule`. An edit changes only the elements that its flags name, and keeps all others.
 
+mod import;
 mod rule;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::error::{Context, Error, Result, unless};
-use crate::input::read_json;
 use crate::location::RemotePath;
 use crate::output::{Field, table};
 use crate::remote::xml;
@@ -76,7 +76,7 @@ impl Command {
                 if let Some(id) = &id {
                     rules.remove(position(&rules, id)?);
                 }
-                write(&path, rules)?;
+                write(&path, &rules)?;
                 let text = format!(
                     "Removed {} from {bucket}.",
                     id.as_ref().map_or("all rules".into(), |id| format!("rule `{id}`"))
@@ -88,14 +88,9 @@ impl Command {
                 Ok(())
             }
             RuleCommand::Import { bucket } => {
-                let (path, document) = (session.bucket(&bucket)?, read_json(None)?);
-                if document["Rules"].items().is_empty() {
-                    return Err(Error::usage(
-                        "the document has no `Rules`",
-                        "pass the output of `ilm rule export`",
-                    ));
-                }
-                write(&path, document["Rules"].items().iter().map(rule::from_json).collect())?;
+                let (path, rules) = (session.bucket(&bucket)?, import::read_rules()?);
+                write(&path, &rules)?;
+                warn_of_dropped(session, &path, &rules);
                 let text = format!("Lifecycle configuration imported successfully to `{bucket}`.");
                 session.output.success(json!({ "target": bucket }), text);
                 Ok(())
@@ -125,7 +120,7 @@ impl Change {
         }
         let at = position(&rules, &id)?;
         self.flags.apply(&mut rules[at])?;
-        write(&path, rules)?;
+        write(&path, &rules)?;
         let text = match is_new {
             true => format!("Lifecycle configuration rule added with ID `{id}` to {target}."),
             false => format!("Lifecycle configuration rule with ID `{id}` modified in {target}."),
@@ -170,7 +165,7 @@ fn read(bucket: &RemotePath) -> Result<Vec<Value>> {
         .collect())
 }
 
-fn write(bucket: &RemotePath, rules: Vec<Value>) -> Result<()> {
+fn write(bucket: &RemotePath, rules: &[Value]) -> Result<()> {
     let call = match rules.is_empty() {
         true => bucket.bucket_call("DELETE", "lifecycle"),
         false => bucket
@@ -181,5 +176,38 @@ fn write(bucket: &RemotePath, rules: Vec<Value>) -> Result<()> {
         .remote
         .send(&call)
         .map(drop)
+        .map_err(without_xml)
         .context(|| format!("cannot change the lifecycle rules of `{bucket}`"))
+}
+
+/// The user has given flags or JSON, and never sees the XML that the store complains of.
+fn without_xml(error: Error) -> Error {
+    if error.status() != Some(400) || !error.cause.contains("XML") {
+        return error;
+    }
+    let detail = error.cause.split_once(": ").filter(|(_, detail)| !detail.contains("XML"));
+    let cause = match detail {
+        Some((_, detail)) => format!("the store does not accept the rules: {detail}"),
+        None => "the store does not accept the rules".to_owned(),
+    };
+    let remedy = "check that it supports each action and condition, and their combination";
+    Error { cause, remedy, ..error }
+}
+
+/// Some stores accept what they do not implement, and leave it out.
+fn warn_of_dropped(session: &Session, bucket: &RemotePath, sent: &[Value]) {
+    // The caller need not be allowed to read the rules.
+    let Ok(stored) = read(bucket) else { return };
+    for (at, rule) in sent.iter().enumerate() {
+        let stored = match rule["ID"].text() {
+            "" => stored.get(at),
+            id => stored.iter().find(|it| it["ID"] == id),
+        };
+        let dropped = import::dropped(rule, stored.unwrap_or(&Value::Null));
+        if !dropped.is_empty() {
+            let cause = format!("the store has not kept {} of `Rules[{at}]`", dropped.join(", "));
+            let remedy = "check with `ilm rule ls` that the rule still does what you want";
+            session.output.warn(&Error::new(cause, remedy));
+        }
+    }
 }

@@ -158,8 +158,8 @@ fn show_bucket(session: &Session, path: &RemotePath) -> Result<()> {
     let read = |name| remote.document(&path.bucket_call("GET", name)).ok();
     let versioning = read("versioning").map(|it| it["Status"].text().to_owned());
     let lock = read("object-lock").unwrap_or_default();
-    let access =
-        anonymous::permission_of(path).ok().map(|it| if it == "private" { "none" } else { it });
+    let access = anonymous::permission_of(path).ok();
+    let access = access.as_deref().map(|it| if it == "private" { "none" } else { it });
     let (lock, location): (&Value, _) = (&lock["ObjectLockEnabled"], remote.region(bucket));
     let fields = json!({
         "name": format!("{bucket}/"), "size": 0, "location": location,

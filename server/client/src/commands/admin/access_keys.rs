@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::users::Named;
 use crate::error::{Context, Result};
-use crate::input::read_json;
+use crate::input::{POLICY, read_document};
 use crate::output::{Field, without_empty};
 use crate::remote::{Remote, admin};
 use crate::session::Session;
@@ -114,7 +114,8 @@ fn parse_time(text: &str) -> std::result::Result<u64, &'static str> {
 impl Properties {
     /// The members of a request, under the names that `names` gives them.
     fn body(&self, names: [&str; 5]) -> Result<Value> {
-        let policy = self.policy.as_deref().map(|file| read_json(Some(file))).transpose()?;
+        let policy = self.policy.as_deref().map(|file| read_document(Some(file), &POLICY));
+        let policy = policy.transpose()?;
         let from_now = self.expiry_duration.map(|duration| now_ms() + duration.as_millis() as u64);
         let expiry = self.expiry.or(from_now).map(date::iso);
         let values = [

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::users::Named;
 use crate::error::{Context, Error, Result, unless};
-use crate::input::read_input;
+use crate::input::read_policy_text;
 use crate::output::{Field, without_empty};
 use crate::remote::{Remote, admin};
 use crate::session::Session;
@@ -71,7 +71,7 @@ impl Command {
             |name: &str, text: String| session.output.success(json!({ "policy": name }), text);
         match self {
             Self::Create { policy: Named { alias, name }, file } => {
-                let (remote, document) = (session.remote(&alias)?, read_input(Some(&file))?);
+                let (remote, document) = (session.remote(&alias)?, read_policy_text(&file)?);
                 let created = remote.send(
                     &admin::call("PUT", "add-canned-policy").query("name", &name).body(document),
                 );

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use crate::error::{Error, Result};
 use crate::output::Field;
 
-const ARN_PREFIX: &str = "arn:aws:s3:::";
-const LOCATE: &str = "s3:GetBucketLocation";
+pub(super) const ARN_PREFIX: &str = "arn:aws:s3:::";
+pub(super) const LOCATE: &str = "s3:GetBucketLocation";
 const LIST: &str = "s3:ListBucket";
-const LIST_UPLOADS: &str = "s3:ListBucketMultipartUploads";
-const READ: &str = "s3:GetObject";
-const WRITE: &str = "s3:PutObject";
-const WRITE_ACTIONS: [&str; 4] =
+pub(super) const LIST_UPLOADS: &str = "s3:ListBucketMultipartUploads";
+pub(super) const READ: &str = "s3:GetObject";
+pub(super) const WRITE: &str = "s3:PutObject";
+pub(super) const WRITE_ACTIONS: [&str; 4] =
     ["s3:AbortMultipartUpload", "s3:DeleteObject", "s3:ListMultipartUploadParts", WRITE];
 const LISTED_PREFIXES: &str = "/Condition/StringEquals/s3:prefix";
 
@@ -27,6 +27,10 @@ pub(super) struct Access {
 }
 
 impl Access {
+    pub(super) fn with(self, other: Self) -> Self {
+        Self { reads: self.reads || other.reads, writes: self.writes || other.writes }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match (self.reads, self.writes) {
             (false, false) => "private",
@@ -90,8 +94,12 @@ impl Policy {
         (!self.statements.is_empty()).then_some(document)
     }
 
-    /// The patterns of the objects that anyone may read or write, as `BUCKET/PATTERN`.
-    pub(super) fn public_resources(&self) -> BTreeMap<String, Access> {
+    pub(super) fn statements(&self) -> &[Value] {
+        &self.statements
+    }
+
+    /// The patterns of objects whose statements need those on the bucket to stay.
+    fn public_resources(&self) -> BTreeMap<String, Access> {
         let mut resources = BTreeMap::<String, Access>::new();
         for statement in self.statements.iter().filter(|it| is_unconditional(it)) {
             let actions = statement["Action"].texts();
@@ -105,22 +113,10 @@ impl Policy {
                 patterns.filter(|it| it.contains(['/', '*']) && (allows(READ) || allows(WRITE)))
             {
                 let access = resources.entry(pattern.to_owned()).or_default();
-                *access = Access {
-                    reads: access.reads || allows(READ),
-                    writes: access.writes || allows(WRITE),
-                };
+                *access = access.with(Access { reads: allows(READ), writes: allows(WRITE) });
             }
         }
         resources
-    }
-
-    /// `custom` if the policy has statements, and none for exactly this prefix.
-    pub(super) fn permission(&self, bucket: &str, prefix: &str) -> &'static str {
-        match self.public_resources().get(&format!("{bucket}/{prefix}*")) {
-            Some(access) => access.name(),
-            None if self.statements.is_empty() => Access::default().name(),
-            None => "custom",
-        }
     }
 
     pub(super) fn set(&mut self, bucket: &str, prefix: &str, access: Access) {
@@ -190,6 +186,7 @@ impl Policy {
 
 #[cfg(test)]
 mod tests {
+    use super::super::exposure::Exposure;
     use super::*;
 
     const DOWNLOAD: Access = Access { reads: true, writes: false };
@@ -203,10 +200,14 @@ mod tests {
         assert_eq!(policy.document(), one, "a repeated edit changes nothing");
         policy.set("b", "", Access { reads: true, writes: true });
         assert_eq!(
-            ["", "pub/", "x"].map(|it| policy.permission("b", it)),
-            ["public", "download", "custom"]
+            ["", "pub/", "x"].map(|it| Exposure::at_most(&policy, "b", it).permission),
+            ["public", "public", "public"]
         );
         policy.set("b", "", Access::default());
+        assert_eq!(
+            ["", "pub/", "x"].map(|it| Exposure::at_most(&policy, "b", it).permission),
+            ["custom", "download", "custom"]
+        );
         let document = policy.document().unwrap().to_string();
         assert!(!document.contains("PutObject") && !document.contains(LIST_UPLOADS), "{document}");
         assert_eq!(document.matches("\"s3:ListBucket\"").count(), 1, "{document}");

@@ -1,4 +1,4 @@
-//! One lifecycle rule, as the value of its XML: applies flags to it, and converts it to and from `mc`'s JSON.
+//! One lifecycle rule, as the value of its XML: applies flags to it, and converts it to `mc`'s JSON.
 
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -18,7 +18,7 @@ const NUMBERS: [&str; 6] = [
     "ObjectSizeGreaterThan",
     "ObjectSizeLessThan",
 ];
-const FLAGS: [&str; 2] = ["ExpiredObjectAllVersions", "ExpiredObjectDeleteMarker"];
+const FLAGS: [&str; 3] = ["ExpiredObjectAllVersions", "ExpiredObjectDeleteMarker", "DeleteMarker"];
 /// The elements of a rule that are no actions.
 const HEAD: [&str; 4] = ["ID", "Status", "Filter", "Prefix"];
 
@@ -106,7 +106,7 @@ impl Flags {
             rule["Status"] = if self.enable { "Enabled" } else { "Disabled" }.into();
         }
         self.apply_filter(rule);
-        if members(rule).all(|(name, _)| HEAD.contains(&name.as_str())) {
+        if !members(rule).any(|(name, _)| is_action(name)) {
             return Err(Error::usage("the rule has no action", "add a flag such as --expire-days"));
         }
         Ok(())
@@ -123,19 +123,27 @@ impl Flags {
         conditions.extend(
             members(&changes).filter(|it| !it.1.is_null()).map(|it| (it.0.clone(), it.1.clone())),
         );
-        let conditions = without_empty(conditions.into());
-        let count: usize = members(&conditions).map(|(_, value)| value.items().len()).sum();
-        rule["Filter"] = if count > 1 { json!({ "And": conditions }) } else { conditions };
+        rule["Filter"] = filter_of(conditions);
         rule.as_object_mut().expect("a rule is an object").remove("Prefix");
     }
 }
 
-fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+pub(super) fn filter_of(conditions: Map<String, Value>) -> Value {
+    let conditions = without_empty(conditions.into());
+    let count: usize = members(&conditions).map(|(_, value)| value.items().len()).sum();
+    if count > 1 { json!({ "And": conditions }) } else { conditions }
+}
+
+pub(super) fn is_action(element: &str) -> bool {
+    !HEAD.contains(&element)
+}
+
+pub(super) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
 /// The conditions of a rule, in any of the three places where they can be.
-fn conditions(rule: &Value) -> Map<String, Value> {
+pub(super) fn conditions(rule: &Value) -> Map<String, Value> {
     let filter = rule["Filter"].get("And").unwrap_or(&rule["Filter"]);
     let all = members(rule).filter(|(name, _)| *name == "Prefix").chain(members(filter));
     all.filter(|(_, value)| **value != "")
@@ -166,19 +174,6 @@ pub(super) fn to_json(element: &Value) -> Value {
     without_empty(converted.collect::<Map<_, _>>().into())
 }
 
-pub(super) fn from_json(rule: &Value) -> Value {
-    let mut rule = rule.clone();
-    if let Some(and) = rule.pointer_mut("/Filter/And").and_then(Value::as_object_mut)
-        && let Some(tags) = and.remove("Tags")
-    {
-        and.insert("Tag".to_owned(), tags);
-    }
-    if let Some(rule) = rule.as_object_mut().filter(|rule| !rule.contains_key("Prefix")) {
-        rule.entry("Filter").or_insert("".into());
-    }
-    rule
-}
-
 pub(super) fn row(rule: &Value) -> [String; 4] {
     let pairs = |value: &Value| {
         let pair = |(name, value): (&String, &Value)| match value.as_str() {
@@ -187,7 +182,7 @@ pub(super) fn row(rule: &Value) -> [String; 4] {
         };
         Vec::from_iter(members(value).map(pair)).join(" ")
     };
-    let actions = members(rule).filter(|(name, _)| !HEAD.contains(&name.as_str()));
+    let actions = members(rule).filter(|(name, _)| is_action(name));
     let actions = actions
         .flat_map(|(name, all)| all.items().iter().map(move |it| format!("{name} {}", pairs(it))));
     let filter = Some(pairs(&conditions(rule).into())).filter(|filter| !filter.is_empty());
@@ -202,6 +197,7 @@ pub(super) fn row(rule: &Value) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
+    use super::super::import::from_json;
     use super::*;
 
     /// A lost condition would expire more objects than the rule's author meant.
@@ -209,8 +205,7 @@ mod tests {
     fn an_edit_keeps_the_conditions_and_actions_that_it_does_not_name() {
         let (tag, abort) =
             (json!({ "Key": "a", "Value": "" }), json!({ "DaysAfterInitiation": "1" }));
-        let mut rule =
-            json!({ "ID": "x", "Prefix": "logs/", "AbortIncompleteMultipartUpload": abort });
+        let mut rule = json!({ "ID": "x", "Status": "Enabled", "Prefix": "logs/", "AbortIncompleteMultipartUpload": abort });
         Flags { tags: Some(tag_pairs("a").unwrap()), ..Flags::default() }.apply(&mut rule).unwrap();
         Flags { expire_days: Some(3), ..Flags::default() }.apply(&mut rule).unwrap();
         assert_eq!(rule["Filter"], json!({ "And": { "Prefix": "logs/", "Tag": [tag] } }));
@@ -218,6 +213,6 @@ mod tests {
             (&rule["AbortIncompleteMultipartUpload"], &rule["Prefix"]),
             (&abort, &Value::Null)
         );
-        assert_eq!(from_json(&to_json(&rule))["Filter"], rule["Filter"]);
+        assert_eq!(from_json(&to_json(&rule)).unwrap()["Filter"], rule["Filter"]);
     }
 }
