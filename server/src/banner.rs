@@ -176,12 +176,14 @@ fn commands(out: &mut String, credentials: &Credentials, endpoint: &str, region:
             );
         }
     }
-    let region = quoted(region.unwrap_or(ANY_REGION));
-    let _ = writeln!(out, "  export AWS_DEFAULT_REGION={region}");
-    let _ = writeln!(out, "  aws --endpoint-url {endpoint} s3 mb s3://first-bucket");
-    let _ = writeln!(out, "  aws --endpoint-url {endpoint} s3 cp FILE s3://first-bucket/");
     let keys = "\"$AWS_ACCESS_KEY_ID\" \"$AWS_SECRET_ACCESS_KEY\"";
     let _ = writeln!(out, "  basalt alias set store {endpoint} {keys}");
+    let _ = writeln!(out, "  basalt mb store/first-bucket");
+    let _ = writeln!(out, "  basalt cp FILE store/first-bucket/");
+    let _ = writeln!(out, "\nOther clients, in the same shell:\n");
+    let region = quoted(region.unwrap_or(ANY_REGION));
+    let _ = writeln!(out, "  export AWS_DEFAULT_REGION={region}");
+    let _ = writeln!(out, "  aws --endpoint-url {endpoint} s3 mb s3://second-bucket");
     let _ = writeln!(out, "  mc alias set basalt {endpoint} {keys}\n");
 }
 
@@ -343,6 +345,13 @@ mod tests {
         ] {
             assert!(text.contains(expected), "no {expected:?} in\n{text}");
         }
+    }
+
+    #[test]
+    fn the_own_client_comes_before_others() {
+        let text = banner(Origin::Environment);
+        let places = ["  basalt alias set ", "  basalt mb ", "  basalt cp ", "  aws ", "  mc "];
+        assert!(places.map(|it| text.find(it).unwrap()).is_sorted(), "{text}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //!
 //! Flags shared with MinIO have MinIO's meaning. [`minio_flags`] lists MinIO's other flags.
 
+pub(crate) mod help;
 pub mod minio_flags;
 mod minio_syntax;
 
@@ -21,7 +22,7 @@ use minio_flags::{MINIO_FLAGS, MinioFlag};
 
 /// Where the help text is broken, so that it reads the same everywhere.
 pub(crate) const HELP_COLUMNS: usize = 100;
-/// The help lists the client's commands after the server's.
+/// The man page lists the client's commands after the server's.
 const CLIENT_DISPLAY_ORDER: usize = 100;
 
 #[derive(Parser, Debug)]
@@ -61,7 +62,7 @@ pub struct GlobalFlags {
 pub enum Command {
     /// Serve objects from the drives of this node
     Server(Server),
-    /// Check this machine's network cards, drives and limits, and print commands that fix them
+    /// Check this machine's network cards, drives and limits, and print how to fix them
     #[command(
         after_help = "Changes nothing. Exit codes: 0 at most warnings, 1 errors, 2 invalid arguments."
     )]
@@ -245,7 +246,9 @@ impl Cli {
     {
         let arguments = arguments.into_iter().map(Into::into).collect();
         let arguments = minio_syntax::rewrite(arguments, &server_command());
-        let matches = command().try_get_matches_from(arguments)?;
+        let all = command();
+        let arguments = crate::client::switches::rewrite(arguments, &all).arguments;
+        let matches = all.try_get_matches_from(arguments)?;
         if let Some(question) = question_among_drives(&matches) {
             return Err(command().try_get_matches_from(question).expect_err("clap answers it"));
         }
@@ -286,7 +289,7 @@ pub(crate) fn with_client_commands() -> clap::Command {
 
 pub(crate) fn command() -> clap::Command {
     let with_hidden = |command: clap::Command| command.args(MINIO_FLAGS.map(MinioFlag::argument));
-    with_client_commands()
+    help::grouped(with_client_commands())
         .mut_subcommand("server", |server| with_hidden(server.after_help(server_notes())))
         .mut_subcommand("minio", |minio| {
             minio.mut_subcommand("check", |check| {

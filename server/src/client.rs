@@ -1,6 +1,8 @@
 //! Recognises and parses a command line for the [client](basalt_client): that of the binary under the
 //! name `mc`, or one of the client's commands after `basalt`.
 
+pub(crate) mod switches;
+
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,26 +12,23 @@ use basalt_client::{FULL_CLIENT, Flags, Program};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::GlobalFlags;
+use crate::cli::{GlobalFlags, help};
 use crate::ready::Ready;
 
 /// The top-level commands of `mc` that this client lacks.
-const NOT_INCLUDED: [&str; 18] = [
+const NOT_INCLUDED: [&str; 15] = [
     "batch",
     "cors",
     "encrypt",
-    "find",
     "get",
     "head",
     "idp",
     "legalhold",
-    "mv",
     "ping",
     "put",
     "replicate",
     "retention",
     "sql",
-    "tag",
     "tree",
     "undo",
     "watch",
@@ -91,11 +90,12 @@ pub fn program(arguments: &[OsString]) -> Option<Program> {
             words.push(word);
         }
     }
+    let is_for_server = || crate::cli::Cli::read([name].into_iter().chain(arguments)).is_ok();
     let is_for_client = match (words.first()?.as_ref(), words.len()) {
         // Alone, it prints the version of the program.
         ("version", 1) => false,
         // The server's flags may come first, and their values may be any word.
-        _ if crate::cli::Cli::read([name].into_iter().chain(arguments)).is_ok() => false,
+        (first, _) if arguments[0] != first && is_for_server() => false,
         (first, _) => {
             let is_named = |it: clap::Command| {
                 it.get_name() == first || it.get_all_aliases().any(|it| it == first)
@@ -108,7 +108,11 @@ pub fn program(arguments: &[OsString]) -> Option<Program> {
 
 pub fn run(program: Program, arguments: Vec<OsString>) -> Outcome {
     let name = if program == Program::Mc { "mc" } else { "basalt" };
-    let parsed = Cli::command().name(name).bin_name(name).try_get_matches_from(arguments);
+    let command = help::grouped(Cli::command().name(name).bin_name(name));
+    let switches::Rewritten { arguments, unset } = switches::rewrite(arguments, &command);
+    let command =
+        command.mut_args(|flag| if unset.contains(flag.get_id()) { flag.env(None) } else { flag });
+    let parsed = command.try_get_matches_from(arguments);
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(Cli { command: Command::Client(command), flags }) => {
             Outcome::Ended(basalt_client::run(program, flags, command))

@@ -9,6 +9,7 @@ mod cp;
 mod diff;
 mod du;
 mod event;
+mod find;
 mod ilm;
 mod ls;
 mod mirror;
@@ -16,6 +17,7 @@ mod quota;
 mod rm;
 mod share;
 mod stat;
+mod tag;
 mod versioning;
 
 use clap::Subcommand;
@@ -37,6 +39,8 @@ pub enum Command {
     Rb(bucket::Rb),
     /// List buckets, objects and files
     Ls(ls::Ls),
+    /// Search objects and files by name, age, size, metadata or tags
+    Find(find::Find),
     /// Show the metadata of objects and buckets
     Stat(stat::Stat),
     /// Add up the sizes of objects
@@ -47,12 +51,17 @@ pub enum Command {
     Pipe(cat::Pipe),
     /// Copy files and objects
     Cp(cp::Cp),
+    /// Move files and objects
+    Mv(cp::Mv),
     /// Copy what a folder lacks from another one
     Mirror(mirror::Mirror),
     /// List the differences between two folders
     Diff(diff::Diff),
     /// Delete objects and files
     Rm(rm::Rm),
+    /// Set, show or remove the tags of objects and buckets
+    #[command(subcommand)]
+    Tag(tag::Command),
     /// Create URLs that work without credentials for a limited time
     #[command(subcommand)]
     Share(share::Command),
@@ -85,14 +94,17 @@ impl Command {
             Self::Mb(command) => command.run(session),
             Self::Rb(command) => command.run(session),
             Self::Ls(command) => command.run(session),
+            Self::Find(command) => command.run(session),
             Self::Stat(command) => command.run(session),
             Self::Du(command) => command.run(session),
             Self::Cat(command) => command.run(session),
             Self::Pipe(command) => command.run(session),
             Self::Cp(command) => command.run(session),
+            Self::Mv(command) => command.run(session),
             Self::Mirror(command) => command.run(session),
             Self::Diff(command) => command.run(session),
             Self::Rm(command) => command.run(session),
+            Self::Tag(command) => command.run(session),
             Self::Share(command) => command.run(session),
             Self::Anonymous(command) => command.run(session),
             Self::Version(command) => command.run(session),

@@ -7,6 +7,8 @@ use clap::Args;
 
 pub(crate) use basalt_wire::size::text as size;
 
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
 /// Parses sizes such as `1.5GiB`. `GB` and `G` are decimal, and `GiB` and `Gi` binary.
 pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
     const EXPECTED: &str = "expected a size such as 500MiB or 2TB";
@@ -20,10 +22,37 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
     if bytes < u64::MAX as f64 { Ok(bytes as u64) } else { Err(EXPECTED) }
 }
 
+/// Parses numbers with units, such as `1w`, `1.5h` or `7d12h`. A year has 365 days.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let is_zero = text.starts_with('0') && text.chars().all(|it| "0dhms".contains(it));
-    let parsed = basalt_wire::duration::parse_duration(text);
-    parsed.or(is_zero.then_some(Duration::ZERO)).ok_or("expected a time such as 30m or 7d12h")
+    const EXPECTED: &str = "expected a time such as 30m, 7d12h or 2w, up to 100y";
+    let is_of_number = |it: char| it.is_ascii_digit() || it == '.';
+    let text = text.trim();
+    let (mut rest, mut sum) = (text.strip_prefix('+').unwrap_or(text), Duration::ZERO);
+    loop {
+        let (number, after) =
+            rest.split_at(rest.find(|it| !is_of_number(it)).unwrap_or(rest.len()));
+        let (unit, after) = after.split_at(after.find(is_of_number).unwrap_or(after.len()));
+        let count: f64 = number.parse().map_err(|_| EXPECTED)?;
+        let unit = match unit {
+            "ns" => Duration::from_nanos(1),
+            "us" | "µs" | "μs" => Duration::from_micros(1),
+            "ms" => Duration::from_millis(1),
+            "s" => Duration::from_secs(1),
+            "m" => Duration::from_secs(60),
+            "h" => Duration::from_secs(3600),
+            "d" => DAY,
+            "w" => DAY * 7,
+            "y" => DAY * 365,
+            "" if count == 0.0 && sum.is_zero() => Duration::ZERO,
+            _ => return Err(EXPECTED),
+        };
+        let part = Duration::try_from_secs_f64(count * unit.as_secs_f64()).map_err(|_| EXPECTED)?;
+        sum = sum.checked_add(part).filter(|sum| *sum <= DAY * 365 * 100).ok_or(EXPECTED)?;
+        if after.is_empty() {
+            return Ok(sum);
+        }
+        rest = after;
+    }
 }
 
 pub(crate) fn now_ms() -> u64 {
@@ -59,14 +88,42 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// A moment that is given by its distance from now, or by its date.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Moment {
+    Ago(Duration),
+    EpochMs(u64),
+}
+
+impl Moment {
+    /// A date may have dots, and is in UTC unless it has an offset.
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let at = || {
+            let (day, time) = text.split_at_checked("2027.01.03".len())?;
+            let time = time.strip_suffix(" UTC").or(time.strip_suffix(" GMT")).unwrap_or(time);
+            date::parse_iso(&(day.replace('.', "-") + time)).map(Self::EpochMs)
+        };
+        let moment = parse_duration(text).ok().map(Self::Ago).or_else(at);
+        moment
+            .ok_or("expected an age such as 30m, 7d12h or 2w, or a date such as 2027-01-03T10:00Z")
+    }
+
+    fn is_before(self, time_ms: u64) -> bool {
+        match self {
+            Self::Ago(age) => Duration::from_millis(now_ms().saturating_sub(time_ms)) < age,
+            Self::EpochMs(ms) => ms < time_ms,
+        }
+    }
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct AgeFilter {
-    /// Only what was last modified at least this long ago, such as 7d12h
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    older_than: Option<Duration>,
-    /// Only what was last modified within this time
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    newer_than: Option<Duration>,
+    /// Only what was last modified at least this long ago, such as 7d12h or 2w, or by this date
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    older_than: Option<Moment>,
+    /// Only what was last modified within this time, or after this date
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    newer_than: Option<Moment>,
 }
 
 impl AgeFilter {
@@ -75,9 +132,8 @@ impl AgeFilter {
     }
 
     pub(crate) fn allows(&self, modified_ms: u64) -> bool {
-        let age = || Duration::from_millis(now_ms().saturating_sub(modified_ms));
-        self.older_than.is_none_or(|limit| age() >= limit)
-            && self.newer_than.is_none_or(|limit| age() < limit)
+        self.older_than.is_none_or(|limit| !limit.is_before(modified_ms))
+            && self.newer_than.is_none_or(|limit| limit.is_before(modified_ms))
     }
 }
 
@@ -94,6 +150,33 @@ mod tests {
         }
         for text in ["", "-1", "1x", "1.2.3", "GiB", "99999999999PiB"] {
             assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_age_has_units_or_is_a_date() {
+        for (text, ms) in [
+            ("0", 0),
+            ("0d", 0),
+            ("1w", 604_800_000),
+            ("+1y1d", 31_622_400_000),
+            ("1.5h30s", 5_430_000),
+            (".5s250ms", 750),
+        ] {
+            assert_eq!(Moment::parse(text), Ok(Moment::Ago(Duration::from_millis(ms))), "{text}");
+        }
+        for text in [
+            "1970.01.02",
+            "1970.01.02T00:00",
+            "1970.01.02T00:00:00",
+            "1970-01-02T01:00:00.0+01:00",
+            "1970-01-02 00:00:00 UTC",
+        ] {
+            assert_eq!(Moment::parse(text), Ok(Moment::EpochMs(86_400_000)), "{text}");
+        }
+        for text in ["", "7", "d", "-1d", "1d2", "1M", "1.2.3h", "101y", "1970-01-02 00:00:00 CET"]
+        {
+            assert!(Moment::parse(text).is_err(), "{text}");
         }
     }
 

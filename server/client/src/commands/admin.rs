@@ -5,12 +5,16 @@ mod config;
 mod consent;
 mod heal;
 mod info;
+mod logs;
 mod policies;
 mod pools;
+mod prometheus;
 mod reshape;
 mod service;
+mod stream;
 mod trace;
 mod users;
+mod workers;
 
 use clap::Subcommand;
 
@@ -56,6 +60,13 @@ pub(crate) enum Command {
     ConfirmClock(consent::ConfirmClock),
     /// Print the requests of all nodes as they end
     Trace(trace::Trace),
+    /// Follow the log of all nodes
+    Logs(logs::Logs),
+    /// Show the background workers of all nodes
+    Workers(workers::Workers),
+    /// Set up Prometheus to read the metrics
+    #[command(subcommand)]
+    Prometheus(prometheus::Command),
 }
 
 impl Command {
@@ -75,6 +86,9 @@ impl Command {
             Self::Activate(command) => command.run(session),
             Self::ConfirmClock(command) => command.run(session),
             Self::Trace(command) => command.run(session),
+            Self::Logs(command) => command.run(session),
+            Self::Workers(command) => command.run(session),
+            Self::Prometheus(command) => command.run(session),
         }
     }
 }
