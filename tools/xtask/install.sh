@@ -122,11 +122,12 @@ is_at_least "$(command -v npm >/dev/null && node --print process.versions.node)"
 if has_conda; then
   provide actionlint 1.7.12 actionlint
   once vault-2.0.1 conda vault=2.0.1
+  once mc-2025.08.13.08.35.41 conda minio-client=2025.08.13.08.35.41
   minio_releases=(2025.01.20.14.49.07)
   if "$full"; then minio_releases+=(2024.12.18.13.15.44 2024.02.06.21.36.22 2023.08.23.10.07.06); fi
   for release in "${minio_releases[@]}"; do once "minio-$release" conda "minio-server=$release"; done
 else
-  echo "SKIPPED: actionlint, Vault, MinIO, Kubernetes and Trino's Java come from conda-forge. Install micromamba."
+  echo "SKIPPED: actionlint, Vault, MinIO, mc, SeaweedFS, Garage, Kubernetes and Trino's Java come from conda-forge. Install micromamba."
 fi
 
 "$full" || exit 0
@@ -137,6 +138,8 @@ if command -v mvn >/dev/null; then once kafka-4.4.0 maven tools/harness/kafka.po
 if has_conda; then
   once containers conda \
     docker-compose=5.5.1 kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+  once seaweedfs-4.18 conda seaweedfs=4.18
+  once garage-2.2.0 conda garage=2.2.0
   # Only Trino uses this Java, so it is not linked into the search path.
   once openjdk-25 conda openjdk=25.0.2
 fi

@@ -7,6 +7,7 @@
 
 mod aws;
 mod catalogue;
+pub(crate) mod compare;
 pub(crate) mod containers;
 mod inspect;
 mod install;

@@ -67,6 +67,8 @@ enum Task {
     Runbooks(clients::runbooks::Options),
     /// Compare a takeover, and replication in both directions, with real releases of MinIO
     Minio(clients::minio::Options),
+    /// Run generated commands through the client and MinIO's mc, and compare what they leave
+    ClientCompare(clients::compare::Options),
     /// Build the container images, and run MinIO set-ups and the chart on them; needs root
     Containers(clients::containers::Options),
     /// Check and build the pages of the console, and use them in a headless Chromium
@@ -110,6 +112,7 @@ fn main() -> ExitCode {
         Task::Proxies(options) => clients::proxies::run(&options),
         Task::Runbooks(options) => clients::runbooks::run(&options),
         Task::Minio(options) => clients::minio::run(&options),
+        Task::ClientCompare(options) => clients::compare::run(&options),
         Task::Containers(options) => clients::containers::run(&options),
         Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),

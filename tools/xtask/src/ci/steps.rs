@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::{aarch64, nextest};
+use crate::clients::compare::{self, Store};
 use crate::upgrade::released;
 use crate::workspace::Build::{self, Development, Optimised};
 use crate::{clients, command, console, package, without_io_uring, workspace};
@@ -156,6 +157,8 @@ fn short_tasks() -> Vec<Step> {
     let load = |name, arguments| on_server(Development, name, Queue::Load, arguments);
     vec![
         load("clients", SHORT_CLIENTS).after("install-clients"),
+        load("client-compare", "client-compare --only basalt --seed 1 --seeds 5")
+            .unless(compare::missing(&[Store::Basalt])),
         load("console", "console --only session --only versions")
             .unless(console::missing_program()),
     ]
@@ -180,6 +183,7 @@ fn full_tasks() -> Vec<Step> {
         waiting("clients", "clients --short").after("install-clients"),
         waiting("proxies", "proxies").unless(clients::proxies::missing_program()),
         waiting("minio", "minio --seed 1").unless(clients::minio::missing(false)),
+        waiting("client-compare", "client-compare --seed 1").unless(compare::missing(&[])),
         waiting("runbooks", "runbooks")
             .after("install-clients")
             .after(&format!("build-{}", clients::runbooks::OLD_RELEASE))

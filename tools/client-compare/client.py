@@ -1,0 +1,1 @@
+../minio-compare/client.py

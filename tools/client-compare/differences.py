@@ -1,0 +1,245 @@
+"""Compares the outcomes of the two clients, and lists the deliberate differences. Each of them is safer than mc."""
+
+import posixpath
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+import promises
+from state import (
+    HOLD,
+    LOCK_MODE,
+    META,
+    PRESERVED,
+    STORAGE_CLASS,
+    TAGS,
+    Command,
+    Entry,
+    Outcome,
+    files,
+    follow,
+    is_remote,
+    is_within,
+    plain,
+)
+
+STATUS, RESULT, ENTRY = "exit status", "result", "entry"
+
+
+@dataclass
+class Difference:
+    mc: Outcome
+    basalt: Outcome
+    # Empty for the exit status.
+    path: str
+    # `STATUS`, `RESULT`, `ENTRY` or the name of an attribute.
+    name: str
+    expected: str | None
+    found: str | None
+
+    def __str__(self) -> str:
+        return f"{self.path}: {self.name} is {self.found}, with mc {self.expected}".removeprefix(": ")
+
+    @property
+    def command(self) -> Command:
+        return self.basalt.command
+
+    @property
+    def is_attribute(self) -> bool:
+        return self.name not in (STATUS, RESULT, ENTRY)
+
+    @property
+    def is_untouched(self) -> bool:
+        """Whether Basalt's client left the path as it was."""
+        return self.name not in (STATUS, RESULT) and self.basalt.before.get(self.path) == self.basalt.after.get(self.path)
+
+    def transfer(self) -> promises.Transfer | None:
+        """The one that has the path as its source or target."""
+        if not self.command.is_copy and self.command.verb != "diff":
+            return None
+        return next((one for one in promises.transfers(self.basalt) if plain(self.path) in [plain(one.source), *one.places]), None)
+
+    def pair(self, outcome: Outcome) -> tuple[Entry, Entry] | None:
+        """The source and the file that the target had in its place."""
+        transfer = self.transfer()
+        if not transfer or self.command.verb not in ("mirror", "diff"):
+            return None
+        source, target = follow(outcome.before, transfer.source), follow(outcome.before, self.path)
+        return (source, target) if source and target and self.path != transfer.source else None
+
+    def reason(self) -> str | None:
+        return next((rule.__doc__ for rule in DELIBERATE if rule(self)), None)
+
+
+def is_race(difference: Difference) -> bool:
+    """Two files of equal size were written so closely together that the twins disagree on which is newer."""
+    pairs = [pair for outcome in (difference.mc, difference.basalt) if (pair := difference.pair(outcome))]
+    return len({source.modified > target.modified for source, target in pairs if len(source.content) == len(target.content)}) > 1
+
+
+def differences(mc: Outcome, basalt: Outcome) -> list[Difference]:
+    return [difference for difference in compare(mc, basalt) if not is_race(difference)]
+
+
+def compare(mc: Outcome, basalt: Outcome) -> Iterator[Difference]:
+    if mc.status != basalt.status:
+        yield Difference(mc, basalt, "", STATUS, str(mc.status), str(basalt.status))
+    elif mc.results != basalt.results:
+        for line in sorted({*mc.results, *basalt.results}):
+            if mc.results.count(line) != basalt.results.count(line):
+                path = line[2:] if mc.command.verb == "diff" else line
+                yield Difference(mc, basalt, path, RESULT, *(repr(line) if line in one.results else None for one in (mc, basalt)))
+    for path in sorted(mc.after | basalt.after):
+        if mc.after.get(path) == basalt.after.get(path):
+            continue
+        expected, found = (one.after[path].fields() if path in one.after else {} for one in (mc, basalt))
+        for name in [ENTRY] if expected.get(ENTRY) != found.get(ENTRY) else sorted(expected | found):
+            if expected.get(name) != found.get(name):
+                yield Difference(mc, basalt, path, name, expected.get(name), found.get(name))
+
+
+def keeps_a_promise(difference: Difference) -> bool:
+    """Where mc breaks one of the promises, the client keeps it or fails."""
+    # mc drops some attribute in most copies, and that must not excuse other differences.
+    broken = promises.broken(difference.mc, ignored=promises.attributes_are_kept)
+    if difference.name != STATUS:
+        return plain(difference.path) in broken
+    sources = [one.source for one in promises.transfers(difference.mc) if broken.keys() & set(one.places)]
+    return difference.mc.status == 0 and any(path in difference.basalt.errors for path in [*broken, *sources])
+
+
+def leaves_equal_content(difference: Difference) -> bool:
+    """`mirror` and `diff` pass over a file whose content is known to be equal, so it keeps its tags and locks."""
+    if difference.command.verb == "diff" and difference.found is None and difference.path.endswith("/"):
+        source, target = map(plain, difference.command.paths[:2])
+        name = difference.path.removeprefix(source if is_within(difference.path, source) else target)
+        return {source + name, target + name} <= difference.basalt.before.keys()
+    pair = difference.pair(difference.basalt)
+    is_passed_over = difference.found is None if difference.name == RESULT else difference.is_untouched
+    return bool(pair and pair[0].content == pair[1].content and is_passed_over)
+
+
+def finds_other_content(difference: Difference) -> bool:
+    """`mirror --overwrite` and `diff` find other content of the same size, whatever the times say."""
+    pair, transfer = difference.pair(difference.basalt), difference.transfer()
+    if not pair or not transfer or pair[0].content == pair[1].content:
+        return False
+    return difference.expected is None if difference.name == RESULT else difference.name == ENTRY and promises.has_arrived(difference.basalt, transfer)
+
+
+def keeps_attributes(difference: Difference) -> bool:
+    """A copy of an object keeps attributes that mc drops or resets."""
+    transfer = difference.transfer()
+    if not transfer or not difference.is_attribute or not is_remote(transfer.source) or difference.found is None:
+        return False
+    is_requested = difference.name in promises.requested(difference.command) or (difference.name == STORAGE_CLASS and difference.expected)
+    return not is_requested and transfer.entry.attributes.get(difference.name) == difference.found
+
+
+def adds_no_metadata(difference: Difference) -> bool:
+    """Tags, their number, and without `--preserve` a file's owner, do not become user metadata."""
+    is_unasked = difference.name == PRESERVED and "--preserve" not in difference.command.flags
+    return difference.found is None and (is_unasked or difference.name in (f"{META}{TAGS}", f"{META}{TAGS}-count"))
+
+
+def keeps_modes(difference: Difference) -> bool:
+    """A file that replaces another keeps its mode, and a copy of a local file has the mode and time of its source."""
+    transfer, replaced = difference.transfer(), difference.basalt.before.get(difference.path)
+    if difference.name == "mtime" and transfer and difference.expected is None:
+        return difference.found == transfer.entry.attributes.get("mtime")
+    if difference.name != "mode" or not transfer or difference.expected != "644":
+        return False
+    originals = [replaced, transfer.entry]
+    if "--preserve" in difference.command.flags and transfer.entry.attributes.keys() & {"mode", PRESERVED}:
+        return False
+    return any(one and one.attributes.get("mode") == difference.found for one in originals)
+
+
+def keeps_leading_slashes(difference: Difference) -> bool:
+    """A copy between buckets keeps a key's leading slash, where mc shortens the key."""
+    command = difference.command
+    if difference.name != ENTRY or not command.is_copy or not all(map(is_remote, command.paths)):
+        return False
+    odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
+    is_stray = difference.found is None and difference.path not in difference.basalt.before
+    return any(is_stray or plain(difference.path) in one.places for one in odd)
+
+
+def copies_folder_objects(difference: Difference) -> bool:
+    """`cp` and `mv` take folder objects along, which mc leaves out."""
+    command = difference.command
+    folders = [path for path in difference.basalt.before if path.endswith("/") and is_within(path, command.paths[0])]
+    if difference.name != ENTRY or not command.is_copy or not folders:
+        return False
+    is_created = difference.expected is None and (difference.path.endswith("/") or difference.found == "directory")
+    return is_created or (command.verb == "mv" and difference.path in folders)
+
+
+def keeps_to_the_folder(difference: Difference) -> bool:
+    """If the folder `docs/` exists, `--recursive BUCKET/docs` leaves `docs.html` alone."""
+    source, before = difference.command.paths[0], difference.basalt.before
+    if "--recursive" not in difference.command.flags or not is_remote(source) or not files(before, source):
+        return False
+    names = [path.removeprefix(posixpath.dirname(source)) for path in before if path.startswith(source) and not is_within(path, source)]
+    return difference.is_untouched and any(difference.path.endswith(name) or f"{posixpath.basename(difference.path)}/" in name for name in names)
+
+
+def reports_what_it_skips(difference: Difference) -> bool:
+    """A broken link, or the download of a key with an empty segment, fails the command."""
+    command, before = difference.command, difference.basalt.before
+    sources = command.paths if command.verb == "diff" else command.paths[:-1]
+    named = [path for source in sources for path in before if is_within(path, source) and not promises.is_excluded(command, path, source)]
+    is_download = command.is_copy and not is_remote(command.paths[-1])
+    has_cause = any(follow(before, path) is None or (is_download and "//" in path) for path in named)
+    return has_cause and difference.basalt.status != 0 and (difference.name == STATUS or difference.is_untouched)
+
+
+def refuses_to_unlock(difference: Difference) -> bool:
+    """`mv` and `--preserve` fail if the target cannot keep tags, a retention or a hold."""
+    is_strict = difference.command.verb == "mv" or "--preserve" in difference.command.flags
+    is_refused = difference.basalt.status != 0 and any(words in difference.basalt.errors for words in ["the copy needs its", "is stored without its"])
+    transfer = difference.transfer()
+    is_protected = transfer and transfer.entry.attributes.keys() & {TAGS, LOCK_MODE, HOLD}
+    return is_strict and is_refused and (difference.name == STATUS or bool(is_protected and difference.is_untouched))
+
+
+def fails_without_a_subject(difference: Difference) -> bool:
+    """`diff` of a folder that does not exist fails, and so does `rm` of a folder without `--recursive`."""
+    command, before = difference.command, difference.basalt.before
+    if difference.name != STATUS or difference.basalt.status == 0:
+        return False
+    exists = [any(is_within(path, folder) for path in before) for folder in command.paths]
+    is_folder = exists[0] and plain(command.paths[0]) not in files(before, command.paths[0])
+    return not all(exists) if command.verb == "diff" else command.verb == "rm" and is_folder and "--recursive" not in command.flags
+
+
+def removes_less(difference: Difference) -> bool:
+    """`--remove` deletes nothing after a failure, and no folder object if the source is local. `diff` agrees."""
+    if difference.command.verb == "diff":
+        return difference.path.endswith("/") and difference.found is None and not all(map(is_remote, difference.command.paths))
+    is_kept = "--remove" in difference.command.flags and difference.name == ENTRY and difference.expected is None and difference.is_untouched
+    return is_kept and (difference.basalt.status != 0 or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
+
+
+def continues_after_a_failure(difference: Difference) -> bool:
+    """A failed object does not stop the others."""
+    transfer = difference.transfer()
+    is_stopped = difference.mc.status != 0 and difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
+    return bool(is_stopped and difference.basalt.status != 0 and transfer and promises.has_arrived(difference.basalt, transfer))
+
+
+DELIBERATE: list[Callable[[Difference], bool]] = [
+    leaves_equal_content,
+    finds_other_content,
+    keeps_attributes,
+    adds_no_metadata,
+    keeps_modes,
+    keeps_leading_slashes,
+    copies_folder_objects,
+    keeps_to_the_folder,
+    reports_what_it_skips,
+    refuses_to_unlock,
+    fails_without_a_subject,
+    removes_less,
+    continues_after_a_failure,
+    keeps_a_promise,
+]

@@ -1,0 +1,194 @@
+"""What must hold after a command, whatever the other client does. Each check yields the paths at which it does not."""
+
+import posixpath
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from urllib.parse import quote
+
+from client import Fields
+from state import (
+    ENCRYPTION,
+    HOLD,
+    LOCK_DATE,
+    LOCK_MODE,
+    META,
+    TAGS,
+    Command,
+    Entry,
+    Outcome,
+    files,
+    is_remote,
+    is_within,
+    plain,
+)
+
+
+@dataclass
+class Transfer:
+    """A file that a command names as a source."""
+
+    source: str
+    entry: Entry
+    # Where a copy may go. Which of them is right follows from the comparison with mc.
+    places: list[str]
+
+
+def is_excluded(command: Command, path: str, folder: str) -> bool:
+    name = path.removeprefix(f"{plain(folder)}/")
+    return any(fnmatchcase(name, pattern) for pattern in command.values("--exclude"))
+
+
+def transfers(outcome: Outcome) -> Iterator[Transfer]:
+    command = outcome.command
+    *sources, target = map(plain, command.paths)
+    for source in sources:
+        for path, entry in files(outcome.before, source).items():
+            name = plain(path).removeprefix(source)
+            places = [target + name]
+            if command.verb in ("cp", "mv"):
+                places.append(f"{target}/{posixpath.basename(source)}{name}")
+            is_named = command.verb in ("mirror", "diff") or "--recursive" in command.flags or not name
+            if is_named and not is_excluded(command, path, source):
+                yield Transfer(path, entry, places)
+
+
+def at(outcome: Outcome, transfer: Transfer) -> dict[str, Entry]:
+    """The files in the places of a transfer."""
+    return {path: entry for place in transfer.places for path, entry in files(outcome.after, place).items() if plain(path) == place}
+
+
+def has_arrived(outcome: Outcome, transfer: Transfer) -> bool:
+    return any(entry.content == transfer.entry.content for entry in at(outcome, transfer).values())
+
+
+def looks_equal(one: Entry, other: Entry) -> bool:
+    """Whether only the times or a download could show a difference."""
+    return len(one.content) == len(other.content) and not (one.has_digest and other.has_digest)
+
+
+def changed(outcome: Outcome) -> list[str]:
+    return [path for path in outcome.before | outcome.after if outcome.before.get(path) != outcome.after.get(path)]
+
+
+def target_has_everything(outcome: Outcome) -> Iterator[str]:
+    """After exit status 0, the target has every file of the source."""
+    command = outcome.command
+    if outcome.status != 0 or not command.is_copy or "--dry-run" in command.flags:
+        return
+    for transfer in transfers(outcome):
+        found = at(outcome, transfer).values()
+        may_stay = command.verb == "mirror" and any("--overwrite" not in command.flags or looks_equal(one, transfer.entry) for one in found)
+        if not may_stay and not has_arrived(outcome, transfer):
+            yield from transfer.places
+
+
+def source_survives(outcome: Outcome) -> Iterator[str]:
+    """A copy deletes only what `--remove` finds absent from the source, or what `mv` has copied."""
+    command = outcome.command
+    if not command.is_copy:
+        return
+    wanted = list(transfers(outcome))
+    for path, entry in outcome.before.items():
+        if path in outcome.after or entry.kind != "file" or path.endswith("/"):
+            continue
+        if command.verb == "mv":
+            is_right = any(one.source == path and has_arrived(outcome, one) for one in wanted)
+        else:
+            is_needed = any(plain(path) in one.places and not at(outcome, one) for one in wanted)
+            is_right = "--remove" in command.flags and not is_needed and not is_excluded(command, path, command.paths[-1])
+        if not is_right:
+            yield path
+
+
+def others_are_untouched(outcome: Outcome) -> Iterator[str]:
+    """No file changes that the command does not name."""
+    command = outcome.command
+    named = command.paths if command.verb in ("mv", "rm") else command.paths[-1:]
+    if command.verb in ("diff", "find", "tag list") or "--dry-run" in command.flags:
+        named = []
+    for path in changed(outcome):
+        entry = outcome.before.get(path) or outcome.after[path]
+        is_parent = entry.kind == "directory" and any(is_within(one, path) for one in named)
+        if not is_parent and not any(is_within(path, one) for one in named):
+            yield path
+
+
+def only_overwrite_replaces(outcome: Outcome) -> Iterator[str]:
+    """`mirror` replaces no file without `--overwrite`."""
+    if outcome.command.verb == "mirror" and "--overwrite" not in outcome.command.flags:
+        yield from (path for path in changed(outcome) if path in outcome.before and path in outcome.after)
+
+
+def new_objects(outcome: Outcome) -> Iterator[tuple[Transfer, str, Entry]]:
+    """Each object that a copy wrote, with its source and its path."""
+    if outcome.command.is_copy and is_remote(outcome.command.paths[-1]):
+        written = changed(outcome)
+        for transfer in transfers(outcome):
+            for path, copy in at(outcome, transfer).items():
+                if path in written and copy.content == transfer.entry.content:
+                    yield transfer, path, copy
+
+
+def attributes_are_kept(outcome: Outcome) -> Iterator[str]:
+    """A copy of an object keeps its metadata, tags, retention, legal hold and encryption, or says that it did not."""
+    replaced = requested(outcome.command)
+    for transfer, path, copy in new_objects(outcome):
+        original = transfer.entry.attributes
+        names = [name for name in original if name.startswith(META) or name in (TAGS, LOCK_MODE, LOCK_DATE, HOLD)]
+        is_changed = any(name not in replaced and copy.attributes.get(name) != original[name] for name in names)
+        is_exposed = ENCRYPTION in original and ENCRYPTION not in copy.attributes
+        if (is_changed or is_exposed) and not outcome.errors:
+            yield path
+
+
+def requested(command: Command) -> Fields:
+    """The attributes that flags and variables ask for."""
+    attributes = {}
+    for variable, kind in [("MC_ENC_S3", "AES256"), ("MC_ENC_KMS", "aws:kms")]:
+        if variable in command.variables:
+            attributes[ENCRYPTION] = kind
+    for tags in command.values("--tags"):
+        attributes[TAGS] = quote(tags, safe="=&")
+    for pair in (pair for pairs in command.values("--attr") for pair in pairs.split(";")):
+        name, _, value = pair.partition("=")
+        attributes[name.lower() if "-" in name else META + name.lower()] = value
+    return attributes
+
+
+def requests_are_met(outcome: Outcome) -> Iterator[str]:
+    """A new object has the metadata, tags and encryption that the command asks for."""
+    # SeaweedFS ignores this header in a copy.
+    wanted = {pair for pair in requested(outcome.command).items() if pair[0] != "cache-control"}
+    for _, path, copy in new_objects(outcome):
+        if not wanted <= copy.attributes.items():
+            yield path
+
+
+def diff_is_right(outcome: Outcome) -> Iterator[str]:
+    """`diff` names every file that the target lacks or has with other content, and calls none missing that both have."""
+    if outcome.command.verb != "diff" or outcome.status != 0:
+        return
+    named = {plain(line[2:]) for line in outcome.results}
+    for transfer in transfers(outcome):
+        is_equal = has_arrived(outcome, transfer) or any(looks_equal(one, transfer.entry) for one in at(outcome, transfer).values())
+        twin = plain(outcome.command.paths[1]) + transfer.source.removeprefix(plain(outcome.command.paths[0]))
+        is_called_missing = twin in outcome.before and (f"< {transfer.source}" in outcome.results or f"> {twin}" in outcome.results)
+        if is_called_missing or (not is_equal and not named & {plain(transfer.source), *transfer.places}):
+            yield from [plain(transfer.source), *transfer.places]
+
+
+PROMISES: list[Callable[[Outcome], Iterator[str]]] = [
+    target_has_everything,
+    source_survives,
+    others_are_untouched,
+    only_overwrite_replaces,
+    attributes_are_kept,
+    requests_are_met,
+    diff_is_right,
+]
+
+
+def broken(outcome: Outcome, ignored: object = None) -> dict[str, str]:
+    """The promise that is broken at each path."""
+    return {plain(path): promise.__doc__ or "" for promise in PROMISES if promise is not ignored for path in promise(outcome)}
