@@ -1,4 +1,4 @@
-//! Reads and stores aliases: the `MC_HOST_*` variables, and `mc`'s file `config.json`.
+//! Reads and stores aliases: the `MC_HOST_*` variables, a file of those, and `mc`'s file `config.json`.
 //!
 //! Members of the file that this client does not know are kept, because `mc` may share it.
 
@@ -15,6 +15,7 @@ use crate::deletion;
 use crate::error::{Context, Error, Result};
 
 const VARIABLE_PREFIX: &str = "MC_HOST_";
+const VARIABLES_FILE: &str = "MC_CONFIG_ENV_FILE";
 const FILE_NAME: &str = "config.json";
 const FILE_VERSION: &str = "10";
 
@@ -77,14 +78,17 @@ impl Aliases {
         self.directory.join(FILE_NAME)
     }
 
-    /// A variable overrides the file.
+    /// A variable overrides the file of variables, and that overrides `config.json`.
     pub(crate) fn get(&self, name: &str) -> Result<Option<Alias>> {
-        let Ok(value) = std::env::var(format!("{VARIABLE_PREFIX}{name}")) else {
-            return Ok(self.read()?.aliases.remove(name));
+        let Some(value) = std::env::var_os(format!("{VARIABLE_PREFIX}{name}")) else {
+            return match in_variables_file()?.remove(name) {
+                Some((alias, _)) => Ok(Some(alias)),
+                None => Ok(self.read()?.aliases.remove(name)),
+            };
         };
         let remedy = "write it as https://ACCESS_KEY:SECRET_KEY@HOST:PORT";
         let invalid = || Error::usage(format!("{VARIABLE_PREFIX}{name} is not a URL"), remedy);
-        Alias::of_variable(&value).map(Some).ok_or_else(invalid)
+        value.to_str().and_then(Alias::of_variable).map(Some).ok_or_else(invalid)
     }
 
     /// Each alias, with `env` or the file as its source.
@@ -95,7 +99,7 @@ impl Aliases {
             let name = name.to_str()?.strip_prefix(VARIABLE_PREFIX)?.to_owned();
             Some((name, (Alias::of_variable(value.to_str()?)?, "env".to_owned())))
         });
-        Ok(stored.chain(variables).collect())
+        Ok(stored.chain(in_variables_file()?).chain(variables).collect())
     }
 
     /// Stores or removes an alias, and returns whether the file had it.
@@ -147,6 +151,31 @@ impl Aliases {
         file.as_file().sync_all()?;
         deletion::replace_own(file, &self.file())
     }
+}
+
+/// The aliases on the lines `MC_HOST_NAME=URL` of a file, each with that file's name.
+fn in_variables_file() -> Result<BTreeMap<String, (Alias, String)>> {
+    let Some(path) = std::env::var_os(VARIABLES_FILE).filter(|path| !path.is_empty()) else {
+        return Ok(BTreeMap::new());
+    };
+    let file = path.display().to_string();
+    let what = || format!("cannot read {file}, which {VARIABLES_FILE} names");
+    let decode = |bytes: Vec<u8>| {
+        basalt_wire::text_encoding::decode(&bytes).map_err(|it| Error::new(it, "save it as UTF-8"))
+    };
+    let text = fs::read(&path).map_err(Error::from).and_then(decode).context(what)?;
+    let alias = |line: &str| {
+        let (name, url) = line.split_once('=')?;
+        let name = name.strip_prefix(VARIABLE_PREFIX).unwrap_or(name);
+        let alias = Alias::of_variable(url).filter(|_| url.starts_with("http"))?;
+        is_valid_name(name).then(|| (name.to_owned(), (alias, file.clone())))
+    };
+    let remedy = "write each as MC_HOST_NAME=https://ACCESS_KEY:SECRET_KEY@HOST:PORT";
+    let lines = text.lines().map(str::trim).zip(1..);
+    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+    let invalid = |number: u32| Error::new(format!("line {number} is no alias"), remedy);
+    let aliases = lines.map(|(line, number)| alias(line).ok_or_else(|| invalid(number)));
+    aliases.collect::<Result<_>>().context(what)
 }
 
 /// `~/.mc`, or a directory in memory if that cannot be created, as in a read-only container.

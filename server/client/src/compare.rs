@@ -1,12 +1,20 @@
 //! Finds the differences between two folders by merging their sorted listings.
 
-use std::cmp::Ordering;
-use std::fs::File;
+mod content;
 
-use crate::error::{Context, Error, Result};
+use std::cmp::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::thread;
+
+use crate::error::Result;
 use crate::listing::{Entry, Listing};
 use crate::location::Location;
-use crate::transfer::checksum::{is_md5, md5_hex};
+use crate::transfer::attributes::Attributes;
+use content::Pair;
+
+/// The entries whose contents are compared together, and the threads that do so.
+const BATCH_ENTRIES: usize = 2048;
+const THREADS: usize = 8;
 
 #[derive(Debug)]
 pub(crate) enum Difference {
@@ -14,84 +22,101 @@ pub(crate) enum Difference {
     OnlyInTarget(Entry),
     /// The source's entry, whose size differs from the target's.
     Size(Entry),
-    /// The source's entry, which is newer and not known to have the same content.
-    Newer(Entry),
+    /// The source's entry, which has other content or attributes, or is newer and not known to be equal.
+    Content(Entry),
 }
 
+/// A folder, and how it is listed.
+pub(crate) type Side<'a> = (&'a Location, Listing);
+
+/// A difference, or the source's entry and the target's if only their contents can tell.
+type Candidate = (Result<Difference>, Option<Entry>);
+
 /// Calls `found` with each difference and each listing error, until it returns false. After an
-/// error, an entry that seems to be in only one folder may be in both.
+/// error, an entry that seems to be in only one folder may be in both. Contents are compared only
+/// for the source's entries that `is_wanted`, and attributes only if a copy would preserve `attributes`.
 pub(crate) fn compare(
-    (source, target): (&Location, &Location),
-    target_listing: Listing,
+    (source, source_listing): Side<'_>,
+    (target, target_listing): Side<'_>,
+    is_wanted: impl Fn(&Entry) -> bool,
+    attributes: Option<&Attributes>,
     mut found: impl FnMut(Result<Difference>) -> bool,
 ) {
-    // A directory has no entry that corresponds to a folder's empty object.
-    let has_folders = !source.is_local() && !target.is_local();
-    let list = |listing: Listing, folder| {
-        let is_kept = move |entry: &Entry| has_folders || !entry.is_folder();
-        sorted(listing.of(folder), folder).filter(move |it| it.as_ref().map_or(true, is_kept))
+    // A local listing has no entry that corresponds to a folder's empty object.
+    let is_compared = |folder: &Entry| match target.join(&folder.name) {
+        Location::Local(path) => !std::path::Path::new(&path).is_dir(),
+        Location::Remote(_) => !source.is_local(),
     };
-    let mut sources = list(Listing::RECURSIVE, source).peekable();
+    let list = |listing: Listing, folder| {
+        let is_kept =
+            move |entry: &Entry| !entry.is_folder() || entry.size > 0 || is_compared(entry);
+        listing.sorted(folder).filter(move |it| it.as_ref().map_or(true, is_kept))
+    };
+    let mut sources = list(source_listing, source).peekable();
     let is_absent = target.is_local() && !std::path::Path::new(target.path()).exists();
     let mut targets =
         list(target_listing, target).take(if is_absent { 0 } else { usize::MAX }).peekable();
+    let mut batch = Vec::new();
     loop {
         let order = match (sources.peek(), targets.peek()) {
-            (None, None) => return,
+            (None, None) => break,
             (Some(Err(_)), _) | (Some(Ok(_)), None) => Ordering::Less,
             (_, Some(Err(_))) | (None, Some(Ok(_))) => Ordering::Greater,
             (Some(Ok(one)), Some(Ok(other))) => one.name.cmp(&other.name),
         };
         let from = order.is_le().then(|| sources.next()).flatten();
         let to = order.is_ge().then(|| targets.next()).flatten();
+        // Without the rest of a store's listing, all further files would seem to be missing there.
         let is_target_lost = !target.is_local() && matches!(to, Some(Err(_)));
-        let difference = match (from, to) {
-            (Some(Err(error)), _) | (_, Some(Err(error))) => Err(error),
-            (Some(Ok(from)), None) => Ok(Difference::OnlyInSource(from)),
-            (None, Some(Ok(to))) => Ok(Difference::OnlyInTarget(to)),
-            (Some(Ok(from)), Some(Ok(to))) if from.size != to.size => Ok(Difference::Size(from)),
+        batch.push(match (from, to) {
+            (Some(Err(error)), _) | (_, Some(Err(error))) => (Err(error), None),
+            (Some(Ok(from)), None) => (Ok(Difference::OnlyInSource(from)), None),
+            (None, Some(Ok(to))) => (Ok(Difference::OnlyInTarget(to)), None),
+            (Some(Ok(from)), Some(Ok(to))) if from.size != to.size => {
+                (Ok(Difference::Size(from)), None)
+            }
             (Some(Ok(from)), Some(Ok(to)))
-                if from.modified_ms > to.modified_ms
-                    && !is_same((source, &from), (target, &to)) =>
+                if is_wanted(&from)
+                    && Pair::new((source, &from), (target, &to), attributes).is_in_doubt() =>
             {
-                Ok(Difference::Newer(from))
+                (Ok(Difference::Content(from)), Some(to))
             }
             _ => continue,
-        };
-        // Without the rest of a store's listing, all further files would seem to be missing there.
-        if !found(difference) || is_target_lost {
+        });
+        if is_target_lost {
+            break;
+        }
+        // A difference waits only behind contents that have yet to be compared.
+        let is_due = batch.len() == BATCH_ENTRIES || batch[0].1.is_none();
+        if is_due
+            && !confirmed((source, target), attributes, std::mem::take(&mut batch)).all(&mut found)
+        {
             return;
         }
     }
+    confirmed((source, target), attributes, batch).all(found);
 }
 
-/// Turns a name that is out of order into an error, because the merge would take it for missing.
-fn sorted(
-    entries: impl Iterator<Item = Result<Entry>>,
-    folder: &Location,
-) -> impl Iterator<Item = Result<Entry>> {
-    let mut last = None;
-    entries.map(move |entry| {
-        let entry = entry?;
-        if last.replace(entry.name.clone()).is_some_and(|last| last >= entry.name) {
-            let cause = format!("the key {:?} is listed out of order", entry.name);
-            let error = Error::new(cause, "use `cp --recursive`, which needs no order");
-            return Err(error).context(|| format!("cannot compare `{folder}`"));
+/// Leaves out the candidates whose contents are equal.
+fn confirmed(
+    (source, target): (&Location, &Location),
+    attributes: Option<&Attributes>,
+    batch: Vec<Candidate>,
+) -> impl Iterator<Item = Result<Difference>> {
+    let are_equal = Vec::from_iter(batch.iter().map(|_| AtomicBool::new(false)));
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while let at = next.fetch_add(1, Relaxed)
+            && let Some(candidate) = batch.get(at)
+        {
+            if let (Ok(Difference::Content(from)), Some(to)) = candidate {
+                are_equal[at]
+                    .store(!Pair::new((source, from), (target, to), attributes).differs(), Relaxed);
+            }
         }
-        Ok(entry)
-    })
-}
-
-/// Whether the ETags, or an ETag and a file's MD5, show that the contents are equal.
-fn is_same(one: (&Location, &Entry), other: (&Location, &Entry)) -> bool {
-    let ((folder, file), etag) = match (one.0, other.0) {
-        (Location::Local(_), Location::Local(_)) => return false,
-        (Location::Remote(_), Location::Remote(_)) => {
-            return !one.1.etag.is_empty() && one.1.etag == other.1.etag;
-        }
-        (Location::Local(_), Location::Remote(_)) => (one, &other.1.etag),
-        (Location::Remote(_), Location::Local(_)) => (other, &one.1.etag),
     };
-    let hash = || File::open(folder.join(&file.name).path()).and_then(md5_hex);
-    is_md5(etag) && hash().is_ok_and(|md5| md5 == *etag)
+    let threads = batch.iter().filter(|(_, to)| to.is_some()).count().min(THREADS);
+    thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    let judged = batch.into_iter().zip(are_equal);
+    judged.filter_map(|((difference, _), is_equal)| (!is_equal.into_inner()).then_some(difference))
 }

@@ -12,6 +12,11 @@ pub(crate) fn remove_requested(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
+/// For the source of a move, whose copy is durable.
+pub(crate) fn remove_moved(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)
+}
+
 /// For a target that the user's command writes.
 pub(crate) fn replace_requested(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)

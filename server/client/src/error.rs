@@ -11,6 +11,8 @@ pub(crate) struct Error {
     pub(crate) cause: String,
     pub(crate) remedy: &'static str,
     pub(crate) kind: Kind,
+    /// The file or directory that a listing could not read, relative to the listed one. Otherwise empty.
+    pub(crate) unlisted: Box<str>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +33,8 @@ pub(crate) enum Kind {
 
 impl Error {
     pub(crate) fn new(cause: impl fmt::Display, remedy: &'static str) -> Self {
-        Self { what: String::new(), cause: cause.to_string(), remedy, kind: Kind::Other }
+        let (what, unlisted) = Default::default();
+        Self { what, cause: cause.to_string(), remedy, kind: Kind::Other, unlisted }
     }
 
     pub(crate) fn usage(cause: impl fmt::Display, remedy: &'static str) -> Self {

@@ -10,7 +10,7 @@
 //! | `session`, `listing`, `location` | What an argument names, and what is there |
 //! | `remote`, `aliases` | Requests to one S3 store, with retries |
 //! | `deletion` | The only calls that delete or replace a local file |
-//! | `input`, `output`, `error`, `units` | Text for and from the user |
+//! | `input`, `output`, `error`, `units`, `variables` | Text for and from the user |
 //!
 //! All I/O blocks, and transfers use threads. No server code runs in a client's process.
 
@@ -28,6 +28,7 @@ mod removal;
 mod session;
 mod transfer;
 mod units;
+mod variables;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

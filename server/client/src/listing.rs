@@ -1,25 +1,30 @@
 //! Lists directories and prefixes in bounded memory.
 //!
-//! A recursive listing of current objects is sorted by the bytes of the names, in a store and on this
-//! machine alike. An error takes the place of what could not be listed, and the rest follows.
+//! A store chooses the order of its listing, and [`Listing::sorted`] makes it that of the names'
+//! bytes. An error takes the place of what could not be listed, and the rest follows.
 
 mod local;
 mod remote;
+mod sorted;
+mod spool;
 
 use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 
 use basalt_bench::s3::Answer;
 use basalt_wire::date;
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Result};
 use crate::location::Location;
 use crate::units::epoch_ms;
 
 pub(crate) use local::{PARTIAL_SUFFIX, is_partial};
+pub(crate) use spool::Spool;
 
 pub(crate) type Entries = Box<dyn Iterator<Item = Result<Entry>>>;
 
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// Relative to the listed folder. That of a folder ends with `/`.
     pub(crate) name: String,
@@ -32,12 +37,33 @@ pub(crate) struct Entry {
     pub(crate) version: Option<String>,
     pub(crate) is_noncurrent: bool,
     pub(crate) is_delete_marker: bool,
+    /// These are zero for an object.
+    pub(crate) inode: u64,
+    pub(crate) changed_ms: u64,
+    /// The microseconds after `modified_ms`.
+    pub(crate) modified_micros: u16,
+    pub(crate) is_regular_file: bool,
 }
 
 impl Entry {
     pub(crate) fn of_file(name: String, metadata: &Metadata) -> Self {
         let modified_ms = metadata.modified().map_or(0, epoch_ms);
-        Self { name, size: metadata.len(), modified_ms, ..Self::default() }
+        let changed_ms =
+            (metadata.ctime() * 1000 + metadata.ctime_nsec() / 1_000_000).max(0) as u64;
+        let (size, inode, is_regular_file) = (metadata.len(), metadata.ino(), metadata.is_file());
+        let modified_micros = (metadata.mtime_nsec() / 1000 % 1000) as u16;
+        let file = Self { inode, changed_ms, modified_micros, is_regular_file, ..Self::default() };
+        Self { name, size, modified_ms, ..file }
+    }
+
+    /// The modification time of a file that is copied from this entry, in microseconds since 1970. Many
+    /// stores have whole seconds, so the last three digits tell the objects of one second apart.
+    pub(crate) fn time_of_copy(&self) -> u64 {
+        let micros = match self.etag.as_str() {
+            "" => self.modified_micros.into(),
+            etag => 1 + crc_fast::crc64_nvme(etag.as_bytes()) % 999,
+        };
+        self.modified_ms.saturating_mul(1000).saturating_add(micros)
     }
 
     pub(crate) fn of_head(name: String, answer: &Answer) -> Self {
@@ -65,17 +91,27 @@ pub(crate) enum Subject {
     IncompleteUploads,
 }
 
+/// What a listing does with symbolic links.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Links {
+    #[default]
+    Follow,
+    /// Leaves out those to directories, as `mc` does.
+    FollowToFiles,
+    /// Lists them as files, for a caller that deletes.
+    Keep,
+}
+
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Listing {
     pub(crate) subject: Subject,
     pub(crate) is_recursive: bool,
-    /// Lists symbolic links as files instead of following them, for a caller that deletes.
-    pub(crate) keeps_links: bool,
+    pub(crate) links: Links,
 }
 
 impl Listing {
     pub(crate) const RECURSIVE: Self =
-        Self { subject: Subject::Objects, is_recursive: true, keeps_links: false };
+        Self { subject: Subject::Objects, is_recursive: true, links: Links::Follow };
 
     pub(crate) fn new(is_recursive: bool, has_versions: bool, is_incomplete: bool) -> Self {
         let subject = match (has_versions, is_incomplete) {
@@ -83,7 +119,7 @@ impl Listing {
             (true, false) => Subject::Versions,
             (false, false) => Subject::Objects,
         };
-        Self { subject, is_recursive, keeps_links: false }
+        Self { subject, is_recursive, links: Links::Follow }
     }
 
     /// The entries of a folder. Any other location is a prefix in a store, and one file here.
@@ -94,6 +130,11 @@ impl Listing {
         };
         let location = location.clone();
         Box::new(entries.map(move |entry| entry.context(|| format!("cannot list `{location}`"))))
+    }
+
+    /// As [`Self::of`], in the order of the names. A store is listed completely before the first entry.
+    pub(crate) fn sorted(self, folder: &Location) -> Entries {
+        if folder.is_local() { self.of(folder) } else { sorted::sorted(self.of(folder)) }
     }
 
     pub(crate) fn has_entries(self, folder: &Location) -> Result<bool> {

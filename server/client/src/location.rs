@@ -71,6 +71,13 @@ impl RemotePath {
             answer => answer.map(Some),
         }
     }
+
+    /// The object's entry, if the store lists it under exactly this key.
+    pub(crate) fn listed(&self) -> Result<Option<Entry>> {
+        let location = Location::Remote(self.clone());
+        let mut entries = Listing::default().of(&location);
+        entries.find(|it| it.as_ref().map_or(true, |it| it.name == location.name())).transpose()
+    }
 }
 
 impl fmt::Display for RemotePath {
@@ -101,6 +108,10 @@ impl Location {
     /// Whether it is an alias without a bucket.
     pub(crate) fn is_store(&self) -> bool {
         !self.is_local() && self.path().is_empty()
+    }
+
+    pub(crate) fn is_root_directory(&self) -> bool {
+        self.is_local() && fs::canonicalize(self.path()).is_ok_and(|it| it.parent().is_none())
     }
 
     /// The last segment, which is empty for a folder.

@@ -26,6 +26,8 @@ pub(crate) struct Removal<'a> {
     folder: Location,
     subject: Subject,
     pub(crate) bypasses_governance: bool,
+    /// Otherwise a directory is removed with its last file.
+    pub(crate) keeps_directories: bool,
     done: &'a dyn Fn(Removed),
     /// Objects of one bucket, with their versions.
     batch: Vec<(RemotePath, Option<String>)>,
@@ -38,7 +40,16 @@ impl<'a> Removal<'a> {
         subject: Subject,
         done: &'a dyn Fn(Removed),
     ) -> Self {
-        Self { output, folder, subject, bypasses_governance: false, done, batch: Vec::new() }
+        let (bypasses_governance, keeps_directories) = (false, false);
+        Self {
+            output,
+            folder,
+            subject,
+            bypasses_governance,
+            keeps_directories,
+            done,
+            batch: Vec::new(),
+        }
     }
 
     /// `name` is relative to the folder.
@@ -46,7 +57,10 @@ impl<'a> Removal<'a> {
         let path = match self.folder.join(name) {
             Location::Remote(path) => path,
             file => {
-                let removed = remove_file(Path::new(self.folder.path()), name);
+                let removed = match self.keeps_directories {
+                    true => deletion::remove_requested(Path::new(file.path())).map_err(Error::from),
+                    false => remove_file(Path::new(self.folder.path()), name),
+                };
                 return self.report(file, removed.map(|()| (String::new(), false)));
             }
         };

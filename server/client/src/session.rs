@@ -10,9 +10,11 @@ use clap::builder::FalseyValueParser;
 
 use crate::aliases::{Alias, Aliases, is_valid_name};
 use crate::error::{Error, Result};
+use crate::listing::{Links, Listing};
 use crate::location::{Location, RemotePath};
 use crate::output::{Output, note};
 use crate::remote::Remote;
+use crate::variables;
 
 /// `mc` has this alias before any is set.
 const LOCAL: (&str, &str) = ("local", "http://localhost:9000");
@@ -71,6 +73,7 @@ impl Session {
     }
 
     pub(crate) fn connect(&self, name: &str, alias: &Alias) -> Result<Remote> {
+        variables::check(name)?;
         let certificates = self.aliases.certs_dir();
         Remote::new(name, alias, (!self.flags.insecure).then_some(&certificates), self.flags.debug)
     }
@@ -90,15 +93,21 @@ impl Session {
         })
     }
 
+    /// How the source of a copy is listed. A script for `mc` expects that no link leads out of it.
+    pub(crate) fn source_listing(&self) -> Listing {
+        let links = if self.program == Program::Mc { Links::FollowToFiles } else { Links::Follow };
+        Listing { links, ..Listing::RECURSIVE }
+    }
+
     /// Guards against a mistyped alias, which would make `mb` or an upload create a local directory.
-    /// Downloads and scripts for `mc` may rely on that, and get only a warning.
+    /// A download may rely on that, and so may a script for `mc` that names no bucket. They get a warning.
     pub(crate) fn check_local_target(&self, target: &Location, is_download: bool) -> Result<()> {
         let Location::Local(path) = target else { return Ok(()) };
         match path.split_once('/') {
             Some((_, "")) if is_download => Ok(()),
-            Some((name, _)) if is_valid_name(name) && !Path::new(name).exists() => {
+            Some((name, rest)) if is_valid_name(name) && !Path::new(name).exists() => {
                 let cause = format!("`{name}` is neither an alias nor a directory");
-                if self.program == Program::Basalt && !is_download {
+                if !is_download && (self.program == Program::Basalt || !rest.is_empty()) {
                     let remedy = "set the alias with `alias set`, or begin a local path with ./";
                     return Err(Error::usage(cause, remedy));
                 }

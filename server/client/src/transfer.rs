@@ -7,16 +7,23 @@ pub(crate) mod attributes;
 pub(crate) mod checksum;
 mod chunk;
 mod download;
+mod encryption;
+mod moving;
 mod multipart;
+pub(crate) mod outdated;
 mod partial;
 mod parts;
+mod protection;
 pub(crate) mod queue;
 mod source;
+pub(crate) mod special;
+pub(crate) mod spelling;
 mod upload;
 
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use indicatif::ProgressBar;
 
@@ -24,9 +31,11 @@ use crate::aliases::Aliases;
 use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
-use attributes::Attributes;
+use attributes::{Attributes, Headers, Stored, Strictness};
 use partial::Partial;
-use source::Source;
+use parts::Parts;
+use source::{Object, Source};
+use special::is_stream;
 
 pub(crate) use download::{Range, download};
 pub(crate) use upload::upload_stream;
@@ -40,9 +49,15 @@ pub(crate) struct Job {
     pub(crate) name: String,
     /// Whether the user has given `name`, so that it may be that of a device.
     pub(crate) is_named: bool,
+    /// The source is deleted after the copy.
+    pub(crate) is_move: bool,
 }
 
 impl Job {
+    pub(crate) fn new(source: Location, entry: Entry, target: Location, name: String) -> Self {
+        Self { source, entry, target, name, is_named: false, is_move: false }
+    }
+
     pub(crate) fn source_path(&self) -> Location {
         self.source.join(&self.entry.name)
     }
@@ -52,11 +67,24 @@ impl Job {
     }
 }
 
+/// What the jobs of a run find out about its target.
+#[derive(Default)]
+struct Findings {
+    buckets: protection::Buckets,
+    spellings: spelling::Spellings,
+    /// The store has no request that copies an object or a part.
+    lacks_copy: AtomicBool,
+    has_unreadable_tags: AtomicBool,
+}
+
 /// One job in progress.
 struct Transfer<'a> {
     job: &'a Job,
     attributes: &'a Attributes,
+    strictness: Strictness,
     aliases: &'a Aliases,
+    findings: &'a Findings,
+    warn: &'a (dyn Fn(&Error) + Sync),
     bar: &'a ProgressBar,
     /// The bytes that this job has added to the bar.
     counted: AtomicU64,
@@ -69,55 +97,145 @@ impl Transfer<'_> {
     }
 
     fn run(&self) -> Result<()> {
+        if !self.job.is_move {
+            return self.copy();
+        }
+        moving::run(self.job, &|| self.copy())
+    }
+
+    fn copy(&self) -> Result<()> {
         let Job { entry, target, name, .. } = self.job;
         match (self.job.target_path(), self.job.source_path()) {
+            (Location::Local(_), _) if entry.is_folder() && entry.size > 0 => {
+                let remedy = "save it with `cat`, or exclude it";
+                Err(Error::new("its key ends with a slash, but it has content", remedy))
+            }
             (Location::Local(_), _) if entry.is_folder() => {
                 partial::create_folder(target.path(), name)
             }
             (Location::Local(path), source) if self.job.is_named && is_stream(&path) => {
-                write_to_device(&path, &source, entry)
+                special::write(&path, &source, entry)
             }
-            (Location::Local(_), source) => self.to_file(&Source::open(&source, entry)?),
+            (Location::Local(path), source) => match partial::path_of(target.path(), name)? {
+                file if special::is_special_file(&file) => special::write(&path, &source, entry),
+                file => self.to_file(&source, file),
+            },
             (Location::Remote(target), _) if target.key().is_empty() => {
                 let remedy = "name a bucket as the target, or move the file into a directory";
                 Err(Error::new("only buckets can be at the top of a store", remedy))
             }
-            (Location::Remote(target), Location::Local(path)) if is_stream(&path) => {
-                upload_stream(&mut File::open(path)?, &target, self.attributes, None).map(drop)
+            (Location::Remote(target), source) if self.is_stream(&source) => {
+                upload_stream(&mut File::open(source.path())?, &target, self.attributes, None)
+                    .map(drop)
             }
-            (Location::Remote(target), source) => self.to_object(&source, &target),
+            (Location::Remote(target), source) => {
+                self.findings
+                    .spellings
+                    .guard(self.job, &target, || self.to_object(&source, &target))
+            }
         }
     }
 
-    fn to_file(&self, source: &Source) -> Result<()> {
-        let partial = Partial::open(self.job.target.path(), &self.job.name)?;
-        let headers = match source.parts()? {
-            None => partial.write_whole(source),
-            Some(parts) => partial.write_parts(source, parts, &|bytes| self.count(bytes)),
+    fn is_stream(&self, source: &Location) -> bool {
+        source.is_local() && !self.job.entry.is_regular_file
+    }
+
+    fn to_file(&self, from: &Location, target: PathBuf) -> Result<()> {
+        let source = (!self.is_stream(from)).then(|| Source::open(from, &self.job.entry, false));
+        let source = source.transpose()?;
+        let parts = source.as_ref().map(Source::parts).transpose()?.flatten();
+        let partial = Partial::open(target, self.attributes.preserve || from.is_local())?;
+        let stored = match (&source, parts) {
+            (None, _) => partial.write_stream(from.path()),
+            (Some(source), None) => partial.write_whole(source),
+            (Some(source), Some(parts)) => partial.write_parts(source, parts, &|it| self.count(it)),
         };
-        let headers = headers.inspect_err(|error| partial.abandon(error))?;
-        partial.commit(self.job.entry.modified_ms, self.attributes.to_restore(&headers))
+        let stored = stored.inspect_err(|error| partial.abandon(error))?;
+        partial.commit(
+            self.job.entry.time_of_copy(),
+            stored.mode,
+            self.attributes.to_restore(&stored),
+        )
     }
 
     fn to_object(&self, from: &Location, target: &RemotePath) -> Result<()> {
-        let source = Source::open(from, &self.job.entry)?;
-        let within_store =
-            source.object_in(&target.remote).filter(|_| !self.attributes.has_metadata());
-        let headers = |stored| {
-            source.tags(self.attributes).map(|tags| self.attributes.headers(target, stored, tags))
-        };
-        let Some(parts) = source.parts()? else {
-            if let Some(object) = within_store {
-                return upload::copy(object, target, &self.attributes.storage_headers());
+        let is_within_store =
+            matches!(from, Location::Remote(from) if from.remote.is_same_account(&target.remote));
+        if is_within_store && !self.findings.lacks_copy.load(Ordering::Relaxed) {
+            match self.send(from, target, true) {
+                Err(error) if error.status() == Some(501) => {}
+                copied => return copied,
             }
-            let (chunk, stored) = source.whole()?;
-            return upload::put(target, &headers(stored)?, &chunk, &|| source.check_unchanged());
+        }
+        self.send(from, target, false)?;
+        self.findings.lacks_copy.fetch_or(is_within_store, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn send(&self, from: &Location, target: &RemotePath, is_copied_by_store: bool) -> Result<()> {
+        let source = Source::open(from, &self.job.entry, is_copied_by_store)?;
+        let object = match &source {
+            Source::Object(object) if is_copied_by_store => Some(object),
+            _ => None,
         };
-        let headers = headers(source.headers())?;
+        let write = |stored, write: &dyn Fn(&Headers) -> Result<()>| {
+            let stored = self.complete(&source, stored, target)?;
+            let wanted = self.attributes.of_copy(target, stored, self.strictness);
+            self.findings.buckets.write(target, wanted, self.warn, write)
+        };
+        match (source.parts()?, object) {
+            (Some(parts), _) => {
+                write(source.headers(), &|it| self.send_parts((&source, object), parts, target, it))
+            }
+            (None, Some(object)) => {
+                write(source.headers(), &|it| upload::copy(object, target, it, self.attributes))
+            }
+            (None, None) => {
+                let (chunk, stored) = source.whole()?;
+                write(stored, &|it| upload::put(target, it, &chunk, &|| source.check_unchanged()))
+            }
+        }
+    }
+
+    /// Adds an object's tags to its attributes. Some stores do not say whether it has any.
+    fn complete(&self, source: &Source, mut stored: Stored, target: &RemotePath) -> Result<Stored> {
+        let Location::Remote(from) = self.job.source_path() else { return Ok(stored) };
+        if from.remote.url() != target.remote.url() {
+            stored.for_other_store();
+        }
+        let is_strict = self.attributes.preserve || self.job.is_move;
+        if (stored.has_tags || is_strict) && !self.attributes.replaces_tags() {
+            match source.tags() {
+                Err(error)
+                    if error.status() == Some(403)
+                        && !self.attributes.preserve
+                        && !stored.has_tags => {}
+                Err(error) if error.status() == Some(403) && !is_strict => {
+                    if !self.findings.has_unreadable_tags.swap(true, Ordering::Relaxed) {
+                        let what = format!(
+                            "the tags of `{from}`, and of any further object, are not read"
+                        );
+                        (self.warn)(&Error { what, ..error });
+                    }
+                }
+                tags => stored.tags = tags?,
+            }
+        }
+        Ok(stored)
+    }
+
+    /// The store copies the parts of `object`.
+    fn send_parts(
+        &self,
+        (source, object): (&Source, Option<&Object>),
+        parts: Parts,
+        target: &RemotePath,
+        headers: &Headers,
+    ) -> Result<()> {
         let resumable = Some((self.aliases, parts));
-        let upload = multipart::Upload::begin(target, &headers, resumable, within_store.is_none())?;
+        let upload = multipart::Upload::begin(target, headers, resumable, object.is_none())?;
         let sent = parts.run(|number, range| {
-            let part = match within_store {
+            let part = match object {
                 Some(object) => upload.copy_part(number, object, &range)?,
                 None => upload.put_part(number, &source.chunk(range.clone())?)?,
             };
@@ -126,19 +244,10 @@ impl Transfer<'_> {
         });
         upload.finish(sent.and_then(|parts| {
             source.verify(parts.iter().map(|part| part.crc))?;
+            object.map_or(Ok(()), Object::check_unchanged)?;
             Ok(parts)
         }))
     }
-}
-
-/// Whether `path` is a pipe or a device, such as /dev/stdout.
-fn is_stream(path: &str) -> bool {
-    fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
-}
-
-fn write_to_device(path: &str, source: &Location, entry: &Entry) -> Result<()> {
-    let mut device = File::options().write(true).open(path)?;
-    read(source, entry.version.as_deref(), Range::All, &mut |piece| Ok(device.write_all(piece)?))
 }
 
 /// Passes the bytes of a file or an object to `sink`, in order.

@@ -210,15 +210,38 @@ fn nothing_is_removed_after_a_listing_that_cannot_be_trusted() {
             "<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>",
         ),
         "/ends" => page(&["b"], "<IsTruncated>true</IsTruncated>"),
-        "/unsorted" => page(&["b", "a"], ""),
         "/website" => (200, "<html></html>".to_owned()),
         _ => (200, "x".to_owned()),
     });
     shell.ok("mkdir out; touch out/a out/c");
-    for bucket in ["fails", "ends", "unsorted", "website"] {
+    for bucket in ["fails", "ends", "website"] {
         shell.fails(&format!("basalt mirror --remove m/{bucket} out"), 1, "nothing was removed");
         assert_eq!(shell.ok("ls out"), "a\nb\nc\n");
     }
+}
+
+#[test]
+fn a_mirror_needs_no_order_of_a_listing() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match head.contains("list-type") {
+        true => page(&["docs/a", "docs.html", "a"], ""),
+        false => (200, "x".to_owned()),
+    });
+    shell.ok(
+        "mkdir out; printf x | tee out/a out/b out/docs.html; basalt mirror --remove m/bucket out",
+    );
+    assert_eq!(shell.ok("find out -type f | LC_ALL=C sort"), "out/a\nout/docs.html\nout/docs/a\n");
+}
+
+#[test]
+fn a_store_that_ignores_a_request_for_encryption_fails_the_copy() {
+    let shell = Shell::new(None);
+    mock(&shell, |_| (200, String::new()));
+    shell.fails(
+        "touch file; MC_ENC_S3=m/bucket basalt cp file m/bucket/",
+        1,
+        "without its encryption",
+    );
 }
 
 #[test]

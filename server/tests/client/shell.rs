@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use basalt_harness::{Cluster, SECRET, USER, Variables, server_program, text};
+use serde_json::Value;
 
 pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -34,6 +35,23 @@ impl Shell {
         self.cluster.start(drives);
         self.ok(&format!("mc alias set s {} {USER} '{SECRET}'", self.cluster.url(0)));
         self
+    }
+
+    /// The value of a variable `MC_HOST_NAME` for this server.
+    pub(crate) fn url_with_keys(&self) -> String {
+        self.cluster.url(0).replace("://", &format!("://{USER}:{SECRET}@"))
+    }
+
+    /// The command that gives this server an alias in another shell.
+    pub(crate) fn alias_command(&self, alias: &str) -> String {
+        format!("basalt alias set {alias} {} {USER} '{SECRET}'", self.cluster.url(0))
+    }
+
+    /// The names of all objects below `folder`.
+    pub(crate) fn keys(&self, folder: &str) -> Vec<String> {
+        let listing = self.ok(&format!("basalt ls -r --json {folder}/"));
+        let entries = listing.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        entries.map(|entry| entry["key"].as_str().unwrap().to_owned()).collect()
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -112,7 +112,7 @@ fn mistakes_are_refused_before_anything_happens() {
     let shell = Shell::with_server();
     shell.ok("basalt mb s/bucket; echo 1 > file; basalt cp file s/bucket");
     for (script, part) in [
-        ("mv s/bucket/file moved", "MinIO's mc"),
+        ("undo s/bucket/file moved", "MinIO's mc"),
         ("rm --rewind 1d s/bucket/file", "MinIO's mc"),
         ("admin replicate status s", "MinIO's mc"),
         ("rm -r s/bucket", "add --force"),

@@ -1,7 +1,6 @@
 """Takeovers of MinIO's drives that are undone, or that lack a drive."""
 
 import shutil
-import time
 
 from lab import PASSWORD, USER, Lab, Node, await_log, await_state, wait_until
 from procedure import Text, procedure
@@ -159,21 +158,18 @@ def recover_a_key_from_a_drive_that_returned(lab: Lab, page: Text) -> None:
 @procedure(
     "getting-started/copy-from-minio.md#5-copy-the-objects",
     "getting-started/copy-from-minio.md#6-switch-over",
-    skips=["mc mirror"],
+    skips=["basalt mirror"],
 )
 def copy_the_last_changes_from_minio(lab: Lab, copy: Text, switch: Text) -> None:
     node = minio_with_objects(lab)
     node.alias("old", node)
     node.alias("new", lab.server(1))
-    node.run(copy("mc mirror"))
+    node.run(copy("basalt mirror"))
     node.run("""
         cd /home/objects/2024; head -c 700 /dev/urandom >700; echo longer >0; echo added >added; rm 90000
         mc cp 0 700 added old/photos/2024/; mc rm old/photos/2024/90000
     """)
-    # Basalt lists whole seconds, so to `mc diff` a copy within the same second looks older than its source.
-    written = int(time.time())
-    wait_until("the next second", lambda: int(time.time()) > written)
-    node.run(switch("mc mirror"))
-    differences = node.run(switch("mc diff"))
+    node.run(switch("basalt mirror"))
+    differences = node.run(switch("basalt diff"))
     assert not differences, differences
     node.verify("new/photos")

@@ -51,6 +51,7 @@ impl Mb {
         for target in &self.targets {
             let location = session.locate(target)?;
             session.check_local_target(&location, false)?;
+            let noun = if location.is_local() { "Local directory" } else { "Bucket" };
             let created = match location {
                 Location::Local(path) => fs::create_dir_all(path).map_err(Error::from),
                 Location::Remote(_) => self.create(&session.in_bucket(target)?),
@@ -60,7 +61,7 @@ impl Mb {
                 .check(created.context(|| format!("cannot create `{target}`")))
                 .is_some()
             {
-                let text = format!("Bucket created successfully `{target}`.");
+                let text = format!("{noun} created successfully `{target}`.");
                 session.output.success(json!({ "bucket": target, "region": "" }), text);
             }
         }
@@ -98,8 +99,8 @@ impl Mb {
 }
 
 /// Creates the bucket of `path` unless it exists.
-pub(super) fn ensure(path: &RemotePath) -> Result<()> {
-    let created = Mb { ignore_existing: true, ..Mb::default() }.create(path);
+pub(super) fn ensure(path: &RemotePath, with_lock: bool) -> Result<()> {
+    let created = Mb { ignore_existing: true, with_lock, ..Mb::default() }.create(path);
     created.context(|| format!("cannot create `{path}`"))
 }
 

@@ -77,6 +77,8 @@ impl Pipe {
         if target.key().is_empty() || target.key().ends_with('/') {
             return Err(Error::usage(format!("`{name}` is a folder"), "write ALIAS/BUCKET/KEY"));
         }
+        self.attributes.encryption.check(&[&Location::Remote(target.clone())])?;
+        crate::variables::warn();
         let sent =
             transfer::upload_stream(&mut io::stdin(), &target, &self.attributes, self.part_size);
         let bytes = sent.context(|| format!("cannot write `{name}`"))?;

@@ -1,16 +1,19 @@
-//! `cp`: decides which sources there are, and what their copies are called.
+//! `cp` and `mv`: decide which sources there are, and what their copies are called.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use clap::Args;
 
+use crate::deletion;
 use crate::error::{Context, Error, Result};
-use crate::listing::{Entry, Listing};
+use crate::listing::{Entry, Links, Listing};
 use crate::location::Location;
-use crate::session::Session;
+use crate::session::{Program, Session};
 use crate::transfer::Job;
 use crate::transfer::queue::{self, Queue};
+use crate::transfer::special::is_descriptor;
 use crate::units::AgeFilter;
 
 #[derive(Args, Debug)]
@@ -30,95 +33,191 @@ pub(crate) struct Cp {
     options: queue::Options,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct Mv {
+    /// The sources, and then the target. A source with a final slash stands for the contents of that folder
+    #[arg(required = true, num_args = 2.., value_name = "PATH")]
+    paths: Vec<String>,
+    /// Move folders with their contents
+    #[arg(long, short)]
+    recursive: bool,
+    #[command(flatten)]
+    age: AgeFilter,
+    #[command(flatten)]
+    options: queue::Options,
+}
+
+impl Mv {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let Self { paths, recursive, age, options } = self;
+        Cp { paths, recursive, version_id: None, age, options }.transfer(session, true)
+    }
+}
+
+/// Queues the jobs of one command.
+struct Planner<'a> {
+    cp: &'a Cp,
+    session: &'a Session,
+    queue: &'a Queue<'a>,
+    target: &'a Location,
+    /// The target is a folder, and not the name of the one copy.
+    is_folder: bool,
+    is_move: bool,
+    /// The names of the copies so far, if two sources may have the same.
+    names: Option<BTreeSet<String>>,
+    /// The local directories that a move empties.
+    directories: BTreeSet<String>,
+}
+
 impl Cp {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
+        self.transfer(session, false)
+    }
+
+    fn transfer(self, session: &Session, is_move: bool) -> Result<()> {
         let mut sources: Vec<Location> =
             self.paths.iter().map(|it| session.locate(it)).collect::<Result<_>>()?;
+        self.options.attributes.encryption.check(&Vec::from_iter(&sources))?;
         let target = sources.pop().expect("clap requires two paths");
         session.check_local_target(&target, !sources.iter().all(Location::is_local))?;
-        // A key that may only write cannot list the target.
-        let is_folder =
-            target.name().is_empty() || target.is_folder(Listing::default()).unwrap_or(false);
-        if sources.len() > 1 && !is_folder && !self.recursive {
-            let cause = format!("there are several sources, and `{target}` is no folder");
-            return Err(Error::usage(cause, "end the target with a slash"));
-        }
+        let is_folder = self.is_folder(&target, sources.len())?;
         let mut names = BTreeSet::new();
+        let second = sources.iter().find(|source| !names.insert(source.name()));
         if self.recursive {
             check_target(&sources, &target)?;
-        } else if let Some(second) = sources.iter().find(|source| !names.insert(source.name())) {
+        } else if let Some(second) = second {
             let cause = format!("`{second}` would replace the copy of another source");
             return Err(Error::usage(cause, "copy it to another name"));
         }
+        if let Some(all) =
+            sources.iter().find(|it| is_move && (it.is_store() || it.is_root_directory()))
+        {
+            let cause = format!("`{all}` stands for a whole store or file system");
+            return Err(Error::usage(cause, "name a bucket or a directory"));
+        }
+        let is_contents =
+            |source: &Location| !source.is_local() || matches!(source.name(), "" | "." | "..");
+        let may_clash = sources.len() > 1 && (second.is_some() || sources.iter().any(is_contents));
         let list = |queue: &Queue<'_>| {
+            let (names, directories) = (may_clash.then(BTreeSet::new), BTreeSet::new());
+            let (cp, target) = (&self, &target);
+            let mut planner =
+                Planner { cp, session, queue, target, is_folder, is_move, names, directories };
             for source in &sources {
-                let queued = self.queue(queue, source, &target, is_folder || sources.len() > 1);
-                if let Err(error) = queued.context(|| format!("cannot copy `{source}`")) {
+                let verb = if is_move { "move" } else { "copy" };
+                if let Err(error) =
+                    planner.add(source).context(|| format!("cannot {verb} `{source}`"))
+                {
                     queue.report(&error);
                 }
             }
+            planner.directories
         };
-        queue::run(session, &self.options, list, Ok)
+        queue::run(session, &self.options, list, |directories| {
+            // A directory stays if it still has entries.
+            directories
+                .iter()
+                .rev()
+                .for_each(|it| _ = deletion::remove_empty_directory(Path::new(it)));
+            Ok(())
+        })
     }
 
-    fn queue(
-        &self,
-        queue: &Queue<'_>,
-        source: &Location,
-        target: &Location,
-        is_folder: bool,
-    ) -> Result<()> {
-        let is_source_folder =
-            self.recursive && (source.name().is_empty() || source.is_folder(Listing::RECURSIVE)?);
-        if !is_source_folder && let Some(entry) = source.file(self.version_id.as_deref())? {
-            let entry = Entry { version: self.version_id.clone(), ..entry };
-            let target =
-                if is_folder { target.as_folder().join(source.name()) } else { resolved(target) };
-            let (name, target) = (target.name().to_owned(), target.parent());
-            if self.age.allows(entry.modified_ms) {
-                queue.push(Job {
-                    source: source.parent(),
-                    entry,
-                    target,
-                    name,
-                    is_named: !is_folder,
-                });
-            }
-            return Ok(());
+    /// With `--recursive` the target is a folder even for one file, so that a script can pass either.
+    fn is_folder(&self, target: &Location, sources: usize) -> Result<bool> {
+        // A key that may only write can neither list nor read the target.
+        if target.name().is_empty() || target.is_folder(Listing::default()).unwrap_or(false) {
+            return Ok(true);
         }
-        if !self.recursive {
-            let is_folder = source.is_folder(Listing::default()).unwrap_or(false);
-            return Err(if is_folder {
-                Error::new("it is a folder", "add --recursive")
-            } else {
-                Error::not_found()
-            });
+        if self.recursive && matches!(target.file(None), Ok(Some(_))) {
+            let cause = format!("`{target}` is no folder, and --recursive copies into one");
+            return Err(Error::usage(cause, "name a folder, or leave out --recursive"));
+        }
+        if sources > 1 && !self.recursive {
+            let cause = format!("there are several sources, and `{target}` is no folder");
+            return Err(Error::usage(cause, "end the target with a slash"));
+        }
+        Ok(self.recursive)
+    }
+}
+
+impl Planner<'_> {
+    fn add(&mut self, source: &Location) -> Result<()> {
+        let is_folder = self.cp.recursive
+            && (source.name().is_empty() || source.is_folder(Listing::RECURSIVE)?);
+        // A store can have an object and a folder of one name.
+        let file = match source.name() {
+            "" if is_folder => None,
+            _ if is_folder => source.file(None).ok().flatten(),
+            _ => source.file(self.cp.version_id.as_deref())?,
+        };
+        // A prefix also matches the neighbours of a name, which nobody expects a move to take.
+        let is_prefix = self.cp.recursive
+            && !is_folder
+            && !source.is_local()
+            && !self.is_move
+            && (file.is_none() || self.session.program == Program::Mc);
+        if is_prefix {
+            return self.add_all(source, "");
+        }
+        match file {
+            Some(entry) => self.add_file(source, entry),
+            None if is_folder => {}
+            None if source.is_folder(Listing::default()).unwrap_or(false) => {
+                return Err(Error::new("it is a folder", "add --recursive"));
+            }
+            None => return Err(Error::not_found()),
         }
         // A folder without a final slash keeps its name in the target.
-        let (source, folder_name) = match source.name() {
-            _ if !is_source_folder => (source.clone(), String::new()),
-            "" | "." | ".." => (source.as_folder(), String::new()),
-            name => (source.as_folder(), format!("{name}/")),
+        match source.name() {
+            _ if !is_folder => Ok(()),
+            _ if self.is_move && source.is_local() && Path::new(source.path()).is_symlink() => {
+                Err(Error::new("it is a link to a directory", "name that directory"))
+            }
+            "" | "." | ".." => self.add_all(&source.as_folder(), ""),
+            name => self.add_all(&source.as_folder(), &format!("{name}/")),
+        }
+    }
+
+    fn add_file(&mut self, source: &Location, entry: Entry) {
+        let entry = Entry { version: self.cp.version_id.clone(), ..entry };
+        let target = match self.is_folder {
+            true => self.target.as_folder().join(source.name()),
+            false => resolved(self.target),
         };
+        let job = Job::new(source.parent(), entry, target.parent(), target.name().to_owned());
+        self.push(Job { is_named: !self.is_folder, ..job });
+    }
+
+    /// `folder` begins the names of the copies.
+    fn add_all(&mut self, source: &Location, folder: &str) -> Result<()> {
+        let mut listing = self.session.source_listing();
+        if self.is_move {
+            listing.links = Links::FollowToFiles;
+        }
         let mut is_found = false;
-        for entry in Listing::RECURSIVE.of(&source) {
+        for entry in listing.of(source) {
             is_found = true;
-            match entry {
-                Err(error) => queue.report(&error),
-                Ok(entry) if entry.name.is_empty() || !self.age.allows(entry.modified_ms) => {}
-                Ok(entry) => {
-                    let (name, target) =
-                        (format!("{folder_name}{}", entry.name), target.as_folder());
-                    if !queue.push(Job {
-                        source: source.parent(),
-                        entry,
-                        target,
-                        name,
-                        is_named: false,
-                    }) {
-                        break;
-                    }
+            let entry = match entry {
+                Ok(entry) => entry,
+                Err(error) => {
+                    self.queue.report(&error);
+                    continue;
                 }
+            };
+            let name = format!("{folder}{}", entry.name);
+            // The folder's own object is left out, unless it would stay behind.
+            if entry.name.is_empty() && (name.is_empty() || !self.is_move && entry.size == 0) {
+                continue;
+            }
+            if self.is_move && source.is_local() {
+                let ends = entry.name.match_indices('/').map(|(at, _)| at);
+                let parents = ends.chain((!folder.is_empty()).then_some(0));
+                self.directories
+                    .extend(parents.map(|at| source.join(&entry.name[..at]).path().to_owned()));
+            }
+            if !self.push(Job::new(source.parent(), entry, self.target.as_folder(), name)) {
+                break;
             }
         }
         if is_found || source.is_folder(Listing::RECURSIVE)? {
@@ -127,12 +226,28 @@ impl Cp {
             Err(Error::not_found())
         }
     }
+
+    /// Returns false if the run has ended early.
+    fn push(&mut self, job: Job) -> bool {
+        if !self.cp.age.allows(job.entry.modified_ms) {
+            return true;
+        }
+        let is_second = self.names.as_mut().is_some_and(|names| !names.insert(job.name.clone()));
+        if is_second && !job.entry.is_folder() {
+            let what = format!("cannot copy `{}`", job.source_path());
+            let cause = format!("another source is copied to `{}`", job.target_path());
+            self.queue.report(&Error { what, ..Error::new(cause, "copy it to another name") });
+            return true;
+        }
+        self.queue.push(Job { is_move: self.is_move, ..job })
+    }
 }
 
 /// The file that a named target links to. Replacing the link would leave that file as it is.
 fn resolved(target: &Location) -> Location {
     let real = target.is_local().then(|| fs::canonicalize(target.path()).ok()).flatten();
-    let real = real.filter(|_| std::path::Path::new(target.path()).is_symlink());
+    let real =
+        real.filter(|_| Path::new(target.path()).is_symlink() && !is_descriptor(target.path()));
     real.and_then(|path| path.to_str().map(str::to_owned))
         .map_or_else(|| target.clone(), Location::Local)
 }

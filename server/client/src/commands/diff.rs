@@ -11,8 +11,8 @@ use crate::session::Session;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-< is only in the source, and > only in the target. ! has another size, or is newer in the source
-and not known to be equal. The exit code is 0 even if there are differences.")]
+< is only in the source, and > only in the target. ! has another size or checksum, or is newer in the
+source and not known to be equal. The exit code is 0 even if there are differences.")]
 pub(crate) struct Diff {
     /// A local directory, or ALIAS[/BUCKET[/PREFIX]]
     source: String,
@@ -29,21 +29,34 @@ impl Diff {
             exists.context(|| format!("cannot compare `{folder}`"))?;
         }
         let path = |folder: &Location, entry: &Entry| folder.join(&entry.name).absolute();
-        compare((&source, &target), Listing::RECURSIVE, |difference| {
-            // The numbers are `mc`'s.
-            let (mark, number, first, second) = match session.output.check(difference) {
-                Some(Difference::Size(it)) => ('!', 2, path(&source, &it), path(&target, &it)),
-                Some(Difference::OnlyInSource(it)) => ('<', 5, path(&source, &it), String::new()),
-                Some(Difference::OnlyInTarget(it)) => ('>', 6, String::new(), path(&target, &it)),
-                Some(Difference::Newer(it)) => ('!', 7, path(&source, &it), path(&target, &it)),
-                None => return false,
-            };
-            let text = format!("{mark} {}", if second.is_empty() { &first } else { &second });
-            session
-                .output
-                .success(json!({ "first": first, "second": second, "diff": number }), text);
-            true
-        });
+        let listing = session.source_listing();
+        compare(
+            (&source, listing),
+            (&target, listing),
+            |_| true,
+            None,
+            |difference| {
+                // The numbers are `mc`'s.
+                let (mark, number, first, second) = match session.output.check(difference) {
+                    Some(Difference::Size(it)) => ('!', 2, path(&source, &it), path(&target, &it)),
+                    Some(Difference::OnlyInSource(it)) => {
+                        ('<', 5, path(&source, &it), String::new())
+                    }
+                    Some(Difference::OnlyInTarget(it)) => {
+                        ('>', 6, String::new(), path(&target, &it))
+                    }
+                    Some(Difference::Content(it)) => {
+                        ('!', 7, path(&source, &it), path(&target, &it))
+                    }
+                    None => return false,
+                };
+                let text = format!("{mark} {}", if second.is_empty() { &first } else { &second });
+                session
+                    .output
+                    .success(json!({ "first": first, "second": second, "diff": number }), text);
+                true
+            },
+        );
         Ok(())
     }
 }

@@ -2,33 +2,33 @@
 //!
 //! Invariant: nothing is deleted until both listings and all copies have ended without an error.
 
-use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
+mod buckets;
+mod extra;
 
 use clap::Args;
 use serde_json::json;
-use tempfile::SpooledTempFile;
 use wildmatch::WildMatch;
 
-use super::{bucket, cp};
+use super::cp;
 use crate::compare::{Difference, compare};
 use crate::error::{Context, Error, Result};
-use crate::listing::{Entry, Listing, Subject};
+use crate::listing::{Entry, Links, Listing, Subject};
 use crate::location::Location;
 use crate::removal::{Removal, Removed};
-use crate::session::Session;
+use crate::session::{Program, Session};
 use crate::transfer::Job;
 use crate::transfer::queue::{self, Queue};
 use crate::units::AgeFilter;
+use extra::Extra;
 
-/// Further names to delete wait in a temporary file.
-const EXTRA_NAMES_BYTES: usize = 16 << 20;
+const TARGET_LISTING: Listing = Listing { links: Links::Keep, ..Listing::RECURSIVE };
 
 #[derive(Args, Debug)]
 pub(crate) struct Mirror {
     /// A local directory, or ALIAS[/BUCKET[/PREFIX]]
     source: String,
     target: String,
-    /// Replace what has another size, or is older than its source
+    /// Replace what differs from its source
     #[arg(long, alias = "force")]
     overwrite: bool,
     /// Delete what the source lacks, after all copies
@@ -38,8 +38,8 @@ pub(crate) struct Mirror {
     #[arg(long, alias = "fake")]
     dry_run: bool,
     /// Neither copy nor delete names that match, such as "*.tmp"; can be repeated
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<String>,
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    exclude: Vec<WildMatch>,
     #[command(flatten)]
     age: AgeFilter,
     #[command(flatten)]
@@ -49,8 +49,9 @@ pub(crate) struct Mirror {
     retry: u8,
 }
 
-/// The names to delete, as JSON strings on separate lines.
-type ExtraNames = BufWriter<SpooledTempFile>;
+fn pattern(text: &str) -> std::result::Result<WildMatch, std::convert::Infallible> {
+    Ok(WildMatch::new(text))
+}
 
 impl Mirror {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
@@ -61,11 +62,11 @@ impl Mirror {
             && target.is_store()
             && !self.dry_run
         {
-            for folder in
-                Listing::default().of(&source).filter_map(|entry| session.output.check(entry))
-            {
-                if folder.is_folder() && !folder.name.is_empty() {
-                    session.output.check(bucket::ensure(&store.with_path(folder.name)));
+            for folder in Listing::default().of(&source).flatten() {
+                if folder.is_folder() && !folder.name.is_empty() && !self.excludes(&folder.name) {
+                    let (from, to) = (source.join(&folder.name), store.with_path(folder.name));
+                    let has_settings = source.is_store() && self.options.attributes.preserve;
+                    session.output.check(buckets::create(&to, has_settings.then_some(&from)));
                 }
             }
         }
@@ -74,7 +75,7 @@ impl Mirror {
             _ if !self.remove => Ok(()),
             // A failed copy may be a renamed file, whose only copy in the target has the old name.
             Some(extra) if !session.output.has_failed() => {
-                self.remove_extra(session, &target, extra)
+                self.remove_extra(session, (&source, &target), extra)
             }
             _ => {
                 let skipped = Error::new(
@@ -88,18 +89,34 @@ impl Mirror {
 
     fn check(&self, session: &Session, source: &Location, target: &Location) -> Result<()> {
         session.check_local_target(target, !source.is_local())?;
+        self.options.attributes.encryption.check(&[source, target])?;
         cp::check_target(std::slice::from_ref(source), target)?;
         if self.remove {
             cp::check_target(std::slice::from_ref(target), source)?;
-        }
-        if target.is_store() && (self.remove || self.options.attributes.preserve) {
-            let cause = "--remove and --preserve need a bucket as the target";
-            return Err(Error::usage(cause, "mirror each bucket by itself"));
+            // Unset variables in "$ALIAS/$BUCKET" give these.
+            if target.is_store() && !source.is_store() {
+                let cause = format!("--remove would empty every other bucket of `{target}`");
+                return Err(Error::usage(cause, "name a bucket as the target"));
+            }
+            if let Some(root) = [source, target].into_iter().find(|it| it.is_root_directory()) {
+                let cause = format!("`{root}` is the root directory");
+                return Err(Error::usage(cause, "name a bucket or another directory"));
+            }
         }
         // A mistyped source must not look like an empty one.
         let missing = || Error::new("there is no such folder", "check the name and the alias");
         let exists = source.is_folder(Listing::RECURSIVE)?.then_some(()).ok_or_else(missing);
         exists.context(|| format!("cannot mirror `{source}`"))
+    }
+
+    fn excludes(&self, name: &str) -> bool {
+        self.exclude.iter().any(|pattern| pattern.matches(name))
+    }
+
+    /// Whether a pattern names the file or directory that could not be listed.
+    fn excuses(&self, error: &Error) -> bool {
+        let name = error.unlisted.trim_end_matches('/');
+        !name.is_empty() && (self.excludes(name) || self.excludes(&format!("{name}/")))
     }
 
     /// Returns `None` if a listing has failed.
@@ -108,29 +125,26 @@ impl Mirror {
         session: &Session,
         queue: &Queue<'_>,
         (source, target): (&Location, &Location),
-    ) -> Option<ExtraNames> {
-        let excluded = Vec::from_iter(self.exclude.iter().map(|pattern| WildMatch::new(pattern)));
-        let is_included = |entry: &Entry| {
-            !entry.name.is_empty() && !excluded.iter().any(|it| it.matches(&entry.name))
-        };
-        let mut extra = Some(BufWriter::new(SpooledTempFile::new(EXTRA_NAMES_BYTES)));
-        let target_listing = Listing { keeps_links: true, ..Listing::RECURSIVE };
-        compare((source, target), target_listing, |difference| {
-            let is_wanted =
-                |entry: &Entry| is_included(entry) && self.age.allows(entry.modified_ms);
+    ) -> Option<Extra> {
+        let is_included = |entry: &Entry| !entry.name.is_empty() && !self.excludes(&entry.name);
+        let is_wanted = |entry: &Entry| is_included(entry) && self.age.allows(entry.modified_ms);
+        let mut extra = self.remove.then(Extra::new);
+        let sides = ((source, session.source_listing()), (target, TARGET_LISTING));
+        let attributes = Some(&self.options.attributes).filter(|it| it.preserve && self.overwrite);
+        compare(sides.0, sides.1, is_wanted, attributes, |difference| {
+            if let (Ok(Difference::OnlyInSource(entry)), Some(extra)) = (&difference, &mut extra) {
+                extra.keep_other_spellings(target, &entry.name);
+            }
             let entry = match difference {
-                Ok(Difference::OnlyInTarget(entry)) if self.remove && is_included(&entry) => {
-                    let noted = extra
-                        .as_mut()
-                        .map_or(Ok(()), |names| writeln!(names, "{}", json!(entry.name)));
-                    if let Err(error) = noted.context(|| "cannot write to TMPDIR".to_owned()) {
+                Ok(Difference::OnlyInTarget(entry)) if is_included(&entry) => {
+                    if let Some(Err(error)) = extra.as_mut().map(|extra| extra.add(&entry)) {
                         queue.report(&error);
                         extra = None;
                     }
                     return true;
                 }
                 Ok(Difference::OnlyInSource(entry)) if is_wanted(&entry) => entry,
-                Ok(Difference::Size(entry) | Difference::Newer(entry)) if is_wanted(&entry) => {
+                Ok(Difference::Size(entry) | Difference::Content(entry)) if is_wanted(&entry) => {
                     if !self.overwrite {
                         let what = format!("`{}` is not replaced", target.join(&entry.name));
                         queue.warn(&Error {
@@ -142,6 +156,10 @@ impl Mirror {
                     entry
                 }
                 Ok(_) => return true,
+                Err(error) if self.excuses(&error) => {
+                    extra.iter_mut().for_each(|extra| extra.keep_folder(&error.unlisted));
+                    return true;
+                }
                 Err(error) => {
                     queue.report(&error);
                     extra = None;
@@ -149,36 +167,42 @@ impl Mirror {
                 }
             };
             let name = entry.name.clone();
-            let job = Job {
-                source: source.clone(),
-                entry,
-                target: target.clone(),
-                name,
-                is_named: false,
-            };
+            let job = Job::new(source.clone(), entry, target.clone(), name);
             if self.dry_run {
                 queue::print_copy(session, &job, 0);
+                return true;
             }
-            self.dry_run || queue.push(job)
+            extra.iter_mut().for_each(Extra::note_copy);
+            queue.push(job)
         });
         extra
     }
 
-    fn remove_extra(&self, session: &Session, target: &Location, extra: ExtraNames) -> Result<()> {
+    fn remove_extra(
+        &self,
+        session: &Session,
+        (source, target): (&Location, &Location),
+        extra: Extra,
+    ) -> Result<()> {
         let print = |location: Location| {
             let verb = if self.dry_run { "Would remove" } else { "Removed" };
             let fields = json!({ "source": "", "target": location.to_string(), "size": 0 });
             session.output.success(fields, format!("{verb} `{location}`."));
         };
+        let surplus = buckets::only_in_target(source, target, |name| self.excludes(name))?;
         let done = |removed: Removed| print(removed.location);
         let mut removal = Removal::new(&session.output, target.clone(), Subject::Objects, &done);
-        let mut names = extra.into_inner().map_err(|error| error.into_error())?;
-        names.rewind()?;
-        for line in BufReader::new(names).lines() {
-            let name: String = serde_json::from_str(&line?).map_err(std::io::Error::from)?;
-            if self.dry_run { print(target.join(&name)) } else { removal.add(&name, None) }
-        }
+        removal.keeps_directories = session.program == Program::Mc;
+        let outcome = extra.for_each_absent((source, target), |name| {
+            if self.dry_run { print(target.join(name)) } else { removal.add(name, None) }
+        });
         removal.flush();
+        outcome?;
+        for bucket in surplus {
+            if self.dry_run || buckets::remove_if_empty(session, &bucket) {
+                print(Location::Remote(bucket));
+            }
+        }
         Ok(())
     }
 }

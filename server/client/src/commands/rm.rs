@@ -1,6 +1,6 @@
 //! `rm`
 
-use std::path::Path;
+use std::path::{Component, Path};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::deletion;
 use crate::error::{Context, Error, Result};
-use crate::listing::{Entries, Entry, Listing, Subject};
+use crate::listing::{Entries, Entry, Links, Listing, Subject};
 use crate::location::Location;
 use crate::removal::{Removal, Removed};
 use crate::session::{Program, Session};
@@ -25,7 +25,7 @@ pub(crate) struct Rm {
     /// Confirm --recursive or --versions
     #[arg(long)]
     force: bool,
-    /// Allow an ALIAS as the target, and empty all its buckets
+    /// Allow an ALIAS as the target, and empty all its buckets; or a directory that looks like an alias
     #[arg(long)]
     dangerous: bool,
     /// Delete all versions and delete markers
@@ -78,12 +78,21 @@ impl Rm {
         if location.is_local() && (self.versions || self.incomplete || self.version_id.is_some()) {
             return session.remote_path(target).map(Location::Remote);
         }
+        if location.is_local()
+            && !self.dangerous
+            && is_top_level(target)
+            && Path::new(target).is_dir()
+        {
+            let cause = format!("`{target}` is no alias, but a local directory");
+            let remedy = "check the alias and the variables in the argument. To delete the directory, add --dangerous";
+            return Err(Error::usage(cause, remedy));
+        }
         Ok(location)
     }
 
     fn remove(&self, session: &Session, target: &Location) -> Result<()> {
         let listing =
-            Listing { keeps_links: true, ..Listing::new(true, self.versions, self.incomplete) };
+            Listing { links: Links::Keep, ..Listing::new(true, self.versions, self.incomplete) };
         let is_link = target.is_local() && Path::new(target.path()).is_symlink();
         let target = if self.recursive && !is_link {
             target.folder_or_prefix(listing)?
@@ -128,10 +137,11 @@ impl Rm {
             return Err(Error::new("it is a bucket", "add --recursive --force, or use `rb`"));
         }
         if listing.subject != Subject::Objects {
-            // The key sorts before all others that begin with it.
             let is_of_key =
                 move |entry: &Result<Entry>| entry.as_ref().map_or(true, |it| it.name == name);
-            return Ok(Box::new(listing.of(target).take_while(is_of_key)));
+            return Ok(Box::new(
+                Listing { is_recursive: false, ..listing }.of(target).filter(is_of_key),
+            ));
         }
         // HEAD fails for a delete marker, and for a key that may only delete.
         let unknown = Entry { name, version: self.version_id.clone(), ..Entry::default() };
@@ -160,5 +170,36 @@ impl Rm {
             "key": location.to_string(), "deleteMarker": is_delete_marker, "versionID": version, "dryRun": self.dry_run,
         });
         session.output.success(fields, format!("{verb} `{location}`{id}."));
+    }
+}
+
+/// Whether the path has at most one name, as `"$ALIAS/$BUCKET"` has if either variable is not set.
+fn is_top_level(path: &str) -> bool {
+    let mut names = Vec::new();
+    for component in Path::new(path).components() {
+        match (component, names.last()) {
+            (Component::ParentDir, Some(Component::Normal(_))) => drop(names.pop()),
+            (Component::ParentDir, _) if path.starts_with('/') => {}
+            (Component::Normal(_) | Component::ParentDir, _) => names.push(component),
+            _ => {}
+        }
+    }
+    names.len() < 2 || names.last() == Some(&Component::ParentDir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_with_fewer_than_two_names_is_at_the_top() {
+        for path in
+            ["/", "//", "/data", "/data/", "a", "a/", "./a", ".", "..", "../..", "a/b/..", "/../a"]
+        {
+            assert!(is_top_level(path), "{path}");
+        }
+        for path in ["a/b", "/a/b/", "../a", "a/../b/c"] {
+            assert!(!is_top_level(path), "{path}");
+        }
     }
 }

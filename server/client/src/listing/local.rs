@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::{Entries, Entry, Listing};
+use super::{Entries, Entry, Links, Listing};
 use crate::error::{Context, Error, Result};
 
 pub(crate) const PARTIAL_SUFFIX: &str = ".basalt-part";
@@ -54,6 +54,10 @@ fn id_of(path: &str) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|it| (it.dev(), it.ino()))
 }
 
+fn unlisted(name: &str, error: Error) -> Error {
+    Error { unlisted: name.into(), ..error }
+}
+
 impl Walk {
     fn new(root: &str, listing: Listing, batch_names: usize) -> Self {
         let open = vec![Directory { id: id_of(root), ..Directory::default() }];
@@ -61,18 +65,22 @@ impl Walk {
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        if self.listing.keeps_links { fs::symlink_metadata(path) } else { fs::metadata(path) }
+        if self.listing.links == Links::Keep {
+            fs::symlink_metadata(path)
+        } else {
+            fs::metadata(path)
+        }
     }
 
     /// The files of a directory that was moved or unmounted must not be taken for deleted.
     fn check_in_place(&self, directory: &Directory) -> Result<()> {
         let path = format!("{}{}", self.root, directory.path);
         // A caller that keeps links removes directories itself.
-        if self.listing.keeps_links || id_of(&path) == directory.id {
+        if self.listing.links == Links::Keep || id_of(&path) == directory.id {
             return Ok(());
         }
         let cause = format!("`{path}` was moved, deleted or unmounted while it was listed");
-        Err(Error::new(cause, "check it, and run the command again"))
+        Err(unlisted(&directory.path, Error::new(cause, "check it, and run the command again")))
     }
 
     /// Reads the smallest names after the previous batch.
@@ -85,13 +93,17 @@ impl Walk {
             let Ok(mut name) = found.file_name().into_string() else {
                 if directory.last.is_none() {
                     let cause = format!("the name of {:?} is not UTF-8", found.path());
-                    self.errors.push(Error::new(cause, "rename it"));
+                    let name = format!("{}{}", directory.path, found.file_name().display());
+                    self.errors.push(unlisted(&name, Error::new(cause, "rename it")));
                 }
                 continue;
             };
             let kind = found.file_type()?;
             let links_to_directory = || self.metadata(&found.path()).is_ok_and(|it| it.is_dir());
             if kind.is_dir() || kind.is_symlink() && links_to_directory() {
+                if kind.is_symlink() && self.listing.links == Links::FollowToFiles {
+                    continue;
+                }
                 name.push('/');
             }
             if directory.last.as_ref() < Some(&name) && !is_partial(&name) {
@@ -120,7 +132,9 @@ impl Walk {
                 self.open.push(directory);
                 return Ok(None);
             }
-            metadata => metadata.context(|| format!("cannot read `{path}`"))?,
+            metadata => metadata
+                .context(|| format!("cannot read `{path}`"))
+                .map_err(|error| unlisted(&name, error))?,
         };
         if !(metadata.is_dir() && self.listing.is_recursive) {
             let is_special = !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink());
@@ -129,11 +143,11 @@ impl Walk {
         let id = Some((metadata.dev(), metadata.ino()));
         if self.open.iter().any(|directory| directory.id == id) {
             let cause = format!("`{path}` links to a directory that contains it");
-            return Err(Error::new(cause, "remove the link"));
+            return Err(unlisted(&name, Error::new(cause, "remove the link")));
         }
         if !name.ends_with('/') {
             let cause = format!("`{path}` became a directory while it was listed");
-            return Err(Error::new(cause, "run the command again"));
+            return Err(unlisted(&name, Error::new(cause, "run the command again")));
         }
         self.open.push(Directory { path: name, id, ..Directory::default() });
         Ok(None)
@@ -153,7 +167,7 @@ impl Iterator for Walk {
                 let read = self.read_batch(&mut directory);
                 let read =
                     read.context(|| format!("cannot list `{}{}`", self.root, directory.path));
-                self.errors.extend(read.err());
+                self.errors.extend(read.err().map(|error| unlisted(&directory.path, error)));
             }
             let Some(name) = directory.names.pop() else {
                 self.errors.extend(self.check_in_place(&directory).err());
@@ -225,7 +239,9 @@ mod tests {
             walk(root.path(), Listing::RECURSIVE, 9),
             ["!", "linked/file", "!", "real/file"]
         );
-        let keeping = Listing { keeps_links: true, ..Listing::RECURSIVE };
+        let to_files = Listing { links: Links::FollowToFiles, ..Listing::RECURSIVE };
+        assert_eq!(walk(root.path(), to_files, 9), ["!", "real/file"]);
+        let keeping = Listing { links: Links::Keep, ..Listing::RECURSIVE };
         assert_eq!(walk(root.path(), keeping, 9), ["broken", "linked", "loop", "real/file"]);
     }
 }

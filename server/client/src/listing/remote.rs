@@ -145,6 +145,7 @@ impl Pages {
             version: first(["VersionId", "UploadId"]).map(str::to_owned),
             is_noncurrent: text(item, "IsLatest") == "false",
             is_delete_marker: item.has_tag_name("DeleteMarker"),
+            ..Entry::default()
         })
     }
 }

@@ -1,4 +1,5 @@
-//! The metadata that a copy gets: that of its source, and what the flags add.
+//! The attributes that a copy gets, whatever its size and route: those of its source, and what the
+//! flags add.
 
 use std::fs::{File, Metadata, Permissions};
 use std::io;
@@ -6,17 +7,23 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::time::{Duration, SystemTime};
 
 use basalt_bench::s3::Answer;
-use basalt_wire::percent;
+use basalt_wire::{date, percent};
 use clap::Args;
 use http::HeaderName;
 
+use super::encryption::{self, Encryption};
+use super::protection::{Kind, Need, Protection};
 use crate::location::RemotePath;
+use crate::units::now_ms;
 
 pub(super) type Headers = Vec<(String, String)>;
 
 const USER_PREFIX: &str = "x-amz-meta-";
 /// `mc` keeps a file's mode, owner and times here, as `NAME:VALUE` with slashes between.
 const FILE_HEADER: &str = "x-amz-meta-mc-attrs";
+const LOCK_MODE: &str = "x-amz-object-lock-mode";
+const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 const STANDARD_HEADERS: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -38,9 +45,20 @@ pub(crate) struct Attributes {
     /// Storage class of the new objects
     #[arg(long, alias = "sc", value_name = "CLASS")]
     storage_class: Option<String>,
-    /// Keep a file's mode, owner and modification time, and an object's tags
+    /// Keep a file's mode, owner and modification time. Fail if an object's tags or lock cannot be kept
     #[arg(long, short = 'a')]
     pub(crate) preserve: bool,
+    #[command(flatten)]
+    pub(crate) encryption: Encryption,
+}
+
+/// What a copy must keep even without `--preserve`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Strictness {
+    /// Everything, because the source is deleted.
+    pub(super) is_move: bool,
+    /// The retention and the legal hold, as scripts for `mc` expect.
+    pub(super) keeps_lock: bool,
 }
 
 /// The metadata of a source.
@@ -49,6 +67,13 @@ pub(super) struct Stored {
     headers: Headers,
     /// The value of [`FILE_HEADER`] for a local file.
     of_file: Option<String>,
+    /// The permissions of a local file.
+    pub(super) mode: Option<u32>,
+    pub(super) has_tags: bool,
+    /// As a query. They need a request of their own.
+    pub(super) tags: String,
+    lock: Headers,
+    encryption: Headers,
 }
 
 /// Whether a response's header is metadata that belongs to the object.
@@ -63,13 +88,35 @@ impl Stored {
         let accessed = format!("{}#{}", metadata.atime(), metadata.atime_nsec());
         let modified = format!("{}#{}", metadata.mtime(), metadata.mtime_nsec());
         let of_file = format!("atime:{accessed}/gid:{gid}/mode:{mode}/mtime:{modified}/uid:{uid}");
-        Self { headers: Vec::from_iter(content_type(name)), of_file: Some(of_file) }
+        let headers = Vec::from_iter(content_type(name));
+        Self { headers, of_file: Some(of_file), mode: Some(mode), ..Self::default() }
     }
 
     pub(super) fn of_object(answer: &Answer) -> Self {
         let headers = answer.headers().filter(|(name, _)| is_metadata(name));
         let headers = headers.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()));
-        Self { headers: headers.collect(), of_file: None }
+        let pair = |name: &str| Some((name.to_owned(), answer.header(name)?.to_owned()));
+        // A store refuses a retention that has ended.
+        let has_ended =
+            answer.header(LOCK_UNTIL).and_then(date::parse_iso).is_some_and(|it| it <= now_ms());
+        let retention = pair(LOCK_MODE).zip(pair(LOCK_UNTIL)).filter(|_| !has_ended);
+        let hold = pair(LEGAL_HOLD).filter(|(_, status)| status.eq_ignore_ascii_case("on"));
+        Self {
+            headers: headers.collect(),
+            has_tags: answer.header("x-amz-tagging-count").is_some_and(|count| count != "0"),
+            lock: retention.into_iter().flat_map(<[_; 2]>::from).chain(hold).collect(),
+            encryption: [encryption::HEADER, encryption::KEY_HEADER]
+                .into_iter()
+                .filter_map(pair)
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The name of a key means nothing to another store, which uses its default key.
+    pub(super) fn for_other_store(&mut self) {
+        self.encryption.truncate(1);
+        self.encryption.iter_mut().for_each(|(_, method)| "AES256".clone_into(method));
     }
 }
 
@@ -78,26 +125,53 @@ fn content_type(name: &str) -> Option<(String, String)> {
 }
 
 impl Attributes {
-    /// Whether the copy's metadata or tags differ from the source's.
+    /// Whether the copy's metadata differs from the source's.
     pub(super) fn has_metadata(&self) -> bool {
-        self.attr.is_some() || self.tags.is_some()
+        self.attr.is_some()
     }
 
-    pub(super) fn storage_headers(&self) -> Headers {
-        let class = self.storage_class.iter().map(|class| class.to_ascii_uppercase());
-        class.map(|class| ("x-amz-storage-class".to_owned(), class)).collect()
+    pub(super) fn replaces_tags(&self) -> bool {
+        self.tags.is_some()
     }
 
-    /// The headers of a new object. A later one replaces an earlier one of the same name.
-    pub(super) fn headers(&self, target: &RemotePath, source: Stored, tags: String) -> Headers {
+    /// The headers of a new object, and what it needs besides. A later header replaces an earlier one
+    /// of the same name.
+    pub(super) fn of_copy(
+        &self,
+        target: &RemotePath,
+        source: Stored,
+        Strictness { is_move, keeps_lock }: Strictness,
+    ) -> (Headers, Vec<Protection>) {
         let unknown = || ("content-type".to_owned(), "application/octet-stream".to_owned());
         let mut headers = vec![content_type(target.key()).unwrap_or_else(unknown)];
         headers.extend(source.headers);
         headers.extend(source.of_file.filter(|_| self.preserve).map(|it| (FILE_HEADER.into(), it)));
-        headers.extend(self.attr.iter().flatten().cloned().chain(self.storage_headers()));
-        let tags = Some(self.tags.clone().unwrap_or(tags)).filter(|tags| !tags.is_empty());
-        headers.extend(tags.map(|tags| ("x-amz-tagging".to_owned(), tags)));
-        headers
+        headers.extend(self.attr.iter().flatten().cloned());
+        let class = self.storage_class.iter().map(|class| class.to_ascii_uppercase());
+        headers.extend(class.map(|class| ("x-amz-storage-class".to_owned(), class)));
+
+        let need = |is_required| if is_required { Need::Required } else { Need::Optional };
+        let tagging = |tags: &str| {
+            Vec::from_iter(
+                (!tags.is_empty()).then(|| ("x-amz-tagging".to_owned(), tags.to_owned())),
+            )
+        };
+        let is_strict = self.preserve || is_move;
+        let wanted = [
+            (Kind::Encryption, self.encryption.headers(target), source.encryption, need(is_move)),
+            (Kind::Tags, self.tags.as_deref().map(tagging), tagging(&source.tags), need(is_strict)),
+            (Kind::Lock, None, source.lock, need(is_strict || keeps_lock)),
+        ];
+        let wanted = wanted.map(|(kind, requested, inherited, need)| match requested {
+            Some(headers) => Protection { kind, need: Need::Requested, headers },
+            None => Protection { kind, need, headers: inherited },
+        });
+        // `--attr` may set these headers too.
+        let is_given = |name: &String| self.attr.iter().flatten().any(|(given, _)| given == name);
+        let is_due = |it: &Protection| {
+            !it.headers.is_empty() && !it.headers.iter().any(|it| is_given(&it.0))
+        };
+        (headers, wanted.into_iter().filter(is_due).collect())
     }
 
     /// The attributes for a new file, if they are preserved.
@@ -107,10 +181,14 @@ impl Attributes {
     }
 }
 
+/// One value of [`FILE_HEADER`].
+pub(super) fn file_attribute<'a>(attributes: &'a str, name: &str) -> Option<&'a str> {
+    attributes.split('/').find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
+}
+
 /// The values come from the uploader and are untrusted, so the set-user-ID bit is never restored.
 pub(super) fn restore(file: &File, attributes: &str) -> io::Result<()> {
-    let value =
-        |name| attributes.split('/').find_map(|it| it.strip_prefix(name)?.strip_prefix(':'));
+    let value = |name| file_attribute(attributes, name);
     let number = |name| value(name)?.parse::<u32>().ok();
     // Only root may give a file away.
     let _ = fchown(file, number("uid"), number("gid"));

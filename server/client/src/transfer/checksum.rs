@@ -40,7 +40,7 @@ pub(super) fn crc64_base64(value: u64) -> String {
 
 /// What the bytes of a whole object must hash to.
 #[derive(Clone)]
-pub(super) enum Expected {
+pub(crate) enum Expected {
     Crc(CrcAlgorithm, u64),
     Md5(String),
 }
@@ -48,6 +48,11 @@ pub(super) enum Expected {
 impl Expected {
     /// `None` for a multipart or encrypted object without a CRC of all its bytes.
     pub(super) fn of(answer: &Answer) -> Option<Self> {
+        Self::all_of(answer).into_iter().next()
+    }
+
+    /// The fastest to compute comes first.
+    pub(crate) fn all_of(answer: &Answer) -> Vec<Self> {
         let crc = CRC_HEADERS.into_iter().find_map(|(header, algorithm)| {
             // A checksum of the parts' checksums ends with their number, and is not valid Base64.
             let bytes = BASE64_STANDARD.decode(answer.header(header)?).ok()?;
@@ -61,7 +66,31 @@ impl Expected {
         let etag = answer.etag.trim_matches('"');
         let has_md5 = is_md5(etag) && !answer.headers().any(|(name, _)| is_encryption(name));
         let is_composite = answer.header("x-amz-checksum-type") == Some("COMPOSITE");
-        crc.filter(|_| !is_composite).or_else(|| has_md5.then(|| Self::Md5(etag.to_owned())))
+        let md5 = has_md5.then(|| Self::Md5(etag.to_owned()));
+        crc.filter(|_| !is_composite).into_iter().chain(md5).collect()
+    }
+
+    pub(crate) fn of_file(file: impl Read) -> io::Result<Self> {
+        let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
+        for_each_piece(buffered(file), |piece| digest.update(piece))?;
+        Ok(Self::Crc(CrcAlgorithm::Crc64Nvme, digest.finalize()))
+    }
+
+    /// `None` if the algorithms differ.
+    pub(crate) fn equals(&self, other: &Self) -> Option<bool> {
+        match (self, other) {
+            (Self::Crc(kind, one), Self::Crc(other_kind, other)) => {
+                (kind == other_kind).then_some(one == other)
+            }
+            (Self::Md5(one), Self::Md5(other)) => Some(one == other),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn matches(self, file: impl Read) -> io::Result<bool> {
+        let mut verifier = self.verifier();
+        for_each_piece(buffered(file), |piece| verifier.update(piece))?;
+        Ok(verifier.finish().is_ok())
     }
 
     pub(super) fn verifier(self) -> Verifier {
@@ -106,11 +135,9 @@ pub(crate) fn is_md5(etag: &str) -> bool {
     etag.len() == 32 && etag.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-pub(crate) fn md5_hex(reader: impl Read) -> io::Result<String> {
-    let mut digest = Md5::new();
-    let reader = io::BufReader::with_capacity(super::chunk::READ_BYTES, reader);
-    for_each_piece(reader, |piece| digest.update(piece))?;
-    Ok(hex(&digest.finalize()))
+/// Most files that are compared are small, and so is the buffer.
+fn buffered(file: impl Read) -> impl io::BufRead {
+    io::BufReader::with_capacity(64 << 10, file)
 }
 
 pub(super) fn for_each_piece(

@@ -3,14 +3,15 @@
 //! Behind the data, the file of a large object has a slot with the CRC of each finished part. A
 //! later run keeps the parts whose bytes match their slots. The slots are cut off at the end.
 //!
-//! Invariant: a key never leads out of the target folder, neither by `..` nor by a symbolic link.
+//! Invariant: a key never leads out of the target folder, neither by `..` nor by a symbolic link. The
+//! hidden file is no more readable than the finished one.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
 use crc_fast::{CrcAlgorithm, Digest, crc64_nvme};
@@ -26,11 +27,21 @@ use crate::error::{Error, Result};
 use crate::listing::{PARTIAL_SUFFIX, is_partial};
 
 const SLOT_BYTES: u64 = 8;
+const PRIVATE: u32 = 0o600;
+
+/// Setting the mask to read it would race with other threads.
+static UMASK: LazyLock<u32> = LazyLock::new(|| {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
+    mask.and_then(|mask| u32::from_str_radix(mask.trim(), 8).ok()).unwrap_or(0o077)
+});
 
 pub(super) struct Partial {
     file: File,
     path: PathBuf,
     target: PathBuf,
+    /// Only its owner can read it until the commit.
+    is_private: bool,
 }
 
 /// Creates `root`, and the directories of `name` below it. Returns the last of them.
@@ -62,6 +73,11 @@ fn create_parents(root: &str, name: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
+/// Where the file `name` belongs. Its directories exist afterwards.
+pub(super) fn path_of(root: &str, name: &str) -> Result<PathBuf> {
+    Ok(create_parents(root, name)?.join(name.rsplit('/').next().unwrap_or(name)))
+}
+
 pub(super) fn create_folder(root: &str, name: &str) -> Result<()> {
     if name.is_empty() {
         Ok(fs::create_dir_all(root)?)
@@ -71,30 +87,45 @@ pub(super) fn create_folder(root: &str, name: &str) -> Result<()> {
 }
 
 impl Partial {
-    pub(super) fn open(root: &str, name: &str) -> Result<Self> {
-        let (directory, name) =
-            (create_parents(root, name)?, name.rsplit('/').next().unwrap_or(name));
+    /// `target` is from [`path_of`]. `may_be_private` says that the source may
+    /// bring its own permissions.
+    pub(super) fn open(target: PathBuf, may_be_private: bool) -> Result<Self> {
+        let name = target.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if is_partial(name) {
             let cause = format!("the name `{name}` is reserved for unfinished downloads");
             return Err(Error::new(cause, "copy this object alone, and name the file"));
         }
-        let path = directory.join(format!(".{:016x}{PARTIAL_SUFFIX}", crc64_nvme(name.as_bytes())));
+        let path =
+            target.with_file_name(format!(".{:016x}{PARTIAL_SUFFIX}", crc64_nvme(name.as_bytes())));
         let mut options = File::options();
         options.read(true).write(true).create(true).custom_flags(OFlags::NOFOLLOW.bits() as i32);
-        let file = options.open(&path)?;
+        let is_private = may_be_private || regular_file(&target).is_some();
+        let file = options.mode(if is_private { PRIVATE } else { 0o666 }).open(&path)?;
         // Another process may have renamed the file between the opening and the lock.
         let is_locked = !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
         if !is_locked || fs::symlink_metadata(&path)?.ino() != file.metadata()?.ino() {
             return Err(Error::new("another download is writing this file", "wait until it ends"));
         }
-        Ok(Self { file, path, target: directory.join(name) })
+        if is_private {
+            // An earlier run may have created it. Some file systems have no permissions.
+            let _ = file.set_permissions(Permissions::from_mode(PRIVATE));
+        }
+        Ok(Self { file, path, target, is_private })
     }
 
     pub(super) fn write_whole(&self, source: &Source) -> Result<Stored> {
-        if self.file.metadata()?.len() > 0 {
-            self.file.set_len(0)?;
-        }
+        self.empty()?;
         source.read_whole(&mut |piece| Ok((&self.file).write_all(piece)?))
+    }
+
+    pub(super) fn write_stream(&self, path: &str) -> Result<Stored> {
+        self.empty()?;
+        io::copy(&mut File::open(path)?, &mut &self.file)?;
+        Ok(Stored::default())
+    }
+
+    fn empty(&self) -> io::Result<()> {
+        if self.file.metadata()?.len() > 0 { self.file.set_len(0) } else { Ok(()) }
     }
 
     /// Calls `count` with the length of each finished part.
@@ -126,10 +157,8 @@ impl Partial {
             Some(Expected::Crc(_, value)) => {
                 checksum::check(Crc::combine(algorithm, crcs.into_iter()) == value)?
             }
-            Some(Expected::Md5(md5)) => {
-                checksum::check(
-                    checksum::md5_hex(read_range(&self.file, 0..parts.object_bytes))? == md5,
-                )?;
+            Some(md5 @ Expected::Md5(_)) => {
+                checksum::check(md5.matches(read_range(&self.file, 0..parts.object_bytes))?)?;
             }
             None => {}
         }
@@ -184,16 +213,41 @@ impl Partial {
     }
 
     /// With the source's time, a later comparison finds any newer version.
-    pub(super) fn commit(self, modified_ms: u64, attributes: Option<&str>) -> Result<()> {
+    /// `mode` is that of a source file.
+    pub(super) fn commit(
+        self,
+        modified_micros: u64,
+        mode: Option<u32>,
+        attributes: Option<&str>,
+    ) -> Result<()> {
         let commit = || {
-            self.file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(modified_ms))?;
-            if let Some(replaced) = regular_file(&self.target) {
-                self.file.set_permissions(replaced.permissions())?;
+            self.file
+                .set_modified(SystemTime::UNIX_EPOCH + Duration::from_micros(modified_micros))?;
+            match regular_file(&self.target) {
+                _ if attributes.and_then(|it| attributes::file_attribute(it, "mode")).is_some() => {
+                }
+                Some(replaced) => self.take_rights_of(&replaced)?,
+                None if self.is_private => {
+                    let mode = (mode.unwrap_or(0o666) | PRIVATE) & 0o666 & !*UMASK;
+                    let _ = self.file.set_permissions(Permissions::from_mode(mode));
+                }
+                None => {}
             }
             attributes.map_or(Ok(()), |attributes| attributes::restore(&self.file, attributes))?;
             deletion::replace_requested(&self.path, &self.target)
         };
         commit().map_err(Error::from).inspect_err(|error| self.abandon(error))
+    }
+
+    /// Another group gets no more than everybody had.
+    fn take_rights_of(&self, replaced: &fs::Metadata) -> io::Result<()> {
+        // Only root may give a file away.
+        let _ = fchown(&self.file, Some(replaced.uid()), None);
+        let mode = match fchown(&self.file, None, Some(replaced.gid())) {
+            Ok(()) => replaced.mode(),
+            Err(_) => replaced.mode() & (0o707 | (replaced.mode() & 0o7) << 3),
+        };
+        self.file.set_permissions(Permissions::from_mode(mode & 0o777))
     }
 }
 
@@ -205,6 +259,21 @@ fn regular_file(path: &Path) -> Option<fs::Metadata> {
 mod tests {
     use super::*;
 
+    fn open(root: &str, name: &str) -> Result<Partial> {
+        Partial::open(path_of(root, name)?, false)
+    }
+
+    #[test]
+    fn the_replacement_of_a_private_file_is_private_while_it_is_written() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, file) = (format!("{}/", directory.path().display()), directory.path().join("a"));
+        File::options().create_new(true).write(true).mode(0o400).open(&file).unwrap();
+        let partial = open(&root, "a").unwrap();
+        assert_eq!(partial.file.metadata().unwrap().mode() & 0o777, 0o600);
+        partial.commit(0, None, None).unwrap();
+        assert_eq!(fs::metadata(file).unwrap().mode() & 0o777, 0o400);
+    }
+
     #[test]
     fn a_key_cannot_leave_the_target_folder() {
         let directory = tempfile::tempdir().unwrap();
@@ -214,21 +283,21 @@ mod tests {
         let root = format!("{}/", root.display());
         for key in ["../outside/a", "a/../../outside/a", "/a", "a//b", "./a", "..", "link/a", "a\0"]
         {
-            assert!(Partial::open(&root, key).is_err(), "{key}");
+            assert!(open(&root, key).is_err(), "{key}");
         }
         assert!(create_folder(&root, "../outside/a/").is_err());
         assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
-        Partial::open(&root, "a../..b").unwrap().commit(0, None).unwrap();
+        open(&root, "a../..b").unwrap().commit(0, None, None).unwrap();
     }
 
     #[test]
     fn two_downloads_do_not_share_a_file() {
         let directory = tempfile::tempdir().unwrap();
         let root = format!("{}/", directory.path().display());
-        let first = Partial::open(&root, "a").unwrap();
-        assert!(Partial::open(&root, "a").is_err());
+        let first = open(&root, "a").unwrap();
+        assert!(open(&root, "a").is_err());
         assert!(!directory.path().join("a").exists());
-        first.commit(0, None).unwrap();
-        assert!(Partial::open(&root, "a").is_ok());
+        first.commit(0, None, None).unwrap();
+        assert!(open(&root, "a").is_ok());
     }
 }

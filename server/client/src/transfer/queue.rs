@@ -10,11 +10,11 @@ use clap::{Args, value_parser};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 
-use super::attributes::Attributes;
-use super::{Job, Transfer};
+use super::attributes::{Attributes, Strictness};
+use super::{Findings, Job, Transfer};
 use crate::error::{Context, Error, Result};
 use crate::location::Location;
-use crate::session::Session;
+use crate::session::{Program, Session};
 use crate::units::{count, readable_duration, size};
 
 /// How far the listing may be ahead. The time left is shown once it has ended.
@@ -37,6 +37,7 @@ struct Run<'a> {
     session: &'a Session,
     options: &'a Options,
     bar: ProgressBar,
+    findings: Findings,
     queued: AtomicU64,
     copied: AtomicU64,
     copied_bytes: AtomicU64,
@@ -59,14 +60,25 @@ pub(crate) fn run<T>(
     list: impl FnOnce(&Queue<'_>) -> T,
     after: impl FnOnce(T) -> Result<()>,
 ) -> Result<()> {
+    crate::variables::warn();
     let is_shown = !session.flags.quiet && !session.flags.json && !session.flags.debug;
     let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let bar = ProgressBar::with_draw_target(Some(0), target).with_style(style(WHILE_LISTING));
     if !bar.is_hidden() {
         bar.enable_steady_tick(Duration::from_millis(250));
     }
-    let (queued, copied, copied_bytes, failed, outage_failures) = Default::default();
-    let run = Run { session, options, bar, queued, copied, copied_bytes, failed, outage_failures };
+    let (findings, queued, copied, copied_bytes, failed, outage_failures) = Default::default();
+    let run = Run {
+        session,
+        options,
+        bar,
+        findings,
+        queued,
+        copied,
+        copied_bytes,
+        failed,
+        outage_failures,
+    };
     let (jobs, waiting) = mpsc::sync_channel(QUEUED_JOBS);
     let waiting = Mutex::new(waiting);
     let listed = thread::scope(|scope| {
@@ -123,11 +135,25 @@ impl Run<'_> {
     fn copy(&self, job: &Job) {
         let (attributes, aliases, bar) =
             (&self.options.attributes, &self.session.aliases, &self.bar);
-        let transfer = Transfer { job, attributes, aliases, bar, counted: 0.into() };
+        let strictness =
+            Strictness { is_move: job.is_move, keeps_lock: self.session.program == Program::Mc };
+        let (findings, warn) =
+            (&self.findings, &|it: &Error| bar.suspend(|| self.session.output.warn(it)));
+        let transfer = Transfer {
+            job,
+            attributes,
+            strictness,
+            aliases,
+            findings,
+            warn,
+            bar,
+            counted: 0.into(),
+        };
         let outcome = transfer.run();
         bar.inc(job.entry.size.saturating_sub(transfer.counted.into_inner()));
         let (source, target) = (job.source_path(), job.target_path());
-        if let Err(error) = outcome.context(|| format!("cannot copy `{source}` to `{target}`")) {
+        let verb = if job.is_move { "move" } else { "copy" };
+        if let Err(error) = outcome.context(|| format!("cannot {verb} `{source}` to `{target}`")) {
             self.failed.fetch_add(1, Ordering::Relaxed);
             let is_outage = matches!(error.kind, crate::error::Kind::Unreachable { .. });
             self.outage_failures.fetch_add(is_outage.into(), Ordering::Relaxed);

@@ -9,16 +9,15 @@ use basalt_bench::s3::Answer;
 use basalt_wire::percent;
 use crc_fast::CrcAlgorithm;
 
-use super::attributes::{Attributes, Headers, Stored};
+use super::attributes::{Headers, Stored};
 use super::checksum::{self, Crc, Expected};
 use super::chunk::{Chunk, read_range};
 use super::download::{Range, download};
 use super::parts::{PART_BYTES, Parts};
+use super::protection::tags_of;
 use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
-use crate::output::Field;
-use crate::remote::Remote;
 
 pub(super) enum Source {
     File { file: Arc<File>, name: String, metadata: Metadata },
@@ -29,7 +28,7 @@ pub(super) struct Object {
     path: RemotePath,
     version: Option<String>,
     listed_bytes: u64,
-    /// Only of an object that is read in parts.
+    /// Only of an object that is read in parts, or that its store copies.
     head: Option<Answer>,
 }
 
@@ -40,9 +39,16 @@ impl Object {
         percent::encode_into(self.path.path().as_bytes(), true, &mut source);
         let mut source = String::from_utf8(source).expect("it is percent-encoded");
         source.extend(self.version.iter().map(|id| format!("?versionId={}", percent::encoded(id))));
-        let etag =
-            self.head.iter().map(|head| ("x-amz-copy-source-if-match".into(), head.etag.clone()));
-        etag.chain([("x-amz-copy-source".to_owned(), source)]).collect()
+        vec![("x-amz-copy-source".to_owned(), source)]
+    }
+
+    /// For the end of a copy in parts. Not every store takes a precondition for them.
+    pub(super) fn check_unchanged(&self) -> Result<()> {
+        let identity =
+            |it: &Answer| (it.etag.clone(), it.header("last-modified").map(str::to_owned));
+        let now = self.path.head(self.version.as_deref())?;
+        let is_same = now.as_ref().map(identity) == self.head.as_ref().map(identity);
+        if is_same { Ok(()) } else { Err(changed()) }
     }
 
     fn read(&self, range: Range, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<Answer> {
@@ -52,7 +58,12 @@ impl Object {
 }
 
 impl Source {
-    pub(super) fn open(location: &Location, entry: &Entry) -> Result<Self> {
+    /// `is_copied_by_store` says that no response with the data will show an object's attributes.
+    pub(super) fn open(
+        location: &Location,
+        entry: &Entry,
+        is_copied_by_store: bool,
+    ) -> Result<Self> {
         let path = match location {
             Location::Remote(path) => path.clone(),
             Location::Local(path) => {
@@ -62,8 +73,8 @@ impl Source {
         };
         let version = entry.version.clone();
         let head = || path.head(version.as_deref())?.ok_or_else(Error::not_found);
-        let head = (entry.size > PART_BYTES).then(head).transpose()?;
-        let head = head.filter(|head| head.length > Some(PART_BYTES));
+        let head = (entry.size > PART_BYTES || is_copied_by_store).then(head).transpose()?;
+        let head = head.filter(|head| head.length > Some(PART_BYTES) || is_copied_by_store);
         Ok(Self::Object(Object { path, version, listed_bytes: entry.size.min(PART_BYTES), head }))
     }
 
@@ -76,15 +87,7 @@ impl Source {
         bytes.filter(|bytes| *bytes > PART_BYTES).map(Parts::of).transpose()
     }
 
-    /// The object, if a request to `remote` can copy it.
-    pub(super) fn object_in(&self, remote: &Remote) -> Option<&Object> {
-        match self {
-            Self::Object(object) if object.path.remote.is_same_account(remote) => Some(object),
-            _ => None,
-        }
-    }
-
-    /// The metadata of a file, or of an object with [parts](Self::parts).
+    /// The metadata of a file, or of an object whose head was read.
     pub(super) fn headers(&self) -> Stored {
         match self {
             Self::File { name, metadata, .. } => Stored::of_file(name, metadata),
@@ -102,21 +105,10 @@ impl Source {
         }
     }
 
-    /// The tags as a query, if they are to be preserved.
-    pub(super) fn tags(&self, attributes: &Attributes) -> Result<String> {
-        let (Self::Object(object), true) = (self, attributes.preserve) else {
-            return Ok(String::new());
-        };
-        let call =
-            object.path.call("GET").query("tagging", "").queries("versionId", &object.version);
-        let document = match object.path.remote.document(&call) {
-            Err(error) if error.status() == Some(501) => return Ok(String::new()),
-            document => document?,
-        };
-        let pairs = document["TagSet"]["Tag"].items().iter();
-        let pairs =
-            pairs.map(|tag| ["Key", "Value"].map(|it| percent::encoded(tag[it].text())).join("="));
-        Ok(Vec::from_iter(pairs).join("&"))
+    /// The tags as a query.
+    pub(super) fn tags(&self) -> Result<String> {
+        let Self::Object(object) = self else { return Ok(String::new()) };
+        tags_of(&object.path, object.version.as_deref())
     }
 
     /// Reads a source without parts, and verifies it.

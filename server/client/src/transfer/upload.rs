@@ -11,11 +11,12 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
 
-use super::attributes::{Attributes, Headers, Stored};
+use super::attributes::{Attributes, Headers, Stored, Strictness};
 use super::checksum::{self, CRC64_HEADER, Crc};
 use super::chunk::Chunk;
 use super::multipart::{Part, Upload};
 use super::parts::{PART_BYTES, PARTS_MAX};
+use super::protection::Buckets;
 use super::source::Object;
 use crate::error::{Error, Result};
 use crate::location::RemotePath;
@@ -83,11 +84,21 @@ pub(super) fn put(
     Ok(())
 }
 
-pub(super) fn copy(source: &Object, target: &RemotePath, headers: &Headers) -> Result<()> {
-    target
-        .remote
-        .document(&target.call("PUT").headers(headers).headers(&source.copy_headers()))
-        .map(drop)
+/// Unless `attributes` change them, the store takes the metadata from the version that it copies.
+pub(super) fn copy(
+    source: &Object,
+    target: &RemotePath,
+    headers: &Headers,
+    attributes: &Attributes,
+) -> Result<()> {
+    let mut call = target.call("PUT").headers(headers).headers(&source.copy_headers());
+    if attributes.has_metadata() {
+        call = call.header("x-amz-metadata-directive", "REPLACE");
+    }
+    if attributes.replaces_tags() || headers.iter().any(|(name, _)| name == "x-amz-tagging") {
+        call = call.header("x-amz-tagging-directive", "REPLACE");
+    }
+    target.remote.document(&call).map(drop)
 }
 
 /// Uploads a stream of unknown length, and returns that length.
@@ -97,13 +108,27 @@ pub(crate) fn upload_stream(
     attributes: &Attributes,
     part_bytes: Option<u64>,
 ) -> Result<u64> {
-    let headers = attributes.headers(target, Stored::default(), String::new());
+    let (wanted, mut bytes) =
+        (attributes.of_copy(target, Stored::default(), Strictness::default()), 0);
+    // A stream has only what the flags request, so it is neither sent twice nor warned of.
+    Buckets::default().write(target, wanted, &|_| {}, |headers| {
+        send_stream(input, target, headers, part_bytes).map(|sent| bytes = sent)
+    })?;
+    Ok(bytes)
+}
+
+fn send_stream(
+    input: &mut (dyn Read + Send),
+    target: &RemotePath,
+    headers: &Headers,
+    part_bytes: Option<u64>,
+) -> Result<u64> {
     let mut stream = Stream { input, part_bytes, parts: 0, bytes: 0, has_ended: false };
     let (_, first) = stream.next()?.expect("even an empty stream has a part");
     if stream.has_ended {
-        return put(target, &headers, &first, &|| Ok(())).map(|()| stream.bytes);
+        return put(target, headers, &first, &|| Ok(())).map(|()| stream.bytes);
     }
-    let upload = Upload::begin(target, &headers, None, true)?;
+    let upload = Upload::begin(target, headers, None, true)?;
     let (first, stream) = (Mutex::new(Some((1, first))), Mutex::new(stream));
     let send_all = || -> Result<Vec<Part>> {
         let mut parts = Vec::new();

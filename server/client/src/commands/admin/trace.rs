@@ -7,14 +7,12 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use wildmatch::WildMatch;
 
-use crate::error::{Context, Error, Result};
+use super::stream::follow;
+use crate::error::{Context, Result};
 use crate::output::Field;
 use crate::remote::admin;
 use crate::session::Session;
 use crate::units::size;
-
-/// An idle server may send nothing.
-const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Args, Debug)]
 #[command(after_help = "Filters can be repeated, and may contain * and ?.")]
@@ -53,25 +51,13 @@ impl Trace {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let call = admin::call("GET", "trace").query("s3", true).query("internal", self.all);
         let threshold = self.response_duration.as_deref().unwrap_or("0s");
-        let call =
-            call.query("err", self.errors).query("threshold", threshold).timeout(SILENCE_MAX);
-        let mut unread = Vec::new();
-        let ended = session.remote(&self.alias)?.stream_once(&call, &mut |_, piece| {
-            unread.extend_from_slice(piece);
-            let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            for event in serde_json::Deserializer::from_slice(&unread[..complete]).into_iter() {
-                let event = event.map_err(Error::unexpected)?;
-                if self.includes(&event) {
-                    self.print(session, &event);
-                }
+        let call = call.query("err", self.errors).query("threshold", threshold);
+        let ended = follow(&*session.remote(&self.alias)?, call, |event| {
+            if self.includes(&event) {
+                self.print(session, &event);
             }
-            unread.drain(..complete);
-            Ok(())
         });
-        let closed = || Error::new("the server has closed the stream", "run the command again");
-        ended
-            .and_then(|_| Err(closed()))
-            .context(|| format!("the trace of `{}` has ended", self.alias))
+        ended.context(|| format!("the trace of `{}` has ended", self.alias))
     }
 
     fn includes(&self, event: &Value) -> bool {

@@ -1,0 +1,108 @@
+//! The entries that only the target of a mirror lists, and the proof that each is absent from the source.
+//!
+//! A name that the source does not list is no proof: the target may spell a source's key differently,
+//! and a listing leaves out links and special files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+
+use super::TARGET_LISTING;
+use crate::error::Result;
+use crate::listing::{Entries, Entry, Spool};
+use crate::location::Location;
+use crate::transfer::spelling::plain_spelling;
+
+pub(super) struct Extra {
+    /// In the order of their names.
+    entries: Spool,
+    is_empty: bool,
+    has_copies: bool,
+    kept_names: BTreeSet<String>,
+    kept_folders: Vec<String>,
+    kept_inodes: BTreeSet<u64>,
+}
+
+impl Extra {
+    pub(super) fn new() -> Self {
+        let (kept_names, kept_folders, kept_inodes) = Default::default();
+        let entries = Spool::new();
+        Self { entries, is_empty: true, has_copies: false, kept_names, kept_folders, kept_inodes }
+    }
+
+    pub(super) fn add(&mut self, entry: &Entry) -> Result<()> {
+        self.is_empty = false;
+        self.entries.push(entry)
+    }
+
+    pub(super) fn note_copy(&mut self) {
+        self.has_copies = true;
+    }
+
+    /// For a name of the source that the target does not list. A store may drop its empty segments,
+    /// and a file system may ignore its case.
+    pub(super) fn keep_other_spellings(&mut self, target: &Location, name: &str) {
+        self.kept_names.extend(plain_spelling(name));
+        if let Location::Local(path) = target.join(name) {
+            self.kept_inodes.extend(fs::symlink_metadata(path).ok().map(|it| it.ino()));
+        }
+    }
+
+    /// For a folder that could not be listed.
+    pub(super) fn keep_folder(&mut self, name: &str) {
+        self.kept_folders.push(format!("{}/", name.trim_end_matches('/')));
+    }
+
+    /// Calls `remove` with each name that the source lacks, and that no copy has been written to.
+    pub(super) fn for_each_absent(
+        self,
+        (source, target): (&Location, &Location),
+        mut remove: impl FnMut(&str),
+    ) -> Result<()> {
+        let is_listed_again = self.has_copies && !self.is_empty && !target.is_local();
+        let mut now = is_listed_again.then(|| TARGET_LISTING.sorted(target).peekable());
+        for entry in self.entries.into_entries() {
+            let entry = entry?;
+            let is_kept = self.kept_names.contains(&entry.name)
+                || is_linked_directory(&target.join(&entry.name))
+                || self.kept_inodes.contains(&entry.inode)
+                || self.kept_folders.iter().any(|folder| entry.name.starts_with(folder));
+            let is_unchanged = now.as_mut().map_or(Ok(true), |now| is_listed(now, &entry))?;
+            if !is_kept && is_unchanged && is_absent(&source.join(&entry.name)) {
+                remove(&entry.name);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// No mirror creates such a link, and the source's listing may have left its own out.
+fn is_linked_directory(file: &Location) -> bool {
+    file.is_local() && std::path::Path::new(file.path()).is_dir()
+}
+
+/// Advances a sorted listing to `entry`.
+fn is_listed(listing: &mut std::iter::Peekable<Entries>, entry: &Entry) -> Result<bool> {
+    while let Some(next) = listing.next_if(|it| !it.as_ref().is_ok_and(|it| it.name > entry.name)) {
+        if next? == *entry {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A store's complete listing has shown that already.
+fn is_absent(file: &Location) -> bool {
+    let Location::Local(path) = file else { return true };
+    match fs::metadata(path) {
+        Ok(metadata) => metadata.is_dir(),
+        Err(error) => matches!(
+            error.kind(),
+            ErrorKind::NotFound
+                | ErrorKind::NotADirectory
+                | ErrorKind::InvalidFilename
+                | ErrorKind::InvalidInput
+        ),
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides whether two entries of one name and size have the same content and attributes.
+//!
+//! Checksums decide where both sides have one. Times decide only whether a large file is worth reading,
+//! and what counts as changed where no checksum is known.
+
+use std::fs::File;
+
+use crate::listing::Entry;
+use crate::location::Location;
+use crate::transfer::attributes::Attributes;
+use crate::transfer::checksum::{Expected, is_md5};
+use crate::transfer::outdated::has_other_attributes;
+
+/// A file up to this size is read whatever its times are.
+const SMALL_BYTES: u64 = 64 << 10;
+
+/// A folder and one of its entries.
+type Item<'a> = (&'a Location, &'a Entry);
+
+pub(super) struct Pair<'a> {
+    source: Item<'a>,
+    target: Item<'a>,
+    /// `None` if attributes do not count.
+    attributes: Option<&'a Attributes>,
+}
+
+impl<'a> Pair<'a> {
+    pub(super) fn new(
+        source: Item<'a>,
+        target: Item<'a>,
+        attributes: Option<&'a Attributes>,
+    ) -> Self {
+        Self { source, target, attributes: attributes.filter(|_| !source.1.is_folder()) }
+    }
+
+    /// Whether the listings are not enough to call them equal. A change of a file's attributes changes
+    /// its inode.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        let is_upload = self.source.0.is_local() && !self.target.0.is_local();
+        !self.looks_equal() || (self.attributes.is_some() && (!is_upload || self.is_source_newer()))
+    }
+
+    fn looks_equal(&self) -> bool {
+        let (from, to) = (self.source.1, self.target.1);
+        match (self.source.0.is_local(), self.target.0.is_local()) {
+            _ if from.size == 0 => true,
+            (false, false) => !from.etag.is_empty() && from.etag == to.etag,
+            _ if from.size <= SMALL_BYTES => false,
+            (true, false) => !self.is_source_newer(),
+            // Release 0.4.0 and some file systems keep no microseconds.
+            (_, true) if to.modified_micros == 0 => from.modified_ms == to.modified_ms,
+            (_, true) => from.time_of_copy() == to.time_of_copy(),
+        }
+    }
+
+    /// A program can date a file back, but not the change of its inode. A download of the target is not newer.
+    fn is_source_newer(&self) -> bool {
+        let (from, to) = (self.source.1, self.target.1);
+        from.time_of_copy() != to.time_of_copy()
+            && from.modified_ms.max(from.changed_ms) > to.modified_ms
+    }
+
+    /// It reads files, and may ask the stores for checksums.
+    pub(super) fn differs(&self) -> bool {
+        let [source, target] = [self.source, self.target].map(|(folder, it)| folder.join(&it.name));
+        let has_other_content =
+            || self.are_equal().map_or_else(|| self.is_source_newer(), |it| !it);
+        self.attributes.is_some_and(|it| has_other_attributes(it, &source, &target))
+            || (!self.looks_equal() && has_other_content())
+    }
+
+    fn are_equal(&self) -> Option<bool> {
+        let (source, target) = (self.source, self.target);
+        let (file, object) = match (source.0.is_local(), target.0.is_local()) {
+            (false, false) => {
+                let (ones, others) = (stored_checksums(source), stored_checksums(target));
+                return ones.iter().find_map(|one| others.iter().find_map(|it| one.equals(it)));
+            }
+            (true, true) => return has(target, Expected::of_file(open(source)?).ok()?),
+            (true, false) => (source, target),
+            (false, true) => (target, source),
+        };
+        // The ETag of an encrypted object only looks like an MD5, so a mismatch proves nothing yet.
+        let etag = &object.1.etag;
+        if is_md5(etag) && has(file, Expected::Md5(etag.clone()))? {
+            return Some(true);
+        }
+        has(file, stored_checksums(object).into_iter().next()?)
+    }
+}
+
+fn open((folder, entry): Item<'_>) -> Option<File> {
+    // A link or a special file in the target is not read.
+    let path = folder.join(&entry.name);
+    entry.is_regular_file.then(|| File::open(path.path()).ok()).flatten()
+}
+
+fn has(file: Item<'_>, checksum: Expected) -> Option<bool> {
+    checksum.matches(open(file)?).ok()
+}
+
+fn stored_checksums((folder, entry): Item<'_>) -> Vec<Expected> {
+    let Location::Remote(path) = folder.join(&entry.name) else { return Vec::new() };
+    path.head(None).ok().flatten().map(|head| Expected::all_of(&head)).unwrap_or_default()
+}

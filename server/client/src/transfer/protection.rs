@@ -1,0 +1,208 @@
+//! Gives a new object its tags, object lock and encryption, which a store may refuse or ignore.
+//!
+//! Invariant: a copy that lacks one of them fails, or the run warns of it.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use super::attributes::Headers;
+use super::encryption;
+use crate::error::{Error, Result};
+use crate::location::RemotePath;
+use crate::output::Field;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Encryption,
+    Tags,
+    Lock,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Encryption => "encryption",
+            Self::Tags => "tags",
+            Self::Lock => "retention or legal hold",
+        }
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Encryption => "configure a key on the target's server",
+            Self::Tags => "use a store that has tags, and a key that may set them",
+            Self::Lock => {
+                "copy into a bucket with object lock (`mb --with-lock`), with a key that may set it"
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A flag or a variable asks for it.
+    Requested,
+    /// The source has it, and the copy fails without it.
+    Required,
+    /// The source has it.
+    Optional,
+}
+
+pub(super) struct Protection {
+    pub(super) kind: Kind,
+    pub(super) need: Need,
+    pub(super) headers: Headers,
+}
+
+/// What a run has learned of the target's buckets.
+#[derive(Default)]
+pub(super) struct Buckets {
+    /// Whether a bucket keeps this kind.
+    keeps: Mutex<BTreeMap<(String, Kind), bool>>,
+    encrypts_by_default: Mutex<BTreeMap<String, bool>>,
+}
+
+impl Buckets {
+    /// Calls `write` with `headers` and those of `wanted`, and again with fewer if the store refuses them.
+    pub(super) fn write(
+        &self,
+        target: &RemotePath,
+        (headers, mut wanted): (Headers, Vec<Protection>),
+        warn: &dyn Fn(&Error),
+        mut write: impl FnMut(&Headers) -> Result<()>,
+    ) -> Result<()> {
+        wanted.retain(|it| !self.is_needless(target, it));
+        let mut write_without = |left_out: u32| {
+            let sent = wanted.iter().enumerate().filter(|(at, _)| left_out & (1 << at) == 0);
+            let sent = sent.flat_map(|(_, it)| it.headers.iter().cloned());
+            write(&Vec::from_iter(headers.iter().cloned().chain(sent)))
+        };
+        let (left_out, refusal) = match write_without(0) {
+            Ok(()) => (0, String::new()),
+            Err(error) if !is_refusal(&error) || wanted.is_empty() => return Err(error),
+            Err(error) => {
+                let outcomes =
+                    choices(&wanted).into_iter().map(|it| write_without(it).map(|()| it));
+                match outcomes.into_iter().find(|it| !it.as_ref().is_err_and(is_refusal)) {
+                    Some(left_out) => (left_out?, error.cause),
+                    None => return Err(with_remedy(error, &wanted)),
+                }
+            }
+        };
+        for (at, protection) in wanted.iter().enumerate() {
+            let cause = match left_out & (1 << at) != 0 {
+                true => format!("the store refused: {refusal}"),
+                false if self.has_kept(target, protection)? => continue,
+                false => "the store accepted the object, but does not show that".to_owned(),
+            };
+            let kind = protection.kind;
+            let error = Error::new(cause, kind.remedy());
+            if protection.need != Need::Optional {
+                let what = format!("`{target}` is stored without its {}", kind.name());
+                return Err(Error { what, ..error });
+            }
+            if self.keeps.lock().expect("not poisoned").insert(key(target, kind), false)
+                != Some(false)
+            {
+                let name = kind.name();
+                let what = format!("`{target}`, and any further copy, lacks its source's {name}");
+                warn(&Error { what, ..error });
+            }
+        }
+        Ok(())
+    }
+
+    /// A bucket's default encryption takes the place of the source's. Tags may be refused one by one.
+    fn is_needless(&self, target: &RemotePath, protection: &Protection) -> bool {
+        let Protection { kind, need, .. } = *protection;
+        let is_lacking = self.known(target, kind) == Some(false);
+        (need == Need::Optional && kind != Kind::Tags && is_lacking)
+            || (need != Need::Requested && kind == Kind::Encryption && self.has_default(target))
+    }
+
+    fn known(&self, target: &RemotePath, kind: Kind) -> Option<bool> {
+        self.keeps.lock().expect("not poisoned").get(&key(target, kind)).copied()
+    }
+
+    fn has_default(&self, target: &RemotePath) -> bool {
+        let ask = || target.remote.document(&target.bucket_call("GET", "encryption"));
+        let mut known = self.encrypts_by_default.lock().expect("not poisoned");
+        let bucket = known.entry(target.bucket().to_owned());
+        *bucket.or_insert_with(|| ask().is_ok_and(|document| document.get("Rule").is_some()))
+    }
+
+    /// Reads objects back until one shows that the bucket keeps this kind. A key that may only write
+    /// has to trust the store.
+    fn has_kept(&self, target: &RemotePath, protection: &Protection) -> Result<bool> {
+        if self.known(target, protection.kind) == Some(true) {
+            return Ok(true);
+        }
+        let shows = |names: &[&str]| {
+            let head = target.head(None)?;
+            Ok(head.is_none_or(|head| names.iter().all(|name| head.header(name).is_some())))
+        };
+        let is_kept = match protection.kind {
+            Kind::Encryption => shows(&[encryption::HEADER]),
+            Kind::Lock => shows(&Vec::from_iter(protection.headers.iter().map(|it| it.0.as_str()))),
+            Kind::Tags => tags_of(target, None).map(|tags| !tags.is_empty()),
+        };
+        let is_kept =
+            is_kept.or_else(|it| if it.status() == Some(403) { Ok(true) } else { Err(it) })?;
+        if is_kept {
+            self.keeps.lock().expect("not poisoned").insert(key(target, protection.kind), true);
+        }
+        Ok(is_kept)
+    }
+}
+
+fn key(target: &RemotePath, kind: Kind) -> (String, Kind) {
+    (target.bucket().to_owned(), kind)
+}
+
+/// The sets of optional protections that may be left out, as bits, with the smallest first.
+fn choices(wanted: &[Protection]) -> Vec<u32> {
+    let is_allowed = |bits: &u32| {
+        wanted.iter().enumerate().all(|(at, it)| bits & (1 << at) == 0 || it.need == Need::Optional)
+    };
+    let mut choices = Vec::from_iter((1..1 << wanted.len()).filter(is_allowed));
+    choices.sort_by_key(|bits| bits.count_ones());
+    choices
+}
+
+/// Whether a header may be the reason. A wrong checksum or a full quota is not.
+fn is_refusal(error: &Error) -> bool {
+    let code = error.code().to_ascii_lowercase();
+    let reasons = [
+        "accessdenied",
+        "invalidrequest",
+        "invalidargument",
+        "invalidbucketstate",
+        "invalidtag",
+        "notimplemented",
+        "objectlock",
+        "kms",
+        "encryption",
+    ];
+    matches!(error.status(), Some(400..=499 | 501)) && reasons.iter().any(|it| code.contains(it))
+}
+
+fn with_remedy(error: Error, wanted: &[Protection]) -> Error {
+    let needed = Vec::from_iter(wanted.iter().filter(|it| it.need != Need::Optional));
+    let Some(last) = needed.last() else { return error };
+    let names = Vec::from_iter(needed.iter().map(|it| it.kind.name())).join(", ");
+    let cause = format!("{} (the copy needs its {names})", error.cause);
+    Error { cause, remedy: last.kind.remedy(), ..error }
+}
+
+/// The tags as a query. A store without tags has none.
+pub(super) fn tags_of(object: &RemotePath, version: Option<&str>) -> Result<String> {
+    let call = object.call("GET").query("tagging", "").queries("versionId", version);
+    let document = match object.remote.document(&call) {
+        Err(error) if error.status() == Some(501) => return Ok(String::new()),
+        document => document?,
+    };
+    let encoded = |it: &serde_json::Value| basalt_wire::percent::encoded(it.text());
+    let pairs = document["TagSet"]["Tag"].items().iter();
+    let pairs = pairs.map(|tag| format!("{}={}", encoded(&tag["Key"]), encoded(&tag["Value"])));
+    Ok(Vec::from_iter(pairs).join("&"))
+}

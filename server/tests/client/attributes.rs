@@ -1,0 +1,115 @@
+//! The tags, lock, encryption and permissions of copies, for every size and route.
+
+use basalt_harness::text;
+
+use crate::shell::Shell;
+
+const KEY: (&str, &str) =
+    ("MINIO_KMS_SECRET_KEY", "main:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=");
+const LOCK: &str = "x-amz-object-lock-mode=GOVERNANCE;x-amz-object-lock-legal-hold=ON;\
+    x-amz-object-lock-retain-until-date=2099-01-01T00:00:00Z";
+
+/// `s/from` has a small and a large object with all attributes.
+fn with_protected_objects() -> Shell {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell.ok(&format!(
+        "mkdir in; echo 1 > in/small; head -c 17000000 /dev/zero > in/large; basalt mb --with-lock s/from
+         MC_ENC_S3=s/from basalt cp -r --tags a=b --attr 'Team=data;{LOCK}' in/ s/from"
+    ));
+    shell
+}
+
+#[test]
+fn every_route_keeps_metadata_tags_lock_and_encryption() {
+    let (shell, other) = (with_protected_objects(), Shell::new(None).started(&["data"], &[KEY]));
+    shell.ok(&format!(
+        "{}; basalt mb --with-lock s/copy t/copy
+         basalt cp -r s/from/ s/copy/plain; basalt cp -r --attr Stage=2 s/from/ s/copy/changed
+         basalt mirror s/from t/copy/plain",
+        other.alias_command("t")
+    ));
+    for (store, folder) in [(&shell, "plain"), (&shell, "changed"), (&other, "plain")] {
+        for name in ["small", "large"] {
+            let path = format!("/copy/{folder}/{name}");
+            let head = store.cluster.client(0).exchange("HEAD", &path, &[], b"");
+            for (header, value) in [
+                ("meta-team", "data"),
+                ("tagging-count", "1"),
+                ("object-lock-mode", "GOVERNANCE"),
+                ("object-lock-legal-hold", "ON"),
+                ("server-side-encryption", "AES256"),
+            ] {
+                assert_eq!(head.header(&format!("x-amz-{header}")), Some(value), "{path} {header}");
+            }
+        }
+    }
+}
+
+#[test]
+fn what_the_target_cannot_keep_is_reported_or_fails_the_copy() {
+    let (shell, other) = (with_protected_objects(), Shell::with_server());
+    shell.ok(&format!("{}; basalt mb t/copy", other.alias_command("t")));
+    shell.fails("basalt mirror --preserve s/from t/copy", 1, "--with-lock");
+    shell.fails("mc mirror s/from t/copy", 1, "--with-lock");
+    shell.fails("basalt mv -r s/from/ t/copy", 1, "the copy needs its encryption");
+    assert_eq!((shell.keys("s/from").len(), shell.keys("t/copy").len()), (2, 0));
+    let output = shell.run("basalt mirror s/from t/copy");
+    let said = text(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    for part in ["source's encryption", "source's retention"] {
+        assert_eq!(said.matches(part).count(), 1, "{said}");
+    }
+    shell.ok("basalt stat t/copy/large | grep 'Tagging-Count: 1'");
+}
+
+#[test]
+fn the_variables_of_mc_take_effect_or_stop_the_command() {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell.ok(&format!(
+        "echo 1 > file; basalt mb s/bucket
+         echo 'MC_HOST_offsite={}' > aliases
+         MC_CONFIG_ENV_FILE=aliases MC_ENC_KMS=offsite/bucket/=main mc cp file offsite/bucket/a
+         MC_ENC_S3=s/bucket/b mc pipe s/bucket/b < file",
+        shell.url_with_keys()
+    ));
+    for (path, method) in [("/bucket/a", "aws:kms"), ("/bucket/b", "AES256")] {
+        let head = shell.cluster.client(0).exchange("HEAD", path, &[], b"");
+        assert_eq!(head.header("x-amz-server-side-encryption"), Some(method));
+    }
+    for (variable, part) in [
+        ("MC_ENC_S3=s/mistyped", "matches no argument"),
+        ("MC_ENC_KMS=s/bucket", "has no key"),
+        ("MC_ENC_KMS=s/bucket=unknown", "encryption"),
+        ("MC_ENCRYPT_KEY=s/bucket=secret", "does not support"),
+        ("MC_STS_ENDPOINT_s=http://127.0.0.1:1", "does not support"),
+        ("MC_CONFIG_ENV_FILE=missing", "cannot read missing"),
+        ("MC_CONFIG_ENV_FILE=file", "line 1"),
+    ] {
+        shell.fails(&format!("{variable} mc cp file s/bucket/c"), 1, part);
+    }
+    assert_eq!(shell.keys("s/bucket"), ["a", "b"]);
+}
+
+#[test]
+fn a_copy_of_a_private_file_is_private() {
+    let shell = Shell::with_server();
+    let modes = shell.ok("
+        umask 022; echo 1 > secret; echo 1 > open; chmod 600 secret; basalt mb s/bucket >&2
+        { basalt cp secret open ./copies/; basalt cp open s/bucket; basalt cp -a s/bucket/open back; } >&2
+        stat -c %a copies/secret copies/open back");
+    assert_eq!(modes, "600\n644\n644\n");
+}
+
+#[test]
+fn a_preserving_mirror_follows_a_change_of_attributes_and_then_copies_nothing() {
+    let shell = with_protected_objects();
+    shell.ok("
+        basalt mb --with-lock s/copy; basalt mb s/files
+        mirror() { for folders in 's/from s/copy' 'in s/files' 's/files out'; do
+            basalt mirror -a --overwrite $folders | grep \"Copied $1 file\"
+        done; }
+        mirror 2; mirror 0
+        basalt tag set s/from/small a=c; chmod 600 in/small
+        mirror 1; mirror 0
+        basalt tag list s/copy/small | grep c; stat -c %a out/small | grep 600");
+}

@@ -1,0 +1,91 @@
+//! What `mirror` and `diff` take for different, and what `--remove` takes for absent.
+
+use crate::shell::Shell;
+
+#[test]
+fn content_of_equal_size_is_copied_whatever_its_time() {
+    let shell = Shell::with_server();
+    shell.ok(r#"
+        mkdir v1 v2; basalt mb s/live s/old
+        for release in v1 v2; do for size in 9 100000 17000000; do
+            head -c $size /dev/urandom > $release/$size
+        done; done
+        touch -d @86400 v1/*; basalt mirror v1 s/old; basalt mirror v2 s/live; basalt mirror s/live out
+        cp -r --preserve=timestamps v1 site
+        [ "$(basalt diff site s/live | grep -c '^!')" = 3 ]
+        basalt mirror --overwrite site s/live | grep 'Copied 3 files'
+        basalt mirror --overwrite v2 s/live; basalt cat s/live/9 | cmp - v2/9
+        basalt cp v2/* s/live
+        basalt mirror s/old download; basalt mirror --overwrite download s/live | grep 'Copied 3 files'
+        basalt cp v2/* s/live
+        basalt mirror --overwrite s/old s/live | grep 'Copied 3 files'
+        basalt mirror --overwrite s/old out; diff -r v1 out
+        basalt mirror --overwrite v1 v2; diff -r v1 v2
+        for source in site s/old out; do
+            basalt mirror --overwrite $source s/live | grep 'Copied 0 files'
+        done
+    "#);
+}
+
+#[test]
+fn keys_that_the_target_spells_differently_are_neither_removed_nor_merged() {
+    let shell = Shell::with_server();
+    let other = Shell::new(None).started(&["data"], &[("BASALT_COMPAT_ON_FIRST_START", "on")]);
+    shell.ok(&format!("{}; basalt mb s/data t/backup", other.alias_command("t")));
+    shell.cluster.client(0).put("/data//uploads/a", b"odd");
+    for flags in ["", "", "--older-than 1d"] {
+        shell.ok(&format!("basalt mirror --overwrite --remove {flags} s/data t/backup"));
+        assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "odd");
+    }
+    shell.cluster.client(0).put("/data/uploads/a", b"plain");
+    shell.fails("basalt mirror --overwrite s/data t/backup", 1, "under one name");
+    assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "plain");
+}
+
+#[test]
+fn what_is_excluded_fails_no_run_and_keeps_its_copies() {
+    let shell = Shell::with_server();
+    shell.ok(r#"
+        mkdir -p in/mount; touch in/a in/gone in/mount/b in/pipe; basalt mb s/bucket; basalt mirror in s/bucket
+        rm -r in/gone in/mount in/pipe; mkfifo in/pipe
+        ln -s /nonexistent in/mount; ln -s . in/loop; touch in/$'\xff'.tmp
+        basalt mirror --remove --exclude mount --exclude 'loop/*' --exclude '*.tmp' in s/bucket
+    "#);
+    assert_eq!(shell.keys("s/bucket"), ["a", "mount/b", "pipe"]);
+}
+
+#[test]
+fn called_as_mc_no_copy_enters_a_linked_directory() {
+    let shell = Shell::with_server();
+    shell.ok("
+        mkdir public private; touch public/page private/key; basalt mb s/bucket
+        ln -s ../private public/storage; ln -s page public/index
+        mc mirror public s/bucket/m; mc cp -r public/ s/bucket/c");
+    assert_eq!(shell.keys("s/bucket"), ["c/index", "c/page", "m/index", "m/page"]);
+}
+
+#[test]
+fn a_whole_store_is_mirrored_with_the_locks_and_policies_of_its_buckets() {
+    let (shell, other) = (Shell::with_server(), Shell::with_server());
+    shell.ok(&format!(
+        "{}; echo 1 > file
+        basalt mb s/a-b s/aaa t/surplus; basalt mb --with-lock s/locked; basalt anonymous set download s/aaa
+        for bucket in s/a-b s/aaa t/surplus; do basalt cp file $bucket; done
+        basalt mirror --preserve s t; basalt rm s/a-b/file
+        basalt mirror --preserve --overwrite --remove s t
+        basalt anonymous get t/aaa | grep download",
+        other.alias_command("t")
+    ));
+    assert_eq!(shell.keys("t"), ["aaa/file"]);
+    assert!(!shell.ok("basalt ls t").contains("surplus"));
+    other.cluster.client(0).get("/locked?object-lock=");
+    shell.fails("mkdir in; basalt mirror --remove in t/", 2, "every other bucket");
+}
+
+#[test]
+fn a_download_creates_empty_folders_and_removes_no_link_to_a_directory() {
+    Shell::with_server().ok("
+        basalt mb s/bucket/empty; mkdir -p out/old elsewhere; touch out/old/file; ln -s ../elsewhere out/link
+        mc mirror --remove s/bucket out
+        [ -d out/empty -a -L out/link -a -d out/old -a ! -e out/old/file ]");
+}
