@@ -306,7 +306,12 @@ pub enum Request {
     /// only after the earlier sets, because it also confirms a provisional drive.
     RecordSetCount {
         formed: u16,
+        /// As in the superblock. The drive's own node fills it in.
+        last_pool: u64,
     },
+    /// Tells a drive that [is a live copy](DriveStatus::is_live_copy) that its set has lost nothing. Until
+    /// then it stays one at every start. Only its own node sends this.
+    AcceptCopy,
     /// Queues a writer of a contended key under a random `ticket`. The reply is [`Reply::Done`] once
     /// it has the turn, or [`Reply::Queued`].
     TakeTurn {

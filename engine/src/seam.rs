@@ -146,6 +146,11 @@ pub trait Storage: 'static {
         0
     }
 
+    /// Whether another program may have replaced the content of this instance since its last use.
+    fn may_be_overwritten(&self) -> bool {
+        false
+    }
+
     /// Fills `buffer` from the blocks at `at`. The content is undefined after an error, and blocks behind the end are one.
     fn read(&self, at: BlockIndex, buffer: Buffer) -> impl Future<Output = (Buffer, Result<()>)>;
 

@@ -52,8 +52,9 @@ const REMOVED_POOLS_AT: usize = SEVERAL_FILES_AT + 1;
 /// From format 8 on: the format that the drive would have without redundant metadata, and whether it has that.
 const PLAIN_FORMAT_AT: usize = 1196;
 const REDUNDANT_AT: usize = PLAIN_FORMAT_AT + 2;
-/// Releases that do not know this field ignore it, and write zeros.
+/// Releases that do not know these fields ignore them, and write zeros.
 const INSTANCE_AT: usize = REDUNDANT_AT + 2;
+const LAST_POOL_AT: usize = INSTANCE_AT + 8;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
@@ -170,6 +171,8 @@ pub struct SetCount {
     pub formed: u16,
     /// The counts include the sets of these pools.
     pub removed: RemovedPools,
+    /// A random id of the pool that raised `formed` last; 0 where it is not known.
+    pub last_pool: u64,
 }
 
 impl SetCount {
@@ -179,7 +182,16 @@ impl SetCount {
     }
 
     pub fn new(founded: u16, formed: u16) -> Self {
-        Self { founded, formed, removed: RemovedPools::default() }
+        Self { founded, formed, ..Self::default() }
+    }
+
+    /// For the format of the sets with these first maps, which are the last of `formed`.
+    pub fn with_new_sets(founded: u16, formed: u16, maps: &[SetMap]) -> Self {
+        let drive = maps.last().and_then(|map| map.drives.first()).filter(|_| formed > founded);
+        Self {
+            last_pool: drive.map_or(0, |it| (it.drive.0 as u64).max(1)),
+            ..Self::new(founded, formed)
+        }
     }
 }
 
@@ -318,6 +330,7 @@ impl Superblock {
         }
         put(LENGTH_AT, &self.files.length.0.to_le_bytes());
         put(TRUNCATED_AT, &self.files.truncated_at.map_or(0, |at| at.0).to_le_bytes());
+        put(LAST_POOL_AT, &self.sets.last_pool.to_le_bytes());
         put(INSTANCE_AT, &self.files.instance.to_le_bytes());
         let crc = crc64(&buffer[..CRC_AT]);
         buffer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
@@ -378,6 +391,7 @@ impl Superblock {
                 founded: read_u16(block, 68),
                 formed: read_u16(block, 70),
                 removed: RemovedPools::decode(&block[REMOVED_POOLS_AT..])?,
+                last_pool: read_u64(block, LAST_POOL_AT),
             },
             forming: block[11] & FORMING != 0,
             provisional: block[11] & PROVISIONAL != 0,

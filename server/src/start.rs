@@ -389,6 +389,7 @@ fn leaves_data_unreachable(refusal: &FormationRefusal) -> bool {
             | FormationRefusal::WrongPosition { .. }
             | FormationRefusal::TooFewToAdd { .. }
             | FormationRefusal::AfterBackup { .. }
+            | FormationRefusal::OtherPool { .. }
     )
 }
 
@@ -416,9 +417,13 @@ fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
              change the drives of a pool, use `basalt admin reshape`"
         }
         FormationRefusal::AfterBackup { .. } => {
-            "start every node with the command line from the time of the backup. The restored drives \
-             need nothing from the later pool. Empty its drives before you add them again, or first \
+            "restore every drive of the backup, and start every node with the command line from \
+             its time. The restored drives need nothing from the later pool. Empty its drives before you add them again, or first \
              copy their objects out with `basalt export`"
+        }
+        FormationRefusal::OtherPool { .. } => {
+            "name the pool that was added since the restore. Empty the other pool's drives before \
+             you add them again, or first copy their objects out with `basalt export`"
         }
         FormationRefusal::Uncounted { .. } => {
             "if that set is new, start once without its pool, on all drives, and add it afterwards; \

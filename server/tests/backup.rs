@@ -487,16 +487,24 @@ fn drives_that_were_copied_within_a_second_fail_the_health_check_while_an_object
         )
     };
 
-    cluster.begin(0, &["torn/d{1...4}"]);
-    cluster.await_line(0, &["erasure set"]);
-    cluster.wait_until("a failed health check", || {
-        let (is_healthy, _, status) = health(&cluster);
-        assert!(!is_healthy);
-        status == 503
-    });
-    cluster.stop(0);
+    // The copy replaces the contents of the original files. Its times are those of last week.
+    let restore = "touch -d '7 days ago' torn/*/basalt.data; cp -a torn/. .";
+    succeed(Command::new("sh").args(["-ec", restore]).current_dir(cluster.path("")));
+    for drives in ["torn/d{1...4}", "torn/d{1...4}", "d{1...4}", "d{1...4}"] {
+        cluster.begin(0, &[drives]);
+        cluster.await_line(0, &["erasure set"]);
+        cluster.wait_until("a failed health check", || {
+            let (is_healthy, _, status) = health(&cluster);
+            assert!(!is_healthy);
+            status == 503
+        });
+        cluster.stop(0);
+    }
 
     cluster.start(&["whole/d{1...4}"]);
     cluster.await_line(0, &["were copied without a stop"]);
     cluster.wait_until("the state healthy", || health(&cluster) == (true, false, 200));
+    cluster.stop(0);
+    cluster.start(&["whole/d{1...4}"]);
+    assert!(!cluster.stop(0).contains("were copied without a stop"));
 }

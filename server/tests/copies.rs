@@ -244,8 +244,13 @@ fn a_pool_from_after_the_backup_is_refused_until_it_is_emptied() {
         let refusal = cluster.refused_start(&both, &basalt_harness::ROOT).1;
         assert!(refusal.contains("set 2 is not part of the restored backup"), "{refusal}");
     }
-    ["new1", "new2"].iter().for_each(|name| std::fs::remove_dir_all(cluster.path(name)).unwrap());
+    for number in [1, 2] {
+        let [from, to] = ["new", "abandoned"].map(|name| cluster.path(&format!("{name}{number}")));
+        std::fs::rename(from, to).unwrap();
+    }
     add_pool(&mut cluster);
+    let refusal = cluster.refused_start(&[both[0], "abandoned{1...2}"], &basalt_harness::ROOT).1;
+    assert!(refusal.contains("another pool in its place"), "{refusal}");
     cluster.start_nodes(&[COPY], &both);
     assert_eq!(cluster.client(COPY).get("/lake/late"), b"late");
 }

@@ -190,7 +190,11 @@ impl Adding {
         let formed = self.all.places.len() as u16;
         let all = self.identities(&self.all).await;
         for identity in &all {
-            assert_eq!(identity.sets, SetCount::new(founded, formed), "{identity:?}");
+            assert_eq!(
+                identity.sets,
+                SetCount { last_pool: all[0].sets.last_pool, ..SetCount::new(founded, formed) },
+                "{identity:?}"
+            );
             assert!(!identity.forming && identity.deployment == all[0].deployment, "{identity:?}");
         }
     }

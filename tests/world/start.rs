@@ -196,7 +196,7 @@ pub async fn carry_out(
         Call::Identify { ticket } => tell(machine, node, process, (from, ticket)).await,
         Call::Format { ticket, deployment, founded_sets: founded, first, maps } => {
             let formed = first.0 + maps.len() as u16;
-            let sets = SetCount::new(founded, formed);
+            let sets = SetCount::with_new_sets(founded, formed, &maps);
             format(machine, node, process, ticket, (deployment, sets), (first, maps)).await
         }
         Call::Mark { ticket, deployment, first } => {

@@ -211,9 +211,13 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         let is_verified = drive.shard_check.is_resolved(&drive.state.borrow());
         superblock.files.length = drive.storage.geometry().length;
         superblock.files.truncated_at = superblock.files.truncated_at.filter(|_| !is_verified);
-        superblock.files.was_closed = drive.state.borrow().closing && is_verified;
-        if is_verified {
+        let is_whole = is_verified && !drive.shard_check.awaits_verdict();
+        superblock.files.was_closed = drive.state.borrow().closing && is_whole;
+        if is_whole {
             superblock.files.instance = drive.storage.instance();
+        } else if drive.shard_check.is_live_copy() {
+            // Any other number makes the next start take it for a copy again.
+            superblock.files.instance = !drive.storage.instance();
         }
         superblock.root = Root {
             manifest: Some(manifest),

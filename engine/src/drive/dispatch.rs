@@ -160,8 +160,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::RecordRemovedPools(removed) => {
                 Box::pin(self.record_removed_pools(*removed)).await.map(|()| Reply::Done)
             }
-            Request::RecordSetCount { formed } => {
-                Box::pin(self.record_set_count(formed)).await.map(|()| Reply::Done)
+            Request::RecordSetCount { formed, last_pool } => {
+                Box::pin(self.record_set_count(formed, last_pool)).await.map(|()| Reply::Done)
+            }
+            Request::AcceptCopy => {
+                self.shard_check.accept_copy();
+                Ok(Reply::Done)
             }
             Request::Closed { after, limit } => Ok(self.state.borrow().closed(after, limit)),
             Request::Changes { since, limit } => Ok(self.changes(since, limit)),

@@ -154,7 +154,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Err(Error::Corrupt { what: "superblock", at: BlockIndex(0) });
         }
         let mut superblock = found.clone();
-        if found.sets.formed < sets.formed {
+        if found.sets.formed < sets.formed
+            || (found.sets.formed == sets.formed && sets.last_pool != 0)
+        {
             superblock.sets = SetCount { removed: found.sets.removed, ..sets };
         }
         superblock.learn_removed(sets.removed);
@@ -182,7 +184,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         }
         let had_mirrors = superblock.files.has_redundant_metadata;
-        let stop = LastStop::of(&found, loaded.head.sequence, storage.instance());
+        let stop = LastStop::of(&found, loaded.head.sequence, &storage);
         if upgrade_layout(&storage, &mut superblock, &loaded).await? {
             loaded.state.get_mut().forget_index(&runtime);
             loaded = LoadedDrive::read(&storage, superblock.clone(), memory_bytes, turn).await?;

@@ -31,6 +31,8 @@ pub(super) struct ShardCheck {
     was_torn: Cell<bool>,
     is_comparing: Cell<bool>,
     is_live_copy: Cell<bool>,
+    /// It is such a copy, and its set has yet to be found whole.
+    awaits_verdict: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
     /// Corrupt shards that no local record references. They are reported as scrub results, and the
@@ -44,6 +46,7 @@ impl ShardCheck {
         let is_lone = drive.map().drive_count() == 1;
         let may_be_torn = stop == LastStop::Copied || (stop == LastStop::Abrupt && is_lone);
         drive.shard_check.is_live_copy.set(stop == LastStop::Copied);
+        drive.shard_check.awaits_verdict.set(stop == LastStop::Copied && !is_lone);
         let truncated_at = drive.state.borrow().superblock.files.truncated_at;
         let all = drive.state.borrow().live_segments_from(BlockIndex(0));
         let cut = truncated_at.map(|at| drive.state.borrow().live_segments_from(at));
@@ -176,6 +179,14 @@ impl ShardCheck {
 
     pub(super) fn is_live_copy(&self) -> bool {
         self.is_live_copy.get()
+    }
+
+    pub(super) fn awaits_verdict(&self) -> bool {
+        self.awaits_verdict.get()
+    }
+
+    pub(super) fn accept_copy(&self) {
+        self.awaits_verdict.set(false);
     }
 
     pub(super) fn is_comparing(&self) -> bool {

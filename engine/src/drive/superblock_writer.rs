@@ -111,13 +111,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Makes the number of erasure sets durable, unless the stored number is at least as high. The
     /// drive is no longer provisional afterwards.
-    pub(super) async fn record_set_count(&self, formed: u16) -> Result<()> {
+    pub(super) async fn record_set_count(&self, formed: u16, last_pool: u64) -> Result<()> {
         if self.state.borrow().superblock.sets.formed >= formed && !self.is_provisional() {
             return Ok(());
         }
         self.check_writable()?;
         let raise = |it: &mut Superblock| {
-            (it.sets.formed, it.provisional) = (it.sets.formed.max(formed), false);
+            if formed > it.sets.formed {
+                (it.sets.formed, it.sets.last_pool) = (formed, last_pool);
+            }
+            it.provisional = false;
         };
         let written = self.superblock_writer.rewrite(self, raise).await;
         written.map(drop).inspect_err(|error| self.fence(error.clone()))

@@ -43,11 +43,13 @@ pub(super) enum LastStop {
 
 impl LastStop {
     /// `next_batch` is the sequence that follows the journal's last batch.
-    pub(super) fn of(found: &Superblock, next_batch: u64, instance: u64) -> Self {
+    pub(super) fn of(found: &Superblock, next_batch: u64, storage: &impl Storage) -> Self {
         let files = found.files;
         if files.was_closed && next_batch == found.root.journal_sequence {
             Self::Orderly
-        } else if [0, instance].contains(&files.instance) {
+        } else if files.instance == 0
+            || (files.instance == storage.instance() && !storage.may_be_overwritten())
+        {
             Self::Abrupt
         } else {
             Self::Copied

@@ -405,6 +405,10 @@ impl Storage for DriveStorage {
         self.files.borrow()[0].storage.instance()
     }
 
+    fn may_be_overwritten(&self) -> bool {
+        self.files.borrow()[0].storage.may_be_overwritten()
+    }
+
     fn first_file_max(&self) -> BlockCount {
         BlockCount(self.growing_at(BlockIndex(0)).1.0)
     }

@@ -47,6 +47,7 @@ struct Inner {
     path: PathBuf,
     place: FileIdentity,
     instance: u64,
+    is_dated_back: bool,
     length: Cell<BlockCount>,
     length_max: BlockCount,
     file_max: BlockCount,
@@ -62,6 +63,7 @@ struct Inner {
 struct FileProperties {
     place: FileIdentity,
     instance: u64,
+    is_dated_back: bool,
     length: BlockCount,
     file_max: BlockCount,
     is_device: bool,
@@ -119,8 +121,16 @@ impl DirectStorage {
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its I/O thread cannot start: {error}"), remedy)
         })??;
-        let FileProperties { place, instance, length, file_max, is_device, discards, is_direct } =
-            facts;
+        let FileProperties {
+            place,
+            instance,
+            is_dated_back,
+            length,
+            file_max,
+            is_device,
+            discards,
+            is_direct,
+        } = facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
@@ -128,6 +138,7 @@ impl DirectStorage {
                 path: path.to_path_buf(),
                 place,
                 instance,
+                is_dated_back,
                 length: Cell::new(length),
                 length_max: if is_device { length } else { length_max.max(length) },
                 file_max,
@@ -242,6 +253,11 @@ fn instance_of(file: &std::fs::Metadata) -> u64 {
 impl Storage for DirectStorage {
     fn instance(&self) -> u64 {
         self.inner.instance
+    }
+
+    /// A write sets both of a file's times, and `cp -a` or `rsync -a` then sets one back.
+    fn may_be_overwritten(&self) -> bool {
+        self.inner.is_dated_back
     }
 
     fn geometry(&self) -> Geometry {
@@ -450,6 +466,7 @@ fn open_file(
     let facts = FileProperties {
         place: FileIdentity { device: metadata.dev(), inode: metadata.ino() },
         instance: if is_device { 0 } else { instance_of(&metadata) },
+        is_dated_back: !is_device && metadata.ctime() > metadata.mtime(),
         length: BlockCount(length_bytes / BLOCK_BYTES as u64),
         file_max: if is_device {
             BlockCount(length_bytes / BLOCK_BYTES as u64)

@@ -29,7 +29,7 @@ pub mod initialize;
 mod later_pool;
 pub mod round;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::generation::turned;
 use basalt_engine::level::{FIRST_GENERATION, FeatureLevel};
@@ -164,6 +164,8 @@ pub struct Plan {
     /// By set, then by position.
     pub steps: Vec<Vec<Step>>,
     pub removed: RemovedPools,
+    /// As in [`SetCount`].
+    pub last_pool: u64,
     /// So many of the last sets are not formatted yet. The node serves without them, and
     /// [adds them](crate::pool_change) later.
     pub pending_sets: u16,
@@ -195,6 +197,7 @@ impl Plan {
             founded: self.founded_sets,
             formed: count(self.maps.len()) - self.pending_sets,
             removed: self.removed,
+            last_pool: self.last_pool,
         }
     }
 
@@ -278,11 +281,15 @@ pub fn decide(
         SetCount { founded: 0, .. } => found.len(),
         SetCount { formed, .. } => found.len().min(formed.into()),
     };
+    if let Ok(deployment) = deployment(found)
+        && let Some(waiting) = later_pool::check(found, nodes, deployment)?
+    {
+        return Ok(Decision::Wait(waiting));
+    }
     if let Some(waiting) = too_few(&found[..known], nodes) {
         return Ok(Decision::Wait(waiting));
     }
     let deployment = deployment(found)?;
-    later_pool::check(found, deployment)?;
     let sets = count_sets(found, deployment)?;
     let plan = resume(&found[..usize::from(sets.formed)], deployment, sets)?;
     if plan.maps.len() == found.len() {
@@ -451,6 +458,7 @@ fn with_new_sets(
         maps: Vec::new(),
         steps: Vec::new(),
         removed: RemovedPools::default(),
+        last_pool: 0,
         pending_sets: 0,
         paths: Default::default(),
         level: FeatureLevel::Initial,
@@ -464,6 +472,8 @@ fn with_new_sets(
         plan.maps.push(SetMap { epoch: epoch::raised_to(Epoch(1), term), generation, drives });
         plan.steps.push(ids.into_iter().map(Step::Found).collect());
     }
+    plan.last_pool =
+        SetCount::with_new_sets(plan.founded_sets, count(plan.maps.len()), &plan.maps).last_pool;
     plan
 }
 
@@ -473,16 +483,20 @@ fn count(sets: usize) -> u16 {
 
 /// The most that formed drives of these deployments know. A drive proves its own set and those before it.
 fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
-    let mut reported = SetCount::default();
+    let (mut reported, mut last_pools) = (SetCount::default(), BTreeMap::<_, usize>::new());
     for (_, _, identity) in identities(found) {
         if identity.is_of_formed_set() && of(identity.deployment) {
             reported.removed = reported.removed.max(identity.sets.removed);
             reported.founded = reported.founded.max(identity.sets.founded);
             reported.formed =
                 reported.formed.max(identity.sets.formed).max(identity.set.0.saturating_add(1));
+            *last_pools.entry((identity.sets.formed, identity.sets.last_pool)).or_default() += 1;
         }
     }
-    reported
+    // A drive that was offline may name a pool that was formatted again.
+    last_pools.retain(|(formed, id), _| *formed == reported.formed && *id != 0);
+    let last_pool = last_pools.into_iter().max_by_key(|(_, drives)| *drives).map_or(0, |it| it.0.1);
+    SetCount { last_pool, ..reported }
 }
 
 /// How many sets the deployment has, if the command line can be that of its drives.
@@ -528,7 +542,7 @@ fn placeholder_map(drives: usize) -> SetMap {
 fn resume(
     found: &[Vec<LocationContents>],
     deployment: DeploymentId,
-    SetCount { founded: founded_sets, removed, .. }: SetCount,
+    SetCount { founded: founded_sets, removed, last_pool, .. }: SetCount,
 ) -> Result<Plan, LayoutMismatch> {
     let mut maps = Vec::new();
     let mut steps = Vec::new();
@@ -558,6 +572,7 @@ fn resume(
         maps,
         steps,
         removed,
+        last_pool,
         pending_sets: 0,
         paths: Default::default(),
         level: FeatureLevel::Initial,

@@ -254,7 +254,7 @@ impl PoolChange {
         };
         let (sets, count) = (store.sets(), plan.set_count().formed);
         self.views.raise_set_count(count);
-        supervisors.iter().for_each(|supervisor| supervisor.raise_set_count(count));
+        supervisors.iter().for_each(|supervisor| supervisor.raise_set_count(plan.set_count()));
         let pending = || (self.start.set_count().formed..count).map(SetIndex);
         pending().for_each(|set| sets.learn_map(set, plan.maps[usize::from(set.0)].clone()));
         let new = supervisors.iter().filter(|supervisor| self.start.is_pending(supervisor.set()));

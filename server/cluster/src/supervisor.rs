@@ -213,8 +213,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Lets the drive record the sets of an added pool. The node must have stopped serving nodes that do
     /// not list them.
-    pub fn raise_set_count(&self, formed: u16) {
-        self.sets.update(|sets| SetCount { formed: sets.formed.max(formed), ..sets });
+    pub fn raise_set_count(&self, SetCount { formed, last_pool, .. }: SetCount) {
+        if formed >= self.sets.get().formed {
+            self.sets.update(|sets| SetCount { formed, last_pool, ..sets });
+        }
     }
 
     /// Formats the drive as one of the first members of its set, still forming.
@@ -325,9 +327,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
         }
-        if matches!(request, Request::RecordSetCount { formed } if formed > self.sets.get().formed)
-        {
-            return unavailable("its node has not added the pool yet");
+        if let Request::RecordSetCount { formed, last_pool } = &mut request {
+            let known = self.sets.get();
+            if *formed > known.formed {
+                return unavailable("its node has not added the pool yet");
+            }
+            *last_pool = if *formed == known.formed { known.last_pool } else { 0 };
         }
         match self.screen(&drive, &mut request) {
             Screened::Serve => {}

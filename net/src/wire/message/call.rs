@@ -263,8 +263,8 @@ enum WireAnswer {
     Rebuilt(u16),
     Pools(PoolState),
     // Since version 15.
-    /// Also with whether each drive is confirmed.
-    PositionReportsAfterAddition(Vec<(WirePositionReport, Vec<u8>, bool)>),
+    /// Also with whether each drive is confirmed, and the id of its last pool.
+    PositionReportsAfterAddition(Vec<(WirePositionReport, Vec<u8>, (bool, u64))>),
 }
 
 #[derive(Archive, Serialize)]
@@ -398,10 +398,10 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
 pub(super) fn pack_answer(version: u8, number: u32, answer: &CallAnswer) -> Body {
     let answer = match answer {
         CallAnswer::PositionReports(reports)
-            if version >= super::VERSION_CONFIRMED_SETS && reports.iter().any(is_confirmed) =>
+            if version >= super::VERSION_CONFIRMED_SETS
+                && reports.iter().any(|it| addition(it) != (false, 0)) =>
         {
-            let row =
-                |it| (WirePositionReport::from(it), removed_pools(it).encode(), is_confirmed(it));
+            let row = |it| (WirePositionReport::from(it), removed_pools(it).encode(), addition(it));
             WireAnswer::PositionReportsAfterAddition(reports.iter().map(row).collect())
         }
         CallAnswer::Report(json) => WireAnswer::Report(json.clone()),
@@ -448,11 +448,13 @@ pub(super) fn open_answer(body: &Bytes) -> Result<(u32, CallAnswer), Malformed> 
             CallAnswer::PositionReports(reports.open(body)?)
         }
         ArchivedWireAnswer::PositionReportsAfterRemoval(pairs) => {
-            let reports = pairs.iter().map(|it| completed(it.0.open(body)?, &it.1, false));
+            let reports = pairs.iter().map(|it| completed(it.0.open(body)?, &it.1, (false, 0)));
             CallAnswer::PositionReports(reports.collect::<Result<_, Malformed>>()?)
         }
         ArchivedWireAnswer::PositionReportsAfterAddition(rows) => {
-            let reports = rows.iter().map(|it| completed(it.0.open(body)?, &it.1, it.2));
+            let reports = rows
+                .iter()
+                .map(|it| completed(it.0.open(body)?, &it.1, (it.2.0, it.2.1.to_native())));
             CallAnswer::PositionReports(reports.collect::<Result<_, Malformed>>()?)
         }
         ArchivedWireAnswer::Report(json) => CallAnswer::Report(json.to_string()),
@@ -553,19 +555,22 @@ fn removed_pools(report: &PositionReport) -> RemovedPools {
     }
 }
 
-fn is_confirmed(report: &PositionReport) -> bool {
-    matches!(report.state, PositionState::Drive { is_confirmed: true, .. })
+fn addition(report: &PositionReport) -> (bool, u64) {
+    match &report.state {
+        PositionState::Drive { is_confirmed, sets, .. } => (*is_confirmed, sets.last_pool),
+        PositionState::Blank | PositionState::Unusable(_) => (false, 0),
+    }
 }
 
 /// Adds the fields that later versions send beside a report.
 fn completed(
     mut report: PositionReport,
     removed: &[u8],
-    confirmed: bool,
+    addition: (bool, u64),
 ) -> Result<PositionReport, Malformed> {
     if let PositionState::Drive { sets, is_confirmed, .. } = &mut report.state {
         sets.removed = RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?;
-        *is_confirmed = confirmed;
+        (*is_confirmed, sets.last_pool) = addition;
     }
     Ok(report)
 }

@@ -417,7 +417,8 @@ impl Request {
             // An older node is connected only if it lists the same sets, which its open drives have
             // recorded.
             From::RecordSetCount { .. } if version < super::VERSION_POOL_CHANGES => Self::Status,
-            From::RecordSetCount { formed } => Self::RecordSetCount(formed),
+            From::RecordSetCount { formed, .. } => Self::RecordSetCount(formed),
+            From::AcceptCopy => Self::Status,
             From::RecordRemovedPools(removed) => Self::RecordRemovedPools(removed.encode()),
             From::Closed { after, limit } => {
                 Self::Closed { after: after.map(|bucket| bucket.0), limit }
@@ -613,7 +614,9 @@ impl ArchivedRequest {
                     keys: keys.collect::<Result<_, Malformed>>()?,
                 }
             }
-            Self::RecordSetCount(formed) => To::RecordSetCount { formed: formed.to_native() },
+            Self::RecordSetCount(formed) => {
+                To::RecordSetCount { formed: formed.to_native(), last_pool: 0 }
+            }
             Self::RecordRemovedPools(removed) => To::RecordRemovedPools(Box::new(
                 RemovedPools::decode(removed).ok_or(Malformed("removed pools"))?,
             )),

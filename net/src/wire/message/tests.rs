@@ -130,7 +130,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::ReadCopy { key: key("a"), bytes_max: 9000 },
         Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
         Request::Changes { since: Some(CURSOR), limit: 12 },
-        Request::RecordSetCount { formed: 3 },
+        Request::RecordSetCount { formed: 3, last_pool: 0 },
         Request::TakeTurn { key: key("a"), ticket: 13 },
         Request::EndTurn { key: key("a"), ticket: 13 },
     ]
@@ -429,8 +429,8 @@ pub(in crate::wire) fn call_answers() -> [CallAnswer; 12] {
         sets.removed = removed_pools();
     }
     let mut after_addition = after_removal.clone();
-    if let PositionState::Drive { is_confirmed, .. } = &mut after_addition[2].state {
-        *is_confirmed = true;
+    if let PositionState::Drive { is_confirmed, sets, .. } = &mut after_addition[2].state {
+        (*is_confirmed, sets.last_pool) = (true, 1 << 60);
     }
     let description = CallAnswer::Description(Description {
         version: "0.1.0".to_owned(),

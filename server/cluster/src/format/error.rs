@@ -49,11 +49,16 @@ pub enum LayoutMismatch {
     )]
     Uncounted { set: SetIndex },
     #[error(
-        "set {} is not part of the restored backup: it has been in use, but the drives of the \
-         earlier sets are from before its pool was added",
+        "set {} is not part of the restored backup: it has been in use, but most drives of an \
+         earlier set are from before its pool was added",
         u32::from(set.0) + 1
     )]
     AfterBackup { set: SetIndex },
+    #[error(
+        "set {} is not part of the restored backup: the earlier sets have added another pool in its place",
+        u32::from(set.0) + 1
+    )]
+    OtherPool { set: SetIndex },
     #[error("the drives belong to several deployments: {one} and {other}")]
     SeveralDeployments { one: DeploymentId, other: DeploymentId },
     #[error(
@@ -80,6 +85,8 @@ pub enum BootstrapWait {
     Founder(FormatReason),
     /// Every drive is empty, although a reshape is in progress.
     OldPool,
+    /// The set has been in use, and the earlier drives that have reported do not know it.
+    LaterPool { set: SetIndex, nodes: Vec<NodeIndex> },
     /// Too few drives of the set are identified, and these nodes have not responded.
     Identities { set: SetIndex, shown: usize, needed: usize, nodes: Vec<NodeIndex> },
 }
@@ -88,7 +95,9 @@ impl BootstrapWait {
     /// The nodes that are waited for.
     pub fn nodes(&self) -> Vec<NodeIndex> {
         match self {
-            Self::Nodes { nodes, .. } | Self::Identities { nodes, .. } => nodes.clone(),
+            Self::Nodes { nodes, .. }
+            | Self::Identities { nodes, .. }
+            | Self::LaterPool { nodes, .. } => nodes.clone(),
             Self::Drive { node, .. } => vec![*node],
             Self::Founder(_) => vec![BOOTSTRAP_COORDINATOR],
             Self::OldPool => Vec::new(),
@@ -125,6 +134,14 @@ impl fmt::Display for BootstrapWait {
             Self::OldPool => {
                 f.write_str("a reshape is in progress, but no node has found its drives")
             }
+            Self::LaterPool { set, nodes } => write!(
+                f,
+                "set {} has been in use, but the drives found so far are from before its pool was \
+                 added. If the cluster was restored, restart no further node with this command line: \
+                 leave out that pool, or empty its drives; no answer yet from {}",
+                u32::from(set.0) + 1,
+                Names(nodes)
+            ),
             Self::Identities { set, shown, needed, nodes } => write!(
                 f,
                 "found {shown} of {needed} drives that set {} needs; no answer yet from {}",

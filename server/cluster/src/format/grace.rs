@@ -10,9 +10,7 @@ use basalt_engine::seam::Moment;
 use basalt_engine::units::SetIndex;
 use basalt_net::cross_set::Members;
 
-use super::{
-    BootstrapWait, Decision, LocationContents, Plan, count_sets, deployment, later_pool, resume,
-};
+use super::{BootstrapWait, Decision, LocationContents, Plan, count_sets, deployment, resume};
 
 pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -55,7 +53,6 @@ pub(super) fn sets_needed(sets: usize) -> usize {
 /// A mismatch is not reported here, because the drives that have yet to report may resolve it.
 fn partial_plan(found: &[Vec<LocationContents>]) -> Option<Plan> {
     let deployment = deployment(found).ok()?;
-    later_pool::check(found, deployment).ok()?;
     let sets = count_sets(found, deployment).ok()?;
     // Only a read quorum of every existing set proves that further sets are new.
     if usize::from(sets.formed) < found.len() {

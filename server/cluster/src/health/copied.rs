@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
@@ -56,6 +57,12 @@ impl CopyCheck {
             Some(false) => CopyVerdict::Unchecked,
             None => before,
         };
+        if verdict == CopyVerdict::Sound {
+            let own = state.drives.iter().filter(|(_, status)| status.is_live_copy);
+            let own = DriveSet::from_iter(own.map(|it| it.0));
+            // A drive that misses this is compared again after the next start.
+            store.sets().poll(state.set, own, INTERVAL, || Request::AcceptCopy).await;
+        }
         self.last.insert((now, verdict)).1
     }
 }

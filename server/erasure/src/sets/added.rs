@@ -62,7 +62,8 @@ impl ErasureSets {
 
     async fn record_count_on(&self, set: SetIndex, formed: u16) -> Result<()> {
         let drives = self.occupied(set).iter();
-        let requests = drives.map(|drive| (drive, Request::RecordSetCount { formed })).collect();
+        let requests =
+            drives.map(|drive| (drive, Request::RecordSetCount { formed, last_pool: 0 })).collect();
         let mut replies = self.mailbox().send(set, requests);
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         let mut short_by = self.quorums(set).accept as u32;

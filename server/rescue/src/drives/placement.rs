@@ -40,7 +40,7 @@ impl<S: Storage> Drives<S> {
         let superblocks = || given.iter().filter_map(|it| it.drive.superblock());
         let deployment = only_deployment(&given)?.or(deployment);
         let counts = superblocks().map(|it| it.sets);
-        let SetCount { founded, formed, removed } =
+        let SetCount { founded, formed, removed, .. } =
             counts.max_by_key(|it| (it.formed, it.removed.len())).unwrap_or_default();
 
         let (all, findings) = Default::default();

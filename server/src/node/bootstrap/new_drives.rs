@@ -138,7 +138,11 @@ impl NewDrives {
         maps: &[SetMap],
     ) -> Result<(), String> {
         let formed = u16::try_from(usize::from(first.0) + maps.len());
-        let sets = SetCount::new(founded, formed.map_err(|_| "the plan has too many sets")?);
+        let sets = SetCount::with_new_sets(
+            founded,
+            formed.map_err(|_| "the plan has too many sets")?,
+            maps,
+        );
         // The new sets end the command line, which may leave out removed sets before them.
         let unlisted = sets
             .formed

@@ -11,6 +11,7 @@ use crate::format::grace::GRACE_PERIOD;
 /// A set of three, whose drives know that the set `removed` is gone.
 fn set(number: u16, removed: u16) -> Vec<LocationContents> {
     let sets = SetCount {
+        last_pool: 0,
         removed: RemovedPools::default().with(removed..removed + 1).unwrap(),
         ..SetCount::new(3, 3)
     };

@@ -59,7 +59,7 @@ fn are_refused(steps: &[Step]) -> bool {
 fn blank_drives_behind_the_formed_sets_are_new() {
     let plan = planned(&[formed(0, (1, 1)), blank(), blank()]);
     assert_eq!((plan.deployment, plan.forms), (OURS, Some(SetIndex(1))));
-    assert_eq!(plan.set_count(), SetCount::new(1, 3));
+    assert_eq!(plan.set_count(), SetCount::with_new_sets(1, 3, &plan.maps));
     assert!(plan.steps[0].iter().all(|step| matches!(step, Step::Open(_))));
     for set in [1, 2] {
         let members = plan.maps[set].drives.iter().map(|member| Step::Found(member.drive));
@@ -99,12 +99,47 @@ fn a_used_set_that_the_earlier_sets_do_not_know_is_refused() {
     assert_eq!(refused(&[formed(0, (2, 2)), gone(), confirmed(2, (2, 3))]), after_backup(2));
     let third = [formed(0, (1, 2)), confirmed(1, (1, 2)), confirmed(2, (1, 3))];
     assert_eq!(refused(&third), after_backup(2));
+    assert_eq!(refused(&[partly_restored(3), confirmed(1, (1, 2))]), after_backup(1));
+    let one_set = [formed(0, (2, 2)), formed(1, (2, 3)), confirmed(2, (2, 3))];
+    assert_eq!(refused(&one_set), after_backup(2));
+}
+
+/// A first set of which so many drives do not know the second.
+fn partly_restored(drives: usize) -> Vec<LocationContents> {
+    [&formed(0, (1, 1))[..drives], &formed(0, (1, 2))[drives..]].concat()
+}
+
+#[test]
+fn a_node_waits_for_the_drives_that_decide_whether_a_used_set_is_known() {
+    let nodes = vec![[0, 0, 1, 1].map(NodeIndex).to_vec(), vec![NodeIndex(0); 4]];
+    let mut first = partly_restored(2);
+    first[2..].fill(LocationContents::Unreached);
+    let decision = decide(&[first, confirmed(1, (1, 2))], &nodes, NodeIndex(0), counter());
+    let waiting = BootstrapWait::LaterPool { set: SetIndex(1), nodes: vec![NodeIndex(1)] };
+    assert_eq!(decision, Ok(Decision::Wait(waiting)));
+}
+
+#[test]
+fn a_pool_is_refused_in_the_place_of_another() {
+    let with_id = |mut drives: Vec<LocationContents>, ids: [u64; 4]| {
+        for (drive, id) in drives.iter_mut().zip(ids) {
+            let LocationContents::Ours(drive) = drive else { unreachable!() };
+            drive.sets.last_pool = id;
+        }
+        drives
+    };
+    let found = |ids| [with_id(formed(0, (1, 2)), ids), with_id(confirmed(1, (1, 2)), [7; 4])];
+    assert_eq!(refused(&found([5; 4])), LayoutMismatch::OtherPool { set: SetIndex(1) });
+    // An earlier release records no id, and an offline drive may keep that of an unused pool.
+    for ids in [[0; 4], [9, 7, 7, 7]] {
+        assert_eq!(planned(&found(ids)).last_pool, 7);
+    }
 }
 
 #[test]
 fn a_used_set_starts_if_the_earlier_sets_may_know_it() {
-    // One set of the first pool was restored, or one drive missed the addition.
-    planned(&[formed(0, (2, 2)), formed(1, (2, 3)), confirmed(2, (2, 3))]);
+    // Half of a set was restored, or one drive missed the addition.
+    planned(&[partly_restored(2), confirmed(1, (1, 2))]);
     let mut one_outdated = gone();
     one_outdated[0] = LocationContents::Ours(drive(0, 0, (1, 1)));
     planned(&[one_outdated, confirmed(1, (1, 2))]);
