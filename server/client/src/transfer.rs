@@ -159,8 +159,9 @@ impl Transfer<'_> {
     }
 
     fn to_object(&self, from: &Location, target: &RemotePath) -> Result<()> {
-        let is_within_store =
-            matches!(from, Location::Remote(from) if from.remote.is_same_account(&target.remote));
+        // Some stores cannot copy a folder's object.
+        let is_within_store = !self.job.entry.is_folder()
+            && matches!(from, Location::Remote(from) if from.remote.is_same_account(&target.remote));
         if is_within_store && !self.findings.lacks_copy.load(Ordering::Relaxed) {
             match self.send(from, target, true) {
                 Err(error) if error.status() == Some(501) => {}

@@ -56,7 +56,7 @@ fn what_the_target_cannot_keep_is_reported_or_fails_the_copy() {
     let output = shell.run("basalt mirror s/from t/copy");
     let said = text(&output.stderr);
     assert!(output.status.success(), "{said}");
-    for part in ["source's encryption", "source's retention"] {
+    for part in ["lacks its encryption", "lacks its retention"] {
         assert_eq!(said.matches(part).count(), 1, "{said}");
     }
     shell.ok("basalt stat t/copy/large | grep 'Tagging-Count: 1'");

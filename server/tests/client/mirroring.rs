@@ -37,7 +37,9 @@ fn keys_that_the_target_spells_differently_are_neither_removed_nor_merged() {
         shell.ok(&format!("basalt mirror --overwrite --remove {flags} s/data t/backup"));
         assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "odd");
     }
+    shell.ok("basalt mirror s/data t/backup | grep 'Copied 0 files'");
     shell.cluster.client(0).put("/data/uploads/a", b"plain");
+    shell.cluster.client(0).put("/data//uploads/a", b"changed");
     shell.fails("basalt mirror --overwrite s/data t/backup", 1, "under one name");
     assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "plain");
 }

@@ -25,6 +25,15 @@ fn an_alias_that_is_not_set_is_not_taken_for_a_directory() {
 }
 
 #[test]
+fn called_as_mc_a_directory_outlasts_its_files_and_is_then_no_source() {
+    let shell = Shell::with_server();
+    shell.ok("
+        mkdir -p spool/a spool/b; touch spool/a/1 spool/b/1; basalt mb s/bucket
+        mc rm -r --force spool/a/; mc mv -r spool s/bucket; [ -d spool/a -a -d spool/b ]");
+    shell.fails("mc cp -r spool/ s/bucket", 1, "no files");
+}
+
+#[test]
 fn special_files_are_written_to_and_read_to_their_end() {
     let shell = Shell::with_server();
     shell.ok("

@@ -65,7 +65,7 @@ struct Planner<'a> {
     is_move: bool,
     /// The names of the copies so far, if two sources may have the same.
     names: Option<BTreeSet<String>>,
-    /// The local directories that a move empties.
+    /// The local directories that a move empties and removes. `mc` removes none.
     directories: BTreeSet<String>,
 }
 
@@ -145,10 +145,14 @@ impl Planner<'_> {
     fn add(&mut self, source: &Location) -> Result<()> {
         let is_folder = self.cp.recursive
             && (source.name().is_empty() || source.is_folder(Listing::RECURSIVE)?);
-        // A store can have an object and a folder of one name.
-        let file = match source.name() {
-            "" if is_folder => None,
-            _ if is_folder => source.file(None).ok().flatten(),
+        // A store can have an object and a folder of one name. Some answer HEAD for any folder.
+        let file = match source {
+            Location::Remote(path)
+                if is_folder && !source.name().is_empty() && !path.key().is_empty() =>
+            {
+                path.listed()?
+            }
+            _ if is_folder => None,
             _ => source.file(self.cp.version_id.as_deref())?,
         };
         // A prefix also matches the neighbours of a name, which nobody expects a move to take.
@@ -210,7 +214,7 @@ impl Planner<'_> {
             if entry.name.is_empty() && (name.is_empty() || !self.is_move && entry.size == 0) {
                 continue;
             }
-            if self.is_move && source.is_local() {
+            if self.is_move && source.is_local() && self.session.program == Program::Basalt {
                 let ends = entry.name.match_indices('/').map(|(at, _)| at);
                 let parents = ends.chain((!folder.is_empty()).then_some(0));
                 self.directories
@@ -220,10 +224,14 @@ impl Planner<'_> {
                 break;
             }
         }
-        if is_found || source.is_folder(Listing::RECURSIVE)? {
-            Ok(())
-        } else {
-            Err(Error::not_found())
+        match is_found {
+            true => Ok(()),
+            false if !source.is_folder(Listing::RECURSIVE)? => Err(Error::not_found()),
+            // A script for `mc` notices an unmounted source this way.
+            false if self.session.program == Program::Mc => {
+                Err(Error::new("it has no files or objects", "check that it is the right folder"))
+            }
+            false => Ok(()),
         }
     }
 

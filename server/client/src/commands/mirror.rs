@@ -18,6 +18,7 @@ use crate::removal::{Removal, Removed};
 use crate::session::{Program, Session};
 use crate::transfer::Job;
 use crate::transfer::queue::{self, Queue};
+use crate::transfer::spelling::is_stored_plainly;
 use crate::units::AgeFilter;
 use extra::Extra;
 
@@ -143,7 +144,17 @@ impl Mirror {
                     }
                     return true;
                 }
+                Ok(Difference::OnlyInSource(entry)) if is_stored_plainly(target, &entry) => {
+                    return true;
+                }
                 Ok(Difference::OnlyInSource(entry)) if is_wanted(&entry) => entry,
+                // The folder's own object.
+                Ok(Difference::OnlyInSource(entry))
+                    if entry.name.is_empty()
+                        && matches!(target, Location::Remote(it) if !it.key().is_empty()) =>
+                {
+                    entry
+                }
                 Ok(Difference::Size(entry) | Difference::Content(entry)) if is_wanted(&entry) => {
                     if !self.overwrite {
                         let what = format!("`{}` is not replaced", target.join(&entry.name));

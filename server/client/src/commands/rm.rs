@@ -94,6 +94,8 @@ impl Rm {
         let listing =
             Listing { links: Links::Keep, ..Listing::new(true, self.versions, self.incomplete) };
         let is_link = target.is_local() && Path::new(target.path()).is_symlink();
+        // For `mc`, a final slash stands for the contents of a directory.
+        let keeps_top = session.program == Program::Mc && target.name().is_empty();
         let target = if self.recursive && !is_link {
             target.folder_or_prefix(listing)?
         } else {
@@ -118,7 +120,7 @@ impl Rm {
             }
         }
         removal.flush();
-        if target.is_local() && target.name().is_empty() && !self.dry_run {
+        if target.is_local() && target.name().is_empty() && !self.dry_run && !keeps_top {
             // It stays if it still has entries.
             let _ = deletion::remove_empty_directory(Path::new(target.path()));
         }

@@ -57,8 +57,8 @@ pub(crate) struct Attributes {
 pub(super) struct Strictness {
     /// Everything, because the source is deleted.
     pub(super) is_move: bool,
-    /// The retention and the legal hold, as scripts for `mc` expect.
-    pub(super) keeps_lock: bool,
+    /// The retention, the legal hold and a file's unknown type, as scripts for `mc` expect.
+    pub(super) is_mc: bool,
 }
 
 /// The metadata of a source.
@@ -140,10 +140,14 @@ impl Attributes {
         &self,
         target: &RemotePath,
         source: Stored,
-        Strictness { is_move, keeps_lock }: Strictness,
+        Strictness { is_move, is_mc }: Strictness,
     ) -> (Headers, Vec<Protection>) {
         let unknown = || ("content-type".to_owned(), "application/octet-stream".to_owned());
-        let mut headers = vec![content_type(target.key()).unwrap_or_else(unknown)];
+        let mut headers = vec![
+            content_type(target.key())
+                .filter(|_| !is_mc || source.mode.is_none())
+                .unwrap_or_else(unknown),
+        ];
         headers.extend(source.headers);
         headers.extend(source.of_file.filter(|_| self.preserve).map(|it| (FILE_HEADER.into(), it)));
         headers.extend(self.attr.iter().flatten().cloned());
@@ -160,9 +164,13 @@ impl Attributes {
         let wanted = [
             (Kind::Encryption, self.encryption.headers(target), source.encryption, need(is_move)),
             (Kind::Tags, self.tags.as_deref().map(tagging), tagging(&source.tags), need(is_strict)),
-            (Kind::Lock, None, source.lock, need(is_strict || keeps_lock)),
+            (Kind::Lock, None, source.lock, need(is_strict || is_mc)),
         ];
         let wanted = wanted.map(|(kind, requested, inherited, need)| match requested {
+            // Some stores keep no attributes on a folder's object.
+            Some(headers) if target.key().ends_with('/') => {
+                Protection { kind, need: Need::Optional, headers }
+            }
             Some(headers) => Protection { kind, need: Need::Requested, headers },
             None => Protection { kind, need, headers: inherited },
         });

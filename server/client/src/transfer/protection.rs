@@ -101,11 +101,12 @@ impl Buckets {
                 let what = format!("`{target}` is stored without its {}", kind.name());
                 return Err(Error { what, ..error });
             }
-            if self.keeps.lock().expect("not poisoned").insert(key(target, kind), false)
-                != Some(false)
+            // A folder's object says nothing about the others.
+            let mut keeps = self.keeps.lock().expect("not poisoned");
+            if target.key().ends_with('/') || keeps.insert(key(target, kind), false) != Some(false)
             {
                 let name = kind.name();
-                let what = format!("`{target}`, and any further copy, lacks its source's {name}");
+                let what = format!("`{target}` lacks its {name}, and further copies may too");
                 warn(&Error { what, ..error });
             }
         }

@@ -136,7 +136,7 @@ impl Run<'_> {
         let (attributes, aliases, bar) =
             (&self.options.attributes, &self.session.aliases, &self.bar);
         let strictness =
-            Strictness { is_move: job.is_move, keeps_lock: self.session.program == Program::Mc };
+            Strictness { is_move: job.is_move, is_mc: self.session.program == Program::Mc };
         let (findings, warn) =
             (&self.findings, &|it: &Error| bar.suspend(|| self.session.output.warn(it)));
         let transfer = Transfer {

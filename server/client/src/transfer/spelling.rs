@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use super::Job;
 use crate::error::{Error, Result};
+use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
 
 /// The name without those segments, if it has any.
@@ -14,6 +15,15 @@ pub(crate) fn plain_spelling(name: &str) -> Option<String> {
     let is_plain = |segment: &&str| !matches!(*segment, "" | ".");
     let plain = || Vec::from_iter(path.split('/').filter(is_plain)).join("/") + end;
     (!path.split('/').all(|segment| is_plain(&segment))).then(plain)
+}
+
+/// Whether `folder` does not list such a key, but has its content under another spelling.
+pub(crate) fn is_stored_plainly(folder: &Location, entry: &Entry) -> bool {
+    let is_equal = |it: Entry| (it.size, &it.etag) == (entry.size, &entry.etag);
+    !folder.is_local()
+        && !entry.is_folder()
+        && plain_spelling(&entry.name).is_some()
+        && folder.join(&entry.name).file(None).is_ok_and(|it| it.is_some_and(is_equal))
 }
 
 /// The plain spellings of the keys that a run has copied.

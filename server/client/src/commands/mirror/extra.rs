@@ -65,7 +65,7 @@ impl Extra {
         for entry in self.entries.into_entries() {
             let entry = entry?;
             let is_kept = self.kept_names.contains(&entry.name)
-                || is_linked_directory(&target.join(&entry.name))
+                || links_to_no_file(&target.join(&entry.name))
                 || self.kept_inodes.contains(&entry.inode)
                 || self.kept_folders.iter().any(|folder| entry.name.starts_with(folder));
             let is_unchanged = now.as_mut().map_or(Ok(true), |now| is_listed(now, &entry))?;
@@ -78,8 +78,9 @@ impl Extra {
 }
 
 /// No mirror creates such a link, and the source's listing may have left its own out.
-fn is_linked_directory(file: &Location) -> bool {
-    file.is_local() && std::path::Path::new(file.path()).is_dir()
+fn links_to_no_file(file: &Location) -> bool {
+    let path = std::path::Path::new(file.path());
+    file.is_local() && path.is_symlink() && !path.is_file()
 }
 
 /// Advances a sorted listing to `entry`.
