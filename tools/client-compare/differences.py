@@ -1,11 +1,14 @@
 """Compares the outcomes of the two clients, and lists the deliberate differences. Each of them is safer than mc."""
 
 import posixpath
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import promises
 from state import (
+    ALIASES,
+    BUCKET_LOCK,
     HOLD,
     LOCK_MODE,
     META,
@@ -115,7 +118,29 @@ def leaves_equal_content(difference: Difference) -> bool:
         return {source + name, target + name} <= difference.basalt.before.keys()
     pair = difference.pair(difference.basalt)
     is_passed_over = difference.found is None if difference.name == RESULT else difference.is_untouched
-    return bool(pair and pair[0].content == pair[1].content and is_passed_over)
+    return bool(pair and pair[0].content == pair[1].content and is_passed_over and not needs_update(difference.command, *pair))
+
+
+def mode(entry: Entry) -> int | None:
+    """A file's permissions, or those that `--preserve` stored with an object."""
+    stored = re.search(r"mode:(\d+)", entry.attributes.get(PRESERVED, ""))
+    return int(stored[1]) & 0o777 if stored else int(entry.attributes["mode"], 8) if "mode" in entry.attributes else None
+
+
+def needs_update(command: Command, source: Entry, target: Entry) -> bool:
+    if not {"--preserve", "--overwrite"} <= set(command.flags):
+        return False
+    if not all(map(is_remote, command.paths)):
+        return mode(source) not in (None, mode(target))
+    names = [name for name in source.attributes.keys() - promises.requested(command) if promises.is_kept(name)]
+    return any(source.attributes[name] != target.attributes.get(name) for name in names)
+
+
+def updates_attributes(difference: Difference) -> bool:
+    """`mirror --overwrite --preserve` replaces a copy that lacks an attribute or the mode of its source."""
+    pair = difference.pair(difference.basalt)
+    is_skipped = difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
+    return bool(pair and difference.is_attribute and is_skipped and needs_update(difference.command, *pair))
 
 
 def finds_other_content(difference: Difference) -> bool:
@@ -123,7 +148,9 @@ def finds_other_content(difference: Difference) -> bool:
     pair, transfer = difference.pair(difference.basalt), difference.transfer()
     if not pair or not transfer or pair[0].content == pair[1].content:
         return False
-    return difference.expected is None if difference.name == RESULT else difference.name == ENTRY and promises.has_arrived(difference.basalt, transfer)
+    if difference.name == RESULT:
+        return difference.expected is None
+    return difference.name == ENTRY and promises.has_arrived(difference.basalt, transfer)
 
 
 def keeps_attributes(difference: Difference) -> bool:
@@ -184,22 +211,25 @@ def keeps_to_the_folder(difference: Difference) -> bool:
 
 
 def reports_what_it_skips(difference: Difference) -> bool:
-    """A broken link, or the download of a key with an empty segment, fails the command."""
+    """A broken link fails the command, and so does a key with an empty segment that the target cannot have. mc skips or renames it."""
     command, before = difference.command, difference.basalt.before
     sources = command.paths if command.verb == "diff" else command.paths[:-1]
     named = [path for source in sources for path in before if is_within(path, source) and not promises.is_excluded(command, path, source)]
-    is_download = command.is_copy and not is_remote(command.paths[-1])
-    has_cause = any(follow(before, path) is None or (is_download and "//" in path) for path in named)
+    # MinIO refuses an empty segment behind a prefix.
+    is_refused = command.is_copy and (not is_remote(command.paths[-1]) or "unsupported characters" in difference.basalt.errors)
+    has_cause = any(follow(before, path) is None or (is_refused and "//" in path) for path in named)
     return has_cause and difference.basalt.status != 0 and (difference.name == STATUS or difference.is_untouched)
 
 
 def refuses_to_unlock(difference: Difference) -> bool:
-    """`mv` and `--preserve` fail if the target cannot keep tags, a retention or a hold."""
+    """A copy fails if the target cannot keep a retention or hold. `mv` and `--preserve` also insist on tags."""
     is_strict = difference.command.verb == "mv" or "--preserve" in difference.command.flags
     is_refused = difference.basalt.status != 0 and any(words in difference.basalt.errors for words in ["the copy needs its", "is stored without its"])
-    transfer = difference.transfer()
-    is_protected = transfer and transfer.entry.attributes.keys() & {TAGS, LOCK_MODE, HOLD}
-    return is_strict and is_refused and (difference.name == STATUS or bool(is_protected and difference.is_untouched))
+    if not is_refused:
+        return False
+    required = {LOCK_MODE, HOLD, TAGS} if is_strict else {LOCK_MODE, HOLD}
+    protected = [one for one in promises.transfers(difference.basalt) if one.entry.attributes.keys() & required]
+    return bool(protected) if difference.name == STATUS else difference.is_untouched and difference.transfer() in protected
 
 
 def fails_without_a_subject(difference: Difference) -> bool:
@@ -220,6 +250,29 @@ def removes_less(difference: Difference) -> bool:
     return is_kept and (difference.basalt.status != 0 or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
 
 
+def keeps_versions(difference: Difference) -> bool:
+    """The mirror of a whole store destroys no versions of a bucket that the source lacks. mc does, or stops at a lock."""
+    if "--remove" not in difference.command.flags or difference.command.paths[0] not in ALIASES:
+        return False
+    (source, target), before = difference.command.paths, difference.basalt.before
+    versioned = [path for path, entry in before.items() if BUCKET_LOCK in entry.attributes and is_within(path, target)]
+    extra = [path for path in versioned if source + path.removeprefix(target) not in before]
+    return any(difference.mc.status != 0 or is_within(difference.path, bucket) for bucket in extra)
+
+
+def previews_without_force(difference: Difference) -> bool:
+    """`rm --dry-run` needs no `--force`, so a preview is not one flag away from the deletion."""
+    flags = difference.command.flags
+    return difference.command.verb == "rm" and "--dry-run" in flags and "--force" not in flags and difference.found == "0"
+
+
+def judges_the_start(difference: Difference) -> bool:
+    """`find` judges the directory that it starts in by its time and size. For mc it is empty, and older than any age."""
+    is_filtered = any(difference.command.values(flag) for flag in ["--older-than", "--newer-than", "--larger", "--smaller"])
+    is_start = not is_remote(difference.path) and plain(difference.path) == plain(difference.command.paths[0])
+    return difference.name == RESULT and is_filtered and is_start
+
+
 def continues_after_a_failure(difference: Difference) -> bool:
     """A failed object does not stop the others."""
     transfer = difference.transfer()
@@ -229,6 +282,7 @@ def continues_after_a_failure(difference: Difference) -> bool:
 
 DELIBERATE: list[Callable[[Difference], bool]] = [
     leaves_equal_content,
+    updates_attributes,
     finds_other_content,
     keeps_attributes,
     adds_no_metadata,
@@ -240,6 +294,9 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     refuses_to_unlock,
     fails_without_a_subject,
     removes_less,
+    keeps_versions,
+    previews_without_force,
+    judges_the_start,
     continues_after_a_failure,
     keeps_a_promise,
 ]

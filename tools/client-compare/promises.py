@@ -130,12 +130,16 @@ def new_objects(outcome: Outcome) -> Iterator[tuple[Transfer, str, Entry]]:
                     yield transfer, path, copy
 
 
+def is_kept(attribute: str) -> bool:
+    return attribute.startswith(META) or attribute in (TAGS, LOCK_MODE, LOCK_DATE, HOLD)
+
+
 def attributes_are_kept(outcome: Outcome) -> Iterator[str]:
     """A copy of an object keeps its metadata, tags, retention, legal hold and encryption, or says that it did not."""
     replaced = requested(outcome.command)
     for transfer, path, copy in new_objects(outcome):
         original = transfer.entry.attributes
-        names = [name for name in original if name.startswith(META) or name in (TAGS, LOCK_MODE, LOCK_DATE, HOLD)]
+        names = [name for name in original if is_kept(name)]
         is_changed = any(name not in replaced and copy.attributes.get(name) != original[name] for name in names)
         is_exposed = ENCRYPTION in original and ENCRYPTION not in copy.attributes
         if (is_changed or is_exposed) and not outcome.errors:
