@@ -71,6 +71,7 @@ class Case:
         if self.chance(0.5):
             locked = Entry("bucket", attributes={BUCKET_LOCK: "true"})
             self.state |= {f"{alias}/locked": locked for alias in ALIASES if self.kinds[alias].has_locks}
+        odd_keys = [key for key in ODD_KEYS if self.chance(0.3)]
         entries: State = {}
         for root in self.random.sample(self.roots(), len(self.roots())):
             share = self.random.choice([0.3, 0.7, 0.7, 1])
@@ -79,8 +80,8 @@ class Case:
                     size = self.random.choice([None, None, None, len(content), len(content), len(content) + 1])
                     entries[f"{root}/{name}"] = self.file(root, content if size is None else self.content(size))
             if is_remote(root):
-                for key in ODD_KEYS:
-                    if self.chance(0.15):
+                for key in odd_keys:
+                    if self.chance(share):
                         entries[f"{root}/{key}"] = Entry("file") if key.endswith("/") else self.file(root, key.encode())
             else:
                 entries |= {f"{root}/{name}": Entry("link", to.encode()) for name, to in LINKS.items() if self.chance(0.15)}
@@ -140,6 +141,8 @@ class Case:
     def two_roots(self) -> tuple[str, str]:
         roots = self.roots()
         locked = [root for root in roots if root in self.state and self.state[root].attributes]
+        if {"near/data", "far/data"} <= set(roots) and self.chance(0.2):
+            roots = ["near/data", "far/data"]
         source, target = self.random.sample(locked if len(locked) > 1 and self.chance(0.2) else roots, 2)
         return source, target
 

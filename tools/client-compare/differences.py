@@ -128,6 +128,7 @@ def mode(entry: Entry) -> int | None:
 
 
 def needs_update(command: Command, source: Entry, target: Entry) -> bool:
+    """Whether the command must not pass over a target of equal content."""
     if not {"--preserve", "--overwrite"} <= set(command.flags):
         return False
     if not all(map(is_remote, command.paths)):
@@ -140,7 +141,11 @@ def updates_attributes(difference: Difference) -> bool:
     """`mirror --overwrite --preserve` replaces a copy that lacks an attribute or the mode of its source."""
     pair = difference.pair(difference.basalt)
     is_skipped = difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
-    return bool(pair and difference.is_attribute and is_skipped and needs_update(difference.command, *pair))
+    command = difference.command
+    if not pair or not difference.is_attribute or not is_skipped or not {"--preserve", "--overwrite"} <= set(command.flags):
+        return False
+    wanted = (pair[0].attributes if is_remote(command.paths[0]) else {}) | promises.requested(command)
+    return needs_update(command, *pair) or (is_remote(difference.path) and not wanted.items() <= pair[1].attributes.items())
 
 
 def finds_other_content(difference: Difference) -> bool:
