@@ -28,6 +28,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Barrier, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
@@ -252,6 +253,7 @@ pub fn run(
         jobs,
         inlets: Mutex::new(inlets.collect()),
         drive_level: Mutex::default(),
+        established_cores: AtomicU16::new(0),
         opened: Barrier::new(usize::from(cores)),
         signals,
         load_watch: huge_pages.load_watch(),
@@ -292,6 +294,8 @@ struct Shared {
     inlets: Mutex<Vec<Option<CoreReceivers>>>,
     /// The highest feature level of this node's drives. It is complete once they are open.
     drive_level: Mutex<FeatureLevel>,
+    /// The cores that have started their services.
+    established_cores: AtomicU16,
     /// No core asks another core's drives anything before they are open.
     opened: Barrier,
     signals: Arc<Signals>,

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::ops::Range;
+use std::process::Command;
 use std::time::Duration;
 
-use basalt_harness::{Client, Cluster, ROOT, server_program, text};
+use basalt_harness::{Client, Cluster, ROOT, SECRET, USER, server_program, text};
 use serde_json::Value;
 
 const REBALANCE: &str = "/minio/admin/v3/rebalance/status";
@@ -124,6 +125,50 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
         ["the drives of set 2 are at the paths for", remedy],
     );
     serve(&mut cluster, &["a{1...4}", "b{1...2}"]);
+
+    serve(&mut cluster, &["c{1...4}", "d{1...4}"]);
+    refused(
+        &cluster,
+        &["d{1...4}", "c{1...4}"],
+        ["the drives of set 2 are at the paths for", remedy],
+    );
+    serve(&mut cluster, &["c{1...4}", "d{1...4}"]);
+}
+
+#[test]
+fn pools_that_were_copied_before_and_after_a_move_fail_the_health_check_until_that_is_accepted() {
+    let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1);
+    let client = cluster.client(0);
+    let run = |cluster: &Cluster, script: &str| {
+        let mut shell = Command::new("sh");
+        assert!(
+            shell.args(["-ec", script]).current_dir(cluster.path("")).status().unwrap().success()
+        );
+    };
+    cluster.start(&["a{1...2}", "b{1...2}", "c{1...2}"]);
+    client.put("/photos", &[]);
+    put(&client, 0..20);
+    run(&cluster, "mkdir torn; cp -r b1 b2 torn");
+    let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[0]);
+    let admin = |cluster: &Cluster, arguments: &[&str]| {
+        let output = cluster.run(&[&["admin"], arguments].concat(), &[("MC_HOST_it", &alias)]);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        text(&output.stdout)
+    };
+    admin(&cluster, &["decommission", "start", "it", "a{1...2}"]);
+    cluster.wait_until("the decommission", || {
+        admin(&cluster, &["decommission", "status", "it"]).contains("Complete")
+    });
+    run(&cluster, "cp -r a1 a2 c1 c2 torn");
+    cluster.stop(0);
+
+    cluster.begin(0, &["torn/a{1...2}", "torn/b{1...2}", "torn/c{1...2}"]);
+    cluster.await_line(0, &["lacks objects which moved to this set", "basalt admin activate"]);
+    let health = || client.exchange("GET", "/minio/health/cluster", &[], b"");
+    cluster.wait_until("a failed health check", || health().status == 503);
+    assert!(admin(&cluster, &["activate", "it"]).contains("Activated"));
+    cluster
+        .wait_until("the state healthy", || health().header("x-basalt-state") == Some("healthy"));
 }
 
 #[test]

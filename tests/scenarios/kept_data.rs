@@ -21,19 +21,19 @@ use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, put_on, tell};
 use bytes::Bytes;
 
 const SECOND: Duration = Duration::from_secs(1);
-const KEYS: usize = 16;
+pub(super) const KEYS: usize = 16;
 const BYTES: usize = 70_000;
 const LATER: [&str; 2] = ["later", "last"];
 const LATER_BYTES: usize = 20_000;
 const OTHER: &str = "other";
-const FIRST: SetIndex = SetIndex(0);
-const ADDED: SetIndex = SetIndex(1);
+pub(super) const FIRST: SetIndex = SetIndex(0);
+pub(super) const ADDED: SetIndex = SetIndex(1);
 
-fn keys() -> impl Iterator<Item = String> {
+pub(super) fn keys() -> impl Iterator<Item = String> {
     (0..KEYS).map(|key| key.to_string())
 }
 
-async fn fill(cluster: &ScriptedCluster) {
+pub(super) async fn fill(cluster: &ScriptedCluster) {
     for key in keys() {
         cluster.put(&key, BYTES).await.unwrap();
     }
@@ -45,29 +45,29 @@ async fn read_all(cluster: &ScriptedCluster) {
     }
 }
 
-async fn delete(cluster: &ScriptedCluster, key: &str) {
+pub(super) async fn delete(cluster: &ScriptedCluster, key: &str) {
     let deletion = Deletion::of(Bytes::from(key.to_owned()));
     cluster.store().objects().delete(BUCKET, &deletion).await.unwrap();
 }
 
-fn warnings(cluster: &ScriptedCluster) -> usize {
+pub(super) fn warnings(cluster: &ScriptedCluster) -> usize {
     cluster.store().sets().warnings().count(Warning::KeptData)
 }
 
 /// A set is added at the first restart. The purge is fast, and only the test rebalances.
-fn growing() -> Setting {
+pub(super) fn growing() -> Setting {
     let growth = Growth { sets: 1, after: 3600 * SECOND };
     let first_level = FeatureLevel::NEWEST;
     Setting { growth, first_level, purge_pause: Some(SECOND), ..Setting::default() }
 }
 
-async fn restart(cluster: &ScriptedCluster) {
+pub(super) async fn restart(cluster: &ScriptedCluster) {
     cluster.restart().await;
     cluster.pass(10 * SECOND).await;
 }
 
 /// Moves the added set's keys to it, and leaves their data on the first set.
-async fn move_keys(cluster: &ScriptedCluster) {
+pub(super) async fn move_keys(cluster: &ScriptedCluster) {
     let store = cluster.store().for_records();
     let (rebalancer, registers) = (store.rebalancer(), store.registers());
     rebalancer.begin_moves().await.unwrap();
@@ -88,7 +88,7 @@ async fn move_data(cluster: &ScriptedCluster) -> (usize, usize) {
     (pass.ended as usize, pass.failed as usize)
 }
 
-fn moved_keys(cluster: &ScriptedCluster, bucket: &str) -> Vec<String> {
+pub(super) fn moved_keys(cluster: &ScriptedCluster, bucket: &str) -> Vec<String> {
     let registers = cluster.store().registers();
     keys().filter(|key| registers.place(bucket, key.as_bytes()).set == ADDED).collect()
 }
@@ -192,7 +192,7 @@ fn disks(cluster: &ScriptedCluster, set: SetIndex) -> Vec<SimDisk> {
     cluster.machine.places[usize::from(set.0)].iter().map(|it| it.disk().unwrap()).collect()
 }
 
-async fn snapshot_added_set(cluster: &ScriptedCluster) -> Vec<SimDisk> {
+pub(super) async fn snapshot_added_set(cluster: &ScriptedCluster) -> Vec<SimDisk> {
     processes::kill(&cluster.machine, &cluster.shared, 0, false);
     let snapshot = |disk: &SimDisk| {
         disk.record();
@@ -204,7 +204,7 @@ async fn snapshot_added_set(cluster: &ScriptedCluster) -> Vec<SimDisk> {
 }
 
 /// Afterwards `others` has what the added set had.
-async fn swap_added_set(cluster: &ScriptedCluster, others: &[SimDisk]) {
+pub(super) async fn swap_added_set(cluster: &ScriptedCluster, others: &[SimDisk]) {
     processes::kill(&cluster.machine, &cluster.shared, 0, false);
     disks(cluster, ADDED).iter().zip(others).for_each(|(disk, other)| disk.swap(other));
     cluster.shared.observer.forget_history();
@@ -274,7 +274,7 @@ fn the_source_frees_the_data_of_keys_that_were_deleted_and_purged() {
 }
 
 /// The first set reports that it is full.
-struct FullSet;
+pub(super) struct FullSet;
 
 impl Tamper for FullSet {
     fn reply(&self, host: &SimHost, _: DriveIndex, mut reply: Reply) -> Reply {

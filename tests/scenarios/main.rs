@@ -27,6 +27,7 @@ mod purge;
 mod races;
 mod replaced_node;
 mod restarts;
+mod restored_set;
 mod reused_payloads;
 mod revocations;
 mod secret_rotation;

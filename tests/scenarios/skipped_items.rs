@@ -318,6 +318,9 @@ impl Refusing {
             }
             TierRequest::Send { name, bytes, .. } => drop(self.objects.insert(name, bytes)),
             TierRequest::Remove { name } => drop(self.objects.remove(&name)),
+            TierRequest::Find { name } => {
+                return Ok(self.objects.get(&name).map(|it| it.slice(..1)).unwrap_or_default());
+            }
             TierRequest::Fetch { name, span } => {
                 return Ok(self.objects[&name].slice(span.start as usize..span.end as usize));
             }

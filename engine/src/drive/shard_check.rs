@@ -46,7 +46,7 @@ impl ShardCheck {
         let is_lone = drive.map().drive_count() == 1;
         let may_be_torn = stop == LastStop::Copied || (stop == LastStop::Abrupt && is_lone);
         drive.shard_check.is_live_copy.set(stop == LastStop::Copied);
-        drive.shard_check.awaits_verdict.set(stop == LastStop::Copied && !is_lone);
+        drive.shard_check.awaits_verdict.set(stop == LastStop::Copied);
         let truncated_at = drive.state.borrow().superblock.files.truncated_at;
         let all = drive.state.borrow().live_segments_from(BlockIndex(0));
         let cut = truncated_at.map(|at| drive.state.borrow().live_segments_from(at));

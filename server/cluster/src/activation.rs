@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, SpawnBlocking};
+use basalt_jobs::Jobs;
 use basalt_store::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
 use bytes::Bytes;
@@ -105,8 +106,23 @@ pub async fn recheck(store: &Store) -> Result<()> {
 /// Activates every node. Returns whether any was a copy.
 pub async fn activate_all(store: &Store, overview: &Overview) -> Result<bool> {
     let was_copy = activate_each(store, overview).await?;
-    // A node that was starting may have announced itself to those before it.
-    Ok(was_copy && activate_each(store, overview).await.map(|_| true)?)
+    if was_copy {
+        // A node that was starting may have announced itself to those before it.
+        activate_each(store, overview).await?;
+    }
+    Ok(Box::pin(accept_older_sets(store)).await? | was_copy)
+}
+
+/// Returns whether any set was copied before a move to it. Sets that are offline stay as they are.
+async fn accept_older_sets(store: &Store) -> Result<bool> {
+    let mut has_accepted = false;
+    for set in store.sets().indexes() {
+        has_accepted |= match store.rebalancer().accept_older_set(set).await {
+            Err(Error::Unavailable { .. }) => false,
+            accepted => accepted?,
+        };
+    }
+    Ok(has_accepted)
 }
 
 async fn activate_each(store: &Store, overview: &Overview) -> Result<bool> {

@@ -4,6 +4,7 @@ use basalt_store::Store;
 
 pub mod examine;
 mod last_shards;
+mod other_sets;
 pub mod readability;
 pub mod redundancy;
 

@@ -10,6 +10,7 @@
 use basalt_store::Store;
 
 pub(crate) mod events;
+mod evidence;
 mod minio;
 mod reference;
 pub(crate) mod restore;

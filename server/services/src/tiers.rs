@@ -120,6 +120,7 @@ impl Tiers {
                     TierRequest::Fetch { name, span } => {
                         server.fetch_chunk(&tier, &name, span).await
                     }
+                    TierRequest::Find { name } => server.find_chunk(&tier, &name).await,
                     TierRequest::Remove { name } => server.remove_chunk(&tier, &name).await,
                 };
                 made.map_err(|remote_error| {
@@ -165,6 +166,16 @@ impl Tiers {
         call.set("range", &format!("bytes={}-{}", span.start, span.end - 1))?;
         call.answer_bytes_max += (span.end - span.start) as usize;
         self.ask_tier(tier, call).await
+    }
+
+    async fn find_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
+        match self.fetch_chunk(tier, name, Span { start: 0, end: 1 }).await {
+            // S3 reports a missing key as AccessDenied to those who may not list the bucket.
+            Err(error) if matches!(error.code.as_str(), "NoSuchKey" | "AccessDenied") => {
+                Ok(Bytes::new())
+            }
+            found => found,
+        }
     }
 
     async fn remove_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {

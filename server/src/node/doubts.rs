@@ -1,6 +1,8 @@
 //! Sets up what keeps a node from acting on doubtful evidence: its clock, and its state as a copy of
 //! another deployment.
 
+use std::sync::atomic::Ordering;
+
 use basalt_cluster::activation;
 use basalt_cluster::clock::{lone, majority};
 use basalt_cluster::health::Overview;
@@ -31,6 +33,15 @@ pub(super) fn when_established(shared: &Shared, store: &Store, start: impl FnOnc
             start();
         });
     });
+}
+
+/// Counts this core among those that have started the work of [`when_established`].
+pub(super) fn note_established(shared: &Shared) {
+    shared.established_cores.fetch_add(1, Ordering::Release);
+}
+
+pub(super) fn are_all_cores_established(shared: &Shared) -> bool {
+    shared.established_cores.load(Ordering::Acquire) == shared.config.cores
 }
 
 /// If this is the first core of a node with a marked drive, tells the peers that it is a copy.

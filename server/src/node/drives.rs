@@ -169,6 +169,7 @@ pub(super) fn start_services(
         let (runner, server, shared, adjusted) = &owned;
         start_deployment_services(runner, server, server.store(), shared, adjusted);
         start_set_services(runner, server, shared, adjusted, |set| !shared.plan.is_pending(set));
+        doubts::note_established(shared);
     });
 }
 

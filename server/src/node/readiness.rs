@@ -7,23 +7,27 @@ use basalt_cluster::health::{Overview, State};
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Clock;
 
-use super::{Shared, takeover};
+use super::{Shared, doubts, takeover};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A long import from MinIO must not make liveness probes fail.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Waits until this core knows the state of the drives and the time, and admits requests. A node of a cluster
-/// does not wait, because its peers need its listeners.
+/// Waits until this core knows the state of the drives and the time, and admits requests, and until all
+/// cores run their services. A node of a cluster does not wait, because its peers need its listeners.
 pub(super) async fn await_if_alone(runtime: &CoreRuntime, shared: &Shared, overview: &Overview) {
     if shared.config.cluster.is_some() {
         return;
     }
     let deadline = runtime.now().plus(WAIT_MAX);
-    // The stored step of the clock is unreadable without a quorum.
-    let knows_time = |sets: &_| runtime.confirmed_wall().0 > 0 || !State::of_all(sets).can_write();
+    // During a takeover the services wait for its end.
+    let has_services = || doubts::are_all_cores_established(shared) || shared.takeover.is_some();
+    // Both need cluster records, which are unreadable without a quorum.
+    let has_started = |sets: &_| {
+        (runtime.confirmed_wall().0 > 0 && has_services()) || !State::of_all(sets).can_write()
+    };
     let is_ready = || {
-        overview.look(|sets| !sets.is_empty() && knows_time(sets))
+        overview.look(|sets| !sets.is_empty() && has_started(sets))
             && !takeover::admits_nothing(shared)
     };
     while !is_ready() && !shared.signals.is_pending() && runtime.now() < deadline {

@@ -4,7 +4,7 @@
 //! This step stays within one node. A path without a drive of this deployment gets an
 //! unclaimed position, so an empty path is never formatted for a drive that is at another path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 
@@ -68,6 +68,31 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     let mut moves: Vec<Move> = claimed.chain(left).filter(|it| it.from != it.to).collect();
     moves.sort_by_key(|it| it.from);
     moves
+}
+
+/// Whether pools have taken each other's paths as a whole. Mounts that have changed places hardly do
+/// that, but pools in another order do. `pool_sets` counts the sets of each pool, and `usual_set`
+/// returns the set on the command line that has a drive's usual path.
+pub fn are_pools_reordered(
+    found: &[Vec<LocationContents>],
+    pool_sets: &[usize],
+    usual_set: impl Fn(SetIndex) -> Option<SetIndex>,
+) -> bool {
+    let mut owners_by_pool: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for ((listed, _), drive) in of_main_deployment(found) {
+        let owner = usual_set(drive.set).and_then(|set| pool_of(pool_sets, set));
+        owners_by_pool.entry(pool_of(pool_sets, listed)).or_default().insert(owner);
+    }
+    owners_by_pool.retain(|pool, owners| owners.len() == 1 && !owners.contains(pool));
+    owners_by_pool.len() > 1
+}
+
+pub(super) fn pool_of(pool_sets: &[usize], set: SetIndex) -> Option<usize> {
+    let mut end = 0;
+    pool_sets.iter().position(|sets| {
+        end += sets;
+        usize::from(set.0) < end
+    })
 }
 
 /// The drives of the deployment that has most of them here, each with its position on the command line.

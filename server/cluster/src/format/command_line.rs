@@ -13,7 +13,7 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::ServedPosition;
 
-use super::arrangement::{SetPosition, of_main_deployment};
+use super::arrangement::{SetPosition, are_pools_reordered, of_main_deployment, pool_of};
 use super::grace::{GRACE_PERIOD, GracePeriod};
 use super::{
     BootstrapWait, Decision, FormatReason, Identity, LayoutMismatch, LocationContents, count,
@@ -303,7 +303,10 @@ impl Reports<'_> {
             })
         };
         // The command line describes other sets, and the decision explains that.
-        if !drives.iter().all(|(_, drive)| fits(drive)) {
+        let usual_set = |set| usual_path.get(&(set, DriveIndex(0))).map(|(listed, _)| *listed);
+        if !drives.iter().all(|(_, drive)| fits(drive))
+            || are_pools_reordered(self.found, self.pool_sets, usual_set)
+        {
             return Vec::new();
         }
         let mut newest = BTreeMap::new();
@@ -315,7 +318,8 @@ impl Reports<'_> {
                 .or_insert_with(|| newest_map(self.found, drive.set, drive.deployment));
             let is_named = is_member(drive, *map);
             // A former member must not take the position from its successor on a node that is down.
-            let may_change_node = self.pool_of(listed) == self.pool_of(usual)
+            let may_change_node = pool_of(self.pool_sets, listed.0)
+                == pool_of(self.pool_sets, usual.0)
                 && (is_named || *at(self.found, usual) != LocationContents::Unreached);
 
             let strength = (drive.is_of_formed_set(), is_named, drive.map.epoch, listed == usual);
@@ -325,13 +329,5 @@ impl Reports<'_> {
         let mut claims: Vec<_> = drives.into_iter().filter_map(&mut claim).collect();
         claims.sort_by_key(|(strength, _)| std::cmp::Reverse(*strength));
         claims.into_iter().map(|(_, claim)| claim).collect()
-    }
-
-    fn pool_of(&self, (set, _): SetPosition) -> Option<usize> {
-        let mut end = 0;
-        self.pool_sets.iter().position(|sets| {
-            end += sets;
-            usize::from(set.0) < end
-        })
     }
 }

@@ -89,6 +89,8 @@ pub(super) enum CopyVerdict {
     Unchecked,
     /// Objects cannot be read.
     Torn,
+    /// The set lacks objects that moved to it before another set was copied.
+    OlderThanMove,
 }
 
 /// What the drives of a set answered in one look. A status alone does not show that a drive serves requests, so each
@@ -186,9 +188,9 @@ impl SetState {
 
     /// This node's drives that are torn copies, and have lost objects that no other drive can heal.
     pub(super) fn torn_drives(&self) -> usize {
-        let is_torn = |status: &DriveStatus| match self.members.len() {
-            1 => status.is_torn,
-            _ => status.is_live_copy && self.copy == CopyVerdict::Torn,
+        let has_losses = matches!(self.copy, CopyVerdict::Torn | CopyVerdict::OlderThanMove);
+        let is_torn = |status: &DriveStatus| {
+            (status.is_live_copy && has_losses) || (status.is_torn && self.members.len() == 1)
         };
         self.drives.iter().filter(|(_, status)| is_torn(status)).count()
     }

@@ -71,6 +71,9 @@ fn message(set: &SetState) -> String {
             None if set.copy == CopyVerdict::Torn => format!(
                 "erasure set degraded: {drives}, but they are a torn copy with objects that cannot be read"
             ),
+            None if set.copy == CopyVerdict::OlderThanMove => format!(
+                "erasure set degraded: {drives}, but they are a torn copy that lacks objects which moved to this set. Restore a real backup, or accept the loss with `basalt admin activate ALIAS`"
+            ),
             None if set.copy == CopyVerdict::Unchecked => format!(
                 "erasure set degraded: {drives}, and copied drives are being compared; reads and writes continue"
             ),

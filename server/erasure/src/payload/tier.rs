@@ -35,6 +35,10 @@ pub enum TierRequest {
         name: String,
         span: Span,
     },
+    /// It is answered with the first byte, or with none if the tier lacks the object.
+    Find {
+        name: String,
+    },
     /// What is not there is removed.
     Remove {
         name: String,

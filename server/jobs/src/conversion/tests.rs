@@ -85,6 +85,7 @@ fn run_on(layout: basalt_minio::Layout, test: impl AsyncFnOnce(TakenOver) + 'sta
             TierRequest::Check => None,
             TierRequest::Send { name, bytes, .. } => objects.insert(name, bytes),
             TierRequest::Remove { name } => objects.remove(&name),
+            TierRequest::Find { name } => objects.get(&name).map(|it| it.slice(..1)),
             TierRequest::Fetch { name, span } => {
                 Some(objects[&name].slice(span.start as usize..span.end as usize))
             }

@@ -62,7 +62,7 @@ pub struct Shards {
 }
 
 impl Shards {
-    fn redundancy(&self) -> Redundancy {
+    pub(super) fn redundancy(&self) -> Redundancy {
         if (self.present | self.offline).len() < self.needed {
             Redundancy::Unrecoverable
         } else if self.present.len() < self.needed {
@@ -218,7 +218,11 @@ impl Inspector {
     }
 
     /// The shards of each payload of a record. Where its manifest cannot be read: those of the manifest, and the error.
-    async fn shards_of(&self, key: &Key, record: &Record) -> (Vec<Shards>, Option<Error>) {
+    pub(super) async fn shards_of(
+        &self,
+        key: &Key,
+        record: &Record,
+    ) -> (Vec<Shards>, Option<Error>) {
         let (layouts, error) = match self.store.payload_io().payloads_of(key, record).await {
             Ok(layouts) => (layouts, None),
             Err(error) => (record.payloads().collect(), Some(error)),

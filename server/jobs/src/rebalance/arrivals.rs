@@ -57,6 +57,11 @@ fn list_name(set: SetIndex) -> String {
     format!("arrivals/{}", set.0)
 }
 
+/// The cluster record with the number of the last assignment whose missing receipts are accepted.
+fn accepted_name(set: SetIndex) -> String {
+    format!("arrivals/{}/accepted", set.0)
+}
+
 impl Rebalancer {
     /// To be called when the destination has the logs of the move, and before the move ends.
     pub(super) async fn note_arrival(&self, one: &Move) -> Result<()> {
@@ -106,7 +111,48 @@ impl Rebalancer {
             || via != home && self.lacks_receipt(via, partition.0).await?)
     }
 
+    /// Whether any set is older than a move of the key to it.
+    pub(crate) async fn may_be_lost_on_any_set(&self, bucket: &str, key: &[u8]) -> Result<bool> {
+        if self.may_have_moved_keys() {
+            let partition = self.store.registers().partition(bucket, key);
+            for set in self.store.sets().indexes() {
+                if self.lacks_receipt(set, partition.0).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether `set` is older than a move to it, and no operator has accepted that.
+    pub async fn is_older_than_a_move(&self, set: SetIndex) -> Result<bool> {
+        let accepted = self.store.for_records().values().get(&accepted_name(set)).await?;
+        let accepted = accepted.and_then(|mut number| number.try_get_u32_le().ok());
+        self.lacks_any_receipt(set, |arrival| Some(arrival.number) > accepted).await
+    }
+
+    /// Records that the operator goes on with `set`, if it [is older than a move](Self::is_older_than_a_move).
+    /// Returns whether it was. The other sets still keep the data of the keys that it has lost.
+    pub async fn accept_older_set(&self, set: SetIndex) -> Result<bool> {
+        if !self.is_older_than_a_move(set).await? {
+            return Ok(false);
+        }
+        let store = self.store.for_records();
+        let number = store.registers().current_assignment().await?.number;
+        let before = store.values().get_for_update(&accepted_name(set)).await?;
+        store.values().update(before, Some(number.to_le_bytes().to_vec().into())).await?;
+        Ok(true)
+    }
+
     async fn lacks_receipt(&self, set: SetIndex, partition: u16) -> Result<bool> {
+        self.lacks_any_receipt(set, |arrival| arrival.partitions.contains(&partition)).await
+    }
+
+    async fn lacks_any_receipt(
+        &self,
+        set: SetIndex,
+        counts: impl Fn(&Arrival) -> bool,
+    ) -> Result<bool> {
         let store = self.store.for_records();
         // A set that replaced a lost one has no receipts, and its epoch says so.
         if store.sets().removed().contains(set) || first_term(store.sets().epoch(set)) > 0 {
@@ -114,7 +160,7 @@ impl Rebalancer {
         }
         let mut list = store.values().get(&list_name(set)).await?.unwrap_or_default();
         while let Some(arrival) = Arrival::take(&mut list) {
-            if arrival.partitions.contains(&partition)
+            if counts(&arrival)
                 && store.registers().read_key_here(set, &arrival.receipt()).await?.head().is_none()
             {
                 return Ok(true);

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sweep::{JOB, ReferenceState};
 use super::{Tiering, reference};
+use crate::Jobs;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct MinioTierReference {
@@ -111,6 +112,13 @@ impl Tiering {
         }
         if is_tier_down || minio.has_files().await? {
             return Ok(ReferenceState::Open);
+        }
+        for ReferringVersion { bucket, key, .. } in versions {
+            if Box::pin(self.store.rebalancer().may_be_lost_on_any_set(bucket, key)).await?
+                && Box::pin(self.keeps(tier, object, (bucket, key))).await?
+            {
+                return Ok(ReferenceState::Kept);
+            }
         }
         let before = self.store.values().get_for_update(&name_of(tier, object)).await?;
         let now = before.bytes.as_deref().and_then(MinioTierReference::decode);

@@ -57,6 +57,11 @@ impl SetReference {
         copy_key(&self.reference, self.source, self.is_spare)
     }
 
+    /// The key of the copy that is no spare.
+    pub(super) fn first_key(&self) -> Key {
+        copy_key(&self.reference, self.source, false)
+    }
+
     pub(super) fn decode(record: &Record) -> Option<Self> {
         let mut bytes = record.metadata();
         Some(Self {

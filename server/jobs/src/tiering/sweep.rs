@@ -2,7 +2,7 @@
 //!
 //! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
 //! nor their source record. A transition can only follow that record, so no version will ever need
-//! them.
+//! them, unless its set went back in time ([`super::evidence`]).
 
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_store::error::{Error, Result};
@@ -21,6 +21,7 @@ use super::scan::{Reference, ReferenceScan};
 use super::set_reference::SetReference;
 use super::share::SweepShare;
 use super::usage::TierUsage;
+use crate::Jobs;
 
 pub(super) const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
@@ -33,6 +34,7 @@ pub struct Sweep {
     tier: String,
     usage: TierUsage,
     outages: Outages,
+    has_kept: bool,
 }
 
 pub(super) enum ReferenceState {
@@ -43,6 +45,8 @@ pub(super) enum ReferenceState {
     },
     /// The transition has not come to its end.
     Open,
+    /// The version is absent, but may not have been deleted.
+    Kept,
     None,
 }
 
@@ -68,8 +72,9 @@ impl Sweep {
         skip_log: Option<&SkippedItems>,
     ) -> Self {
         let references = ReferenceScan::new(&tiering.store, tier, (share, sets), skip_log);
-        let (usage, outages) = Default::default();
-        Self { tiering: tiering.clone(), tier: tier.to_owned(), references, share, usage, outages }
+        let (usage, outages, has_kept) = Default::default();
+        let (tiering, tier) = (tiering.clone(), tier.to_owned());
+        Self { tiering, tier, references, share, usage, outages, has_kept }
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -92,6 +97,7 @@ impl Sweep {
                         self.usage = self.usage.plus(version);
                     }
                     Ok(ReferenceState::Open) => {}
+                    Ok(ReferenceState::Kept) => self.has_kept = true,
                     Ok(ReferenceState::None) => self.outages.note_success(&self.tier),
                     Err(error)
                         if self
@@ -118,6 +124,7 @@ impl Sweep {
             if page.len() == PAGE {
                 return Ok(false);
             }
+            self.tiering.note_kept(&self.tier, self.share, self.has_kept);
             self.tiering.store_usage(&self.tier, self.share, self.usage).await.map(|()| true)
         })
     }
@@ -137,6 +144,13 @@ impl Sweep {
         let (values, stub) = (self.tiering.store.values(), &reference.stub);
         let state = self.tiering.settled_state(reference, stub.id).await?;
         if self.may_remove(&state) {
+            let rebalancer = self.tiering.store.rebalancer();
+            if Box::pin(rebalancer.may_be_lost_on_any_set(&reference.bucket, &reference.key))
+                .await?
+                && self.keeps_chunks(reference).await?
+            {
+                return Ok(ReferenceState::Kept);
+            }
             // The reference stays if an attempt writes it again from now on: that may have sent more.
             let before = values.get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
             self.remove_chunks(stub).await?;
@@ -153,6 +167,11 @@ impl Sweep {
         let (tiering, reference) = (&self.tiering, &copy.reference);
         let state = tiering.settled_state(reference, copy.source).await?;
         if self.may_remove(&state) {
+            if Box::pin(tiering.may_be_lost_in_restore(copy)).await?
+                && self.keeps_chunks(reference).await?
+            {
+                return Ok(ReferenceState::Kept);
+            }
             let remove = async || self.remove_chunks(&reference.stub).await;
             Box::pin(tiering.delete_copy_after(set, copy, remove)).await?;
         } else if matches!(state, ReferenceState::Held { .. })
@@ -166,6 +185,12 @@ impl Sweep {
 
     fn may_remove(&self, state: &ReferenceState) -> bool {
         matches!(state, ReferenceState::None) && !self.outages.is_down(&self.tier)
+    }
+
+    async fn keeps_chunks(&self, reference: &TierReference) -> Result<bool> {
+        let TierReference { stub, bucket, key, .. } = reference;
+        let first = stub.tier_chunk_name(self.tiering.store.sets().deployment(), 0);
+        Box::pin(self.tiering.keeps(&stub.tier, &first, (bucket, key))).await
     }
 
     async fn remove_chunks(&self, stub: &Stub) -> Result<()> {

@@ -59,6 +59,9 @@ impl InMemory {
                 let former = tier_chunks.insert(name, bytes.clone());
                 assert!(former.is_none_or(|former| former == bytes), "a parcel has changed");
             }
+            TierRequest::Find { name } => {
+                return Some(tier_chunks.get(&name).map(|it| it.slice(..1)).unwrap_or_default());
+            }
             TierRequest::Fetch { name, span } => {
                 return Some(tier_chunks.get(&name)?.slice(span.start as usize..span.end as usize));
             }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use basalt_cluster::drives::Label;
+use basalt_cluster::drives::device::is_device_path;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::LocationContents;
 use basalt_cluster::format::Plan;
@@ -27,6 +28,12 @@ pub(crate) async fn arrange(runtime: &CoreRuntime, config: &mut NodeConfig) {
     let (slots, names) = (config.sets.clone(), config.names.clone());
     let index =
         |(set, position): arrangement::SetPosition| (usize::from(set.0), usize::from(position.0));
+    // The formation refuses that order. The names of block devices, however, can change at a reboot.
+    let has_devices =
+        slots.iter().flatten().filter_map(DriveSlot::here).any(|it| is_device_path(&it.path));
+    if !has_devices && arrangement::are_pools_reordered(&found, &config.pool_sets, Some) {
+        return;
+    }
     let mut messages = Vec::new();
     for Move { from, to, has_drive } in arrangement::moves(&found) {
         let ((set, position), (to_set, to_position)) = (index(from), index(to));

@@ -10,7 +10,8 @@ use crate::session::Session;
 const ACTIVATE_NOTES: &str = "\
 A server on a backup changes nothing outside itself until this command. Afterwards it applies its
 lifecycle rules, writes and deletes on its tiers, replicates, and sends events. That includes what
-was changed or deleted on it since its start.
+was changed or deleted on it since its start. The command also accepts the loss of objects that
+moved between pools while their drives were copied.
 
 Stop the original for good first. Do not activate a copy on which you have made tests: restore again.";
 
