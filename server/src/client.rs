@@ -58,7 +58,7 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     #[command(flatten)]
-    Client(basalt_client::Command),
+    Client(Box<basalt_client::Command>),
     /// Wait until a server can serve requests
     Ready(Ready),
 }
@@ -115,7 +115,7 @@ pub fn run(program: Program, arguments: Vec<OsString>) -> Outcome {
     let parsed = command.try_get_matches_from(arguments);
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(Cli { command: Command::Client(command), flags }) => {
-            Outcome::Ended(basalt_client::run(program, flags, command))
+            Outcome::Ended(basalt_client::run(program, flags, *command))
         }
         Ok(Cli { command: Command::Ready(mut ready), flags }) => {
             ready.insecure |= flags.insecure;
