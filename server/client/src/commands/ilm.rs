@@ -89,8 +89,7 @@ impl Command {
             }
             RuleCommand::Import { bucket } => {
                 let (path, rules) = (session.bucket(&bucket)?, import::read_rules()?);
-                write(&path, &rules)?;
-                warn_of_dropped(session, &path, &rules);
+                replace(session, &path, readable(&path)?.as_deref(), &rules)?;
                 let text = format!("Lifecycle configuration imported successfully to `{bucket}`.");
                 session.output.success(json!({ "target": bucket }), text);
                 Ok(())
@@ -113,14 +112,15 @@ impl Change {
             .id
             .or_else(random)
             .ok_or_else(|| Error::usage("--id is missing", "see `ilm rule ls`"))?;
-        let mut rules = read(&path)?;
+        let before = read(&path)?;
+        let mut rules = before.clone();
         if is_new {
             rules.retain(|rule| rule["ID"] != id);
             rules.push(json!({ "ID": id, "Status": "Enabled", "Filter": "" }));
         }
         let at = position(&rules, &id)?;
         self.flags.apply(&mut rules[at])?;
-        write(&path, &rules)?;
+        replace(session, &path, Some(&before), &rules)?;
         let text = match is_new {
             true => format!("Lifecycle configuration rule added with ID `{id}` to {target}."),
             false => format!("Lifecycle configuration rule with ID `{id}` modified in {target}."),
@@ -155,7 +155,11 @@ fn position(rules: &[Value], id: &str) -> Result<usize> {
 
 fn read(bucket: &RemotePath) -> Result<Vec<Value>> {
     let document = bucket.remote.document(&bucket.bucket_call("GET", "lifecycle"));
-    let document = unless("NoSuchLifecycleConfiguration", document);
+    let document = match document {
+        // Some stores give no code.
+        Err(error) if error.status() == Some(404) && error.code().is_empty() => Ok(None),
+        document => unless("NoSuchLifecycleConfiguration", document),
+    };
     let document = document.context(|| format!("cannot read the lifecycle rules of `{bucket}`"))?;
     Ok(document.unwrap_or_default()["Rule"]
         .items()
@@ -194,20 +198,46 @@ fn without_xml(error: Error) -> Error {
     Error { cause, remedy, ..error }
 }
 
-/// Some stores accept what they do not implement, and leave it out.
-fn warn_of_dropped(session: &Session, bucket: &RemotePath, sent: &[Value]) {
-    // The caller need not be allowed to read the rules.
-    let Ok(stored) = read(bucket) else { return };
+/// `None` if the caller may not read the rules.
+fn readable(bucket: &RemotePath) -> Result<Option<Vec<Value>>> {
+    match read(bucket) {
+        Err(error) if error.status() == Some(403) => Ok(None),
+        rules => rules.map(Some),
+    }
+}
+
+/// Some stores accept what they do not implement, and leave it out. A rule without one of its
+/// conditions would delete more than it should, so the rules from `before` are then put back.
+fn replace(
+    session: &Session,
+    bucket: &RemotePath,
+    before: Option<&[Value]>,
+    sent: &[Value],
+) -> Result<()> {
+    write(bucket, sent)?;
+    let Some(before) = before else { return Ok(()) };
+    let stored = read(bucket)?;
     for (at, rule) in sent.iter().enumerate() {
-        let stored = match rule["ID"].text() {
-            "" => stored.get(at),
-            id => stored.iter().find(|it| it["ID"] == id),
+        let (name, stored) = match rule["ID"].text() {
+            "" => (format!("`Rules[{at}]`"), stored.get(at)),
+            id => (format!("the rule `{id}`"), stored.iter().find(|it| it["ID"] == id)),
         };
-        let dropped = import::dropped(rule, stored.unwrap_or(&Value::Null));
+        let lost = stored.map(|it| import::dropped_conditions(rule, it)).unwrap_or_default();
+        if !lost.is_empty() {
+            let cause = format!("the store drops the condition {} of {name}", lost.join(", "));
+            let (what, remedy) = match write(bucket, before) {
+                Ok(()) => ("are not changed", "use only conditions that this store supports"),
+                Err(_) => ("now select too much", "remove that rule at once with `ilm rule rm`"),
+            };
+            let what = format!("the lifecycle rules of `{bucket}` {what}");
+            return Err(Error { what, ..Error::new(cause, remedy) });
+        }
+        let dropped = import::dropped_actions(rule, stored.unwrap_or(&Value::Null));
         if !dropped.is_empty() {
-            let cause = format!("the store has not kept {} of `Rules[{at}]`", dropped.join(", "));
+            let cause = format!("the store has not kept {} of {name}", dropped.join(", "));
             let remedy = "check with `ilm rule ls` that the rule still does what you want";
             session.output.warn(&Error::new(cause, remedy));
         }
     }
+    Ok(())
 }

@@ -146,13 +146,36 @@ fn selection(rule: &Value) -> Result<Map<String, Value>> {
     Ok(selection)
 }
 
-/// The conditions and the members of actions that `sent` has and `stored` lacks.
-pub(super) fn dropped(sent: &Value, stored: &Value) -> Vec<String> {
-    let says_something = |value: &Value| *value != 0 && *value != false;
-    let kept = conditions(stored);
-    let lost = conditions(sent).into_iter();
-    let lost = lost.filter(|(name, value)| says_something(value) && !kept.contains_key(name));
-    let mut lost = Vec::from_iter(lost.map(|(name, _)| format!("Filter.{name}")));
+fn says_something(value: &Value) -> bool {
+    *value != 0 && *value != false
+}
+
+/// What narrows `sent`, and is missing or different in `stored`.
+pub(super) fn dropped_conditions(sent: &Value, stored: &Value) -> Vec<String> {
+    const KEPT_VERSIONS: &str = "NewerNoncurrentVersions";
+    // XML has only text.
+    let text = |it: &Value| match it {
+        Value::Object(_) => format!("{:?}", [it["Key"].text(), it["Value"].text()]),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let narrowing = |rule: &Value| {
+        let versions = &rule["NoncurrentVersionExpiration"][KEPT_VERSIONS];
+        let mut all = conditions(rule);
+        all.insert(KEPT_VERSIONS.to_owned(), versions.clone());
+        Value::from(all)
+    };
+    let (sent, kept) = (narrowing(sent), narrowing(stored));
+    let is_kept = |name: &str, item| kept[name].items().iter().any(|it| text(it) == text(item));
+    let lost = members(&sent).filter(|(name, value)| {
+        value.items().iter().any(|item| says_something(item) && !is_kept(name, item))
+    });
+    lost.map(|(name, _)| format!("`{name}`")).collect()
+}
+
+/// The members of actions that `sent` has and `stored` lacks.
+pub(super) fn dropped_actions(sent: &Value, stored: &Value) -> Vec<String> {
+    let mut lost = Vec::new();
     for (name, actions) in members(sent).filter(|(name, _)| super::rule::is_action(name)) {
         for (member, value) in actions.items().iter().flat_map(members) {
             let is_kept = stored[name].items().iter().any(|it| it.get(member).is_some());
