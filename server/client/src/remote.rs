@@ -48,6 +48,8 @@ pub(crate) struct Remote {
     has_responded: AtomicBool,
     /// Whether the store verifies CRC-64/NVME checksums, once an upload has shown it.
     pub(crate) verifies_crc: OnceLock<bool>,
+    /// A multipart upload has shown that the store does not confirm that checksum for parts.
+    pub(crate) lacks_part_crc: AtomicBool,
 }
 
 /// What a connection is bound to.
@@ -97,6 +99,7 @@ impl Remote {
             idle: Mutex::default(),
             has_responded: false.into(),
             verifies_crc: OnceLock::new(),
+            lacks_part_crc: false.into(),
         })
     }
 

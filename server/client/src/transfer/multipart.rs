@@ -9,6 +9,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use basalt_bench::s3::sha256_hex;
 use crc_fast::CrcAlgorithm;
@@ -30,6 +31,8 @@ use crate::remote::call::Call;
 use crate::remote::xml;
 
 const FULL_OBJECT: (&str, &str) = ("x-amz-checksum-type", "FULL_OBJECT");
+/// An upload of an earlier format may have announced a checksum that its parts lack.
+const PLAN_FORMAT: u32 = 2;
 
 pub(super) struct Upload<'a> {
     target: &'a RemotePath,
@@ -85,8 +88,8 @@ impl<'a> Upload<'a> {
         resumable: Option<(&Aliases, Parts)>,
         has_data: bool,
     ) -> Result<Self> {
-        let plan =
-            sha256_hex(format!("{headers:?} {:?} {has_data}", resumable.map(|it| it.1)).as_bytes());
+        let parts = resumable.map(|it| it.1);
+        let plan = sha256_hex(format!("{PLAN_FORMAT} {headers:?} {parts:?} {has_data}").as_bytes());
         let state_file = resumable.and_then(|(aliases, _)| StateFile::lock(aliases, target));
         let mut upload =
             Self { target, state: State::default(), state_file, stored: BTreeMap::new() };
@@ -98,12 +101,26 @@ impl<'a> Upload<'a> {
                 _ => upload.abort(),
             }
         }
-        let asks_crc = has_data && target.remote.verifies_crc.get() != Some(&false);
-        let (id, has_crc) = match create(target, headers, asks_crc) {
-            Err(error) if asks_crc && may_refuse_crc(&error) => create(target, headers, false),
-            created => created,
-        }?;
-        upload.state = State { id, has_crc, plan };
+        let remote = &target.remote;
+        let mut asks_crc = has_data
+            && remote.verifies_crc.get() != Some(&false)
+            && !remote.lacks_part_crc.load(Ordering::Relaxed);
+        loop {
+            match create(target, headers, asks_crc) {
+                Err(error) if asks_crc && may_refuse_crc(&error) => {}
+                created => {
+                    let (id, has_crc) = created?;
+                    upload.state = State { id, has_crc, plan: plan.clone() };
+                    if has_crc == asks_crc {
+                        break;
+                    }
+                    // The store may expect the announced checksum without saying so.
+                    upload.abort();
+                    remote.lacks_part_crc.store(true, Ordering::Relaxed);
+                }
+            }
+            asks_crc = false;
+        }
         upload.state_file = upload.state_file.and_then(|file| file.write(&upload.state));
         Ok(upload)
     }
