@@ -8,7 +8,7 @@ use std::fs::File;
 use crate::listing::Entry;
 use crate::location::Location;
 use crate::transfer::attributes::Attributes;
-use crate::transfer::checksum::{Expected, is_md5};
+use crate::transfer::checksum::{Expected, is_encrypted, is_md5};
 use crate::transfer::outdated::has_other_attributes;
 
 /// A file up to this size is read whatever its times are.
@@ -74,7 +74,13 @@ impl<'a> Pair<'a> {
         let (file, object) = match (source.0.is_local(), target.0.is_local()) {
             (false, false) => {
                 let (ones, others) = (stored_checksums(source), stored_checksums(target));
-                return ones.iter().find_map(|one| others.iter().find_map(|it| one.equals(it)));
+                let listed =
+                    ones.iter().find_map(|one| others.iter().find_map(|it| one.equals(it)));
+                return listed.or_else(|| match (ones.first(), others.first()) {
+                    _ if self.is_source_newer() || !has_as_many_parts(source.1, target.1) => None,
+                    (Some(checksum), _) => is_content_of(target, source, checksum),
+                    (_, checksum) => is_content_of(source, target, checksum?),
+                });
             }
             (true, true) => return has(target, Expected::of_file(open(source)?).ok()?),
             (true, false) => (source, target),
@@ -87,6 +93,25 @@ impl<'a> Pair<'a> {
         }
         has(file, stored_checksums(object).into_iter().next()?)
     }
+}
+
+/// Other ETags then suggest other content. They do not prove it: the parts may have other sizes, and
+/// some stores give a copied part another ETag.
+fn has_as_many_parts(one: &Entry, other: &Entry) -> bool {
+    let [one, other] = [one, other].map(|it| it.etag.rsplit_once('-').map(|(_, parts)| parts));
+    one.is_some() && one == other
+}
+
+/// Reads `object`, and compares it with the `checksum` of `other`. Encrypted objects always have other
+/// ETags, and are not read.
+fn is_content_of(object: Item<'_>, other: Item<'_>, checksum: &Expected) -> Option<bool> {
+    let [object, other] = [object, other].map(|(folder, entry)| folder.join(&entry.name));
+    let is_plain = |location: &Location| match location {
+        Location::Remote(it) => it.head(None).ok().flatten().is_some_and(|it| !is_encrypted(&it)),
+        Location::Local(_) => true,
+    };
+    (is_plain(&object) && is_plain(&other))
+        .then(|| checksum.clone().matches_object(&object).ok())?
 }
 
 fn open((folder, entry): Item<'_>) -> Option<File> {

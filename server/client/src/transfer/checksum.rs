@@ -8,6 +8,7 @@ use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
 
 use crate::error::{Error, Result};
+use crate::location::Location;
 
 pub(super) const CRC64_HEADER: &str = "x-amz-checksum-crc64nvme";
 const CRC_HEADERS: [(&str, CrcAlgorithm); 3] = [
@@ -61,10 +62,8 @@ impl Expected {
                 bytes.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)),
             ))
         });
-        let is_encryption =
-            |name: &str| name.to_ascii_lowercase().contains("server-side-encryption");
         let etag = answer.etag.trim_matches('"');
-        let has_md5 = is_md5(etag) && !answer.headers().any(|(name, _)| is_encryption(name));
+        let has_md5 = is_md5(etag) && !is_encrypted(answer);
         let is_composite = answer.header("x-amz-checksum-type") == Some("COMPOSITE");
         let md5 = has_md5.then(|| Self::Md5(etag.to_owned()));
         crc.filter(|_| !is_composite).into_iter().chain(md5).collect()
@@ -90,6 +89,16 @@ impl Expected {
     pub(crate) fn matches(self, file: impl Read) -> io::Result<bool> {
         let mut verifier = self.verifier();
         for_each_piece(buffered(file), |piece| verifier.update(piece))?;
+        Ok(verifier.finish().is_ok())
+    }
+
+    /// Reads all of `object`.
+    pub(crate) fn matches_object(self, object: &Location) -> Result<bool> {
+        let mut verifier = self.verifier();
+        super::read(object, None, super::Range::All, &mut |piece| {
+            verifier.update(piece);
+            Ok(())
+        })?;
         Ok(verifier.finish().is_ok())
     }
 
@@ -128,6 +137,10 @@ pub(super) fn check(is_match: bool) -> Result<()> {
     let remedy = "run the command again. If it fails again, the stored object is damaged";
     let mismatch = || Error::new("the received bytes do not match the object's checksum", remedy);
     is_match.then_some(()).ok_or_else(mismatch)
+}
+
+pub(crate) fn is_encrypted(answer: &Answer) -> bool {
+    answer.headers().any(|(name, _)| name.to_ascii_lowercase().contains("server-side-encryption"))
 }
 
 /// Whether `etag` has the form of an MD5.
