@@ -48,7 +48,7 @@ pub struct Flags {
     #[arg(long, short, global = true, env = "MC_QUIET", value_parser = FalseyValueParser::new())]
     pub quiet: bool,
     /// Do not verify the server's certificate
-    #[arg(long, global = true, env = "MC_INSECURE", value_parser = FalseyValueParser::new())]
+    #[arg(long, global = true, env = "MC_INSECURE", value_parser = parse_switch)]
     pub insecure: bool,
     /// Print each request and its status to standard error
     #[arg(long, global = true, env = "MC_DEBUG", value_parser = FalseyValueParser::new())]
@@ -56,6 +56,15 @@ pub struct Flags {
     /// The output never has colours or a pager.
     #[arg(long, global = true, hide = true, aliases = ["disable-pager", "dp"])]
     no_color: bool,
+}
+
+/// An unknown word must not turn off a protection.
+fn parse_switch(text: &str) -> std::result::Result<bool, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" | "y" | "yes" | "on" => Ok(true),
+        "" | "0" | "f" | "false" | "n" | "no" | "off" => Ok(false),
+        _ => Err("set MC_INSECURE to true or false"),
+    }
 }
 
 pub(crate) struct Session {

@@ -150,8 +150,8 @@ impl Attachment {
         let name = user.as_deref().or(group.as_deref()).unwrap_or_default();
         let body = remote
             .encrypt(without_empty(json!({ "policies": policies, "user": user, "group": group })));
-        let sent = remote
-            .send(&admin::call("POST", &format!("idp/builtin/policy/{operation}")).body(body));
+        let call = admin::call("POST", &format!("idp/builtin/policy/{operation}"));
+        let sent = remote.send(&call.header("content-type", "application/octet-stream").body(body));
         unless("XMinioAdminPolicyChangeAlreadyApplied", sent)
             .context(|| format!("cannot {operation} policies of `{name}`"))?;
         let text =
