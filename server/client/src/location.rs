@@ -74,9 +74,19 @@ impl RemotePath {
 
     /// The object's entry, if the store lists it under exactly this key.
     pub(crate) fn listed(&self) -> Result<Option<Entry>> {
+        let find = |prefix: &Location, name: &str| {
+            let mut entries = Listing::default().of(prefix);
+            entries.find(|it| it.as_ref().map_or(true, |it| it.name == name)).transpose()
+        };
         let location = Location::Remote(self.clone());
-        let mut entries = Listing::default().of(&location);
-        entries.find(|it| it.as_ref().map_or(true, |it| it.name == location.name())).transpose()
+        let found = find(&location, location.name());
+        // Some stores repeat the empty segments of a prefix. The folder above shows whether they are real.
+        if let (Some(at), Ok(Some(_)) | Err(_)) = (self.path.find("//"), &found)
+            && find(&location.with_path(self.path[..=at].to_owned()), "/")?.is_none()
+        {
+            return Ok(None);
+        }
+        found
     }
 }
 

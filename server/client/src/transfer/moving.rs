@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use super::spelling::plain_spelling;
+use super::spelling::{is_merged, plain_spelling};
 use super::{Job, special};
 use crate::deletion;
 use crate::error::{Error, Result};
@@ -47,12 +47,16 @@ fn check(job: &Job) -> Result<()> {
     }
     let is_same = match (&source, &target) {
         (Location::Local(from), Location::Local(to)) => id(from) == id(to),
-        _ => source.absolute() == target.absolute(),
+        // The target's spelling is checked with the copy.
+        (Location::Remote(from), Location::Remote(to)) if plain(from) == plain(to) => {
+            from.url() == to.url() || (plain(from) != from.path() && is_merged(from)?)
+        }
+        _ => false,
     };
     if is_same { Err(onto_itself()) } else { Ok(()) }
 }
 
-fn remove_source(job: &Job) -> Result<()> {
+fn check_unchanged(job: &Job) -> Result<()> {
     let (source, listed) = (job.source_path(), &job.entry);
     let is_unchanged = source.file(None)?.is_some_and(|now| match source.is_local() {
         true => {
@@ -65,16 +69,35 @@ fn remove_source(job: &Job) -> Result<()> {
         let cause = "the source changed while it was copied, and is kept";
         return Err(Error::new(cause, "run the command again once it is complete"));
     }
-    match &source {
-        Location::Local(path) => Ok(deletion::remove_moved(Path::new(path))?),
-        Location::Remote(path) => path.remote.send(&path.call("DELETE")).map(drop),
+    Ok(())
+}
+
+fn remove_source(job: &Job) -> Result<()> {
+    check_unchanged(job)?;
+    let path = match job.source_path() {
+        Location::Local(path) => return Ok(deletion::remove_moved(Path::new(&path))?),
+        Location::Remote(path) => path,
+    };
+    if !job.entry.etag.is_empty() {
+        let call = path.call("DELETE").header("if-match", format!("\"{}\"", job.entry.etag));
+        match path.remote.send(&call) {
+            // The object has changed, or the store cannot judge the condition.
+            Err(error) if matches!(error.status(), Some(400 | 412 | 501)) => check_unchanged(job)?,
+            // The response to an earlier attempt was lost.
+            Err(error) if error.status() == Some(404) => return Ok(()),
+            deleted => return deleted.map(drop),
+        }
     }
+    path.remote.send(&path.call("DELETE")).map(drop)
+}
+
+fn plain(object: &RemotePath) -> String {
+    plain_spelling(object.path()).unwrap_or_else(|| object.path().to_owned())
 }
 
 /// Two URLs may lead to one store, and two spellings to one object. A copy is otherwise newer than its
 /// source.
 fn may_be_one(source: &RemotePath, copy: &RemotePath) -> Result<bool> {
-    let plain = |it: &RemotePath| plain_spelling(it.path()).unwrap_or_else(|| it.path().to_owned());
     if plain(source) != plain(copy) {
         return Ok(false);
     }
