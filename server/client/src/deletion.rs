@@ -36,3 +36,14 @@ pub(crate) fn replace_own(new: NamedTempFile, path: &Path) -> io::Result<()> {
 pub(crate) fn remove_empty_directory(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
+
+/// As [`remove_empty_directory`], with the empty directories in it. It follows no link below `path`.
+pub(crate) fn remove_empty_tree(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            remove_empty_tree(&entry.path())?;
+        }
+    }
+    fs::remove_dir(path)
+}

@@ -14,11 +14,18 @@ pub(crate) struct Output {
     pub(crate) is_json: bool,
     is_terminal: bool,
     has_failed: AtomicBool,
+    carries_data: AtomicBool,
 }
 
 impl Output {
     pub(crate) fn new(is_json: bool) -> Self {
-        Self { is_json, is_terminal: io::stdout().is_terminal(), has_failed: false.into() }
+        let (has_failed, carries_data) = Default::default();
+        Self { is_json, is_terminal: io::stdout().is_terminal(), has_failed, carries_data }
+    }
+
+    /// From now on no result is printed, and errors in JSON go to standard error.
+    pub(crate) fn reserve_for_data(&self) {
+        self.carries_data.store(true, Ordering::Relaxed);
     }
 
     /// Prints one successful result. Empty `text` prints nothing.
@@ -32,6 +39,11 @@ impl Output {
     /// As [`Self::success`], for the results that have no `status` in JSON.
     pub(crate) fn print(&self, document: &Value, text: impl AsRef<str>) {
         match text.as_ref() {
+            _ if self.carries_data.load(Ordering::Relaxed) => {
+                if document["status"] == "error" {
+                    note(&document.to_string());
+                }
+            }
             _ if self.is_json => write_bytes(format!("{document}\n").as_bytes()),
             "" => {}
             text if self.is_terminal => write_bytes(format!("{}\n", printable(text)).as_bytes()),

@@ -8,13 +8,16 @@ pub(crate) mod checksum;
 mod chunk;
 mod download;
 mod encryption;
+pub(crate) mod links;
 mod moving;
 mod multipart;
 pub(crate) mod outdated;
+pub(crate) mod overlap;
 mod partial;
 mod parts;
 mod protection;
 pub(crate) mod queue;
+mod rights;
 mod source;
 pub(crate) mod special;
 pub(crate) mod spelling;
@@ -22,7 +25,7 @@ mod upload;
 
 use std::fs::File;
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use indicatif::ProgressBar;
@@ -32,7 +35,7 @@ use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
 use attributes::{Attributes, Headers, Stored, Strictness};
-use partial::Partial;
+use partial::{Model, Partial};
 use parts::Parts;
 use source::{Object, Source};
 use special::is_stream;
@@ -51,11 +54,21 @@ pub(crate) struct Job {
     pub(crate) is_named: bool,
     /// The source is deleted after the copy.
     pub(crate) is_move: bool,
+    /// A later run would take the copy for complete, even if it lacks an attribute that it needs.
+    pub(crate) is_trusted_later: bool,
 }
 
 impl Job {
     pub(crate) fn new(source: Location, entry: Entry, target: Location, name: String) -> Self {
-        Self { source, entry, target, name, is_named: false, is_move: false }
+        Self {
+            source,
+            entry,
+            target,
+            name,
+            is_named: false,
+            is_move: false,
+            is_trusted_later: false,
+        }
     }
 
     pub(crate) fn source_path(&self) -> Location {
@@ -64,6 +77,20 @@ impl Job {
 
     pub(crate) fn target_path(&self) -> Location {
         self.target.join(&self.name)
+    }
+
+    fn failure(&self) -> String {
+        let verb = if self.is_move { "move" } else { "copy" };
+        format!("cannot {verb} `{}` to `{}`", self.source_path(), self.target_path())
+    }
+
+    /// The local directory whose copy is `levels` above the job's target.
+    fn model_directory(&self, levels: usize) -> Option<PathBuf> {
+        // The target folder itself is a copy only if it takes the contents of the source.
+        let is_copy = levels <= self.name.matches('/').count() || self.name == self.entry.name;
+        let Location::Local(file) = self.source_path() else { return None };
+        let file = Path::new(".").join(file);
+        file.ancestors().nth(levels).filter(|_| is_copy && !self.is_named).map(Path::to_owned)
     }
 }
 
@@ -116,7 +143,9 @@ impl Transfer<'_> {
             (Location::Local(path), source) if self.job.is_named && is_stream(&path) => {
                 special::write(&path, &source, entry)
             }
-            (Location::Local(path), source) => match partial::path_of(target.path(), name)? {
+            (Location::Local(path), source) => match partial::path_of(target.path(), name, &|it| {
+                self.job.model_directory(it)
+            })? {
                 file if special::is_special_file(&file) => special::write(&path, &source, entry),
                 file => self.to_file(&source, file),
             },
@@ -151,11 +180,9 @@ impl Transfer<'_> {
             (Some(source), Some(parts)) => partial.write_parts(source, parts, &|it| self.count(it)),
         };
         let stored = stored.inspect_err(|error| partial.abandon(error))?;
-        partial.commit(
-            self.job.entry.time_of_copy(),
-            stored.mode,
-            self.attributes.to_restore(&stored),
-        )
+        let is_kept = self.job.is_move || self.attributes.preserve;
+        let model = stored.mode.map(|_| Model { path: Path::new(from.path()), is_kept });
+        partial.commit(self.job.entry.time_of_copy(), model, self.attributes.to_restore(&stored))
     }
 
     fn to_object(&self, from: &Location, target: &RemotePath) -> Result<()> {
@@ -182,7 +209,7 @@ impl Transfer<'_> {
         let write = |stored, write: &dyn Fn(&Headers) -> Result<()>| {
             let stored = self.complete(&source, stored, target)?;
             let wanted = self.attributes.of_copy(target, stored, self.strictness);
-            self.findings.buckets.write(target, wanted, self.warn, write)
+            self.findings.buckets.write(target, wanted, self.job.is_trusted_later, self.warn, write)
         };
         match (source.parts()?, object) {
             (Some(parts), _) => {

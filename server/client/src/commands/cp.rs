@@ -12,8 +12,10 @@ use crate::listing::{Entry, Links, Listing};
 use crate::location::Location;
 use crate::session::{Program, Session};
 use crate::transfer::Job;
+use crate::transfer::links::Linked;
+use crate::transfer::overlap::{Overlap, real_path};
 use crate::transfer::queue::{self, Queue};
-use crate::transfer::special::is_descriptor;
+use crate::transfer::special::{is_descriptor, is_standard_output};
 use crate::units::AgeFilter;
 
 #[derive(Args, Debug)]
@@ -67,6 +69,7 @@ struct Planner<'a> {
     names: Option<BTreeSet<String>>,
     /// The local directories that a move empties and removes. `mc` removes none.
     directories: BTreeSet<String>,
+    linked: Linked,
 }
 
 impl Cp {
@@ -98,11 +101,21 @@ impl Cp {
         let is_contents =
             |source: &Location| !source.is_local() || matches!(source.name(), "" | "." | "..");
         let may_clash = sources.len() > 1 && (second.is_some() || sources.iter().any(is_contents));
+        if target.is_local() && is_descriptor(target.path()) && is_standard_output(target.path()) {
+            session.output.reserve_for_data();
+        }
         let list = |queue: &Queue<'_>| {
-            let (names, directories) = (may_clash.then(BTreeSet::new), BTreeSet::new());
-            let (cp, target) = (&self, &target);
-            let mut planner =
-                Planner { cp, session, queue, target, is_folder, is_move, names, directories };
+            let mut planner = Planner {
+                cp: &self,
+                session,
+                queue,
+                target: &target,
+                is_folder,
+                is_move,
+                names: may_clash.then(BTreeSet::new),
+                directories: BTreeSet::new(),
+                linked: Linked::among(if is_move { &sources } else { &[] }, self.recursive),
+            };
             for source in &sources {
                 let verb = if is_move { "move" } else { "copy" };
                 if let Err(error) =
@@ -111,9 +124,11 @@ impl Cp {
                     queue.report(&error);
                 }
             }
+            planner.linked.finish(queue);
             planner.directories
         };
-        queue::run(session, &self.options, list, |directories| {
+        let overlap = Overlap::new(&sources, &target, self.recursive);
+        queue::run(session, &self.options, overlap, list, |directories| {
             // A directory stays if it still has entries.
             directories
                 .iter()
@@ -247,7 +262,7 @@ impl Planner<'_> {
             self.queue.report(&Error { what, ..Error::new(cause, "copy it to another name") });
             return true;
         }
-        self.queue.push(Job { is_move: self.is_move, ..job })
+        self.linked.push(self.queue, Job { is_move: self.is_move, ..job })
     }
 }
 
@@ -262,16 +277,7 @@ fn resolved(target: &Location) -> Location {
 
 /// A listing would find the copies in a target below it, and never end.
 pub(super) fn check_target(sources: &[Location], target: &Location) -> Result<()> {
-    let folder = |location: &Location| match location {
-        Location::Remote(_) => location.as_folder().absolute(),
-        Location::Local(_) => {
-            let path = std::path::PathBuf::from(location.absolute());
-            let real = path.ancestors().find_map(|known| {
-                Some(fs::canonicalize(known).ok()?.join(path.strip_prefix(known).ok()?))
-            });
-            real.unwrap_or_else(|| path.clone()).join("").display().to_string()
-        }
-    };
+    let folder = |location: &Location| real_path(&location.as_folder());
     match sources.iter().find(|source| folder(target).starts_with(&folder(source))) {
         Some(source) => Err(Error::usage(
             format!("`{target}` is within `{source}`"),

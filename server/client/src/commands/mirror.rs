@@ -1,7 +1,9 @@
 //! `mirror`: copies what differs, and then deletes what the source lacks.
 //!
 //! Invariant: nothing is deleted until both listings and all copies have ended without an error.
+//! Only a copy that needs the place of a deleted file comes after that deletion.
 
+mod blocked;
 mod buckets;
 mod extra;
 
@@ -9,7 +11,7 @@ use clap::Args;
 use serde_json::json;
 use wildmatch::WildMatch;
 
-use super::cp;
+use super::{bucket, cp};
 use crate::compare::{Difference, compare};
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Links, Listing, Subject};
@@ -17,9 +19,11 @@ use crate::location::Location;
 use crate::removal::{Removal, Removed};
 use crate::session::{Program, Session};
 use crate::transfer::Job;
+use crate::transfer::overlap::Overlap;
 use crate::transfer::queue::{self, Queue};
 use crate::transfer::spelling::is_stored_plainly;
 use crate::units::AgeFilter;
+use blocked::Blocked;
 use extra::Extra;
 
 const TARGET_LISTING: Listing = Listing { links: Links::Keep, ..Listing::RECURSIVE };
@@ -55,7 +59,7 @@ fn pattern(text: &str) -> std::result::Result<WildMatch, std::convert::Infallibl
 }
 
 impl Mirror {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(mut self, session: &Session) -> Result<()> {
         let (source, target) =
             (session.locate(&self.source)?.as_folder(), session.locate(&self.target)?.as_folder());
         self.check(session, &source, &target)?;
@@ -65,14 +69,26 @@ impl Mirror {
         {
             for folder in Listing::default().of(&source).flatten() {
                 if folder.is_folder() && !folder.name.is_empty() && !self.excludes(&folder.name) {
-                    let (from, to) = (source.join(&folder.name), store.with_path(folder.name));
-                    let has_settings = source.is_store() && self.options.attributes.preserve;
-                    session.output.check(buckets::create(&to, has_settings.then_some(&from)));
+                    let to = store.with_path(folder.name.clone());
+                    match source.join(&folder.name) {
+                        Location::Remote(from)
+                            if source.is_store() && self.options.attributes.preserve =>
+                        {
+                            let created = buckets::create_like(session, &to, &from).context(|| {
+                                format!("cannot copy the settings of `{from}` to `{to}`, so its objects are left out")
+                            });
+                            if session.output.check(created).is_none() {
+                                self.exclude.push(WildMatch::new(&format!("{}*", folder.name)));
+                            }
+                        }
+                        _ => _ = session.output.check(bucket::ensure(&to, false)),
+                    }
                 }
             }
         }
         let list = |queue: &Queue<'_>| self.queue_differences(session, queue, (&source, &target));
-        queue::run(session, &self.options, list, |extra| match extra {
+        let overlap = Overlap::new(std::slice::from_ref(&source), &target, true);
+        queue::run(session, &self.options, overlap, list, |extra| match extra {
             _ if !self.remove => Ok(()),
             // A failed copy may be a renamed file, whose only copy in the target has the old name.
             Some(extra) if !session.output.has_failed() => {
@@ -132,6 +148,9 @@ impl Mirror {
         let mut extra = self.remove.then(Extra::new);
         let sides = ((source, session.source_listing()), (target, TARGET_LISTING));
         let attributes = Some(&self.options.attributes).filter(|it| it.preserve && self.overwrite);
+        // Otherwise the next run does not compare the attributes of an unchanged source.
+        let is_trusted_later = attributes.is_none() || source.is_local();
+        let mut blocked = Blocked::default();
         compare(sides.0, sides.1, is_wanted, attributes, |difference| {
             if let (Ok(Difference::OnlyInSource(entry)), Some(extra)) = (&difference, &mut extra) {
                 extra.keep_other_spellings(target, &entry.name);
@@ -178,14 +197,25 @@ impl Mirror {
                 }
             };
             let name = entry.name.clone();
-            let job = Job::new(source.clone(), entry, target.clone(), name);
+            let job =
+                Job { is_trusted_later, ..Job::new(source.clone(), entry, target.clone(), name) };
             if self.dry_run {
                 queue::print_copy(session, &job, 0);
                 return true;
             }
             extra.iter_mut().for_each(Extra::note_copy);
-            queue.push(job)
+            let job = if self.overwrite && self.remove { blocked.hold(job) } else { Some(job) };
+            job.is_none_or(|job| queue.push(job))
         });
+        if !blocked.is_empty() && queue.wait() && !session.output.has_failed() {
+            extra = extra.and_then(|extra| {
+                let rest = extra.split(|name| blocked.waits_for(name)).and_then(|[first, rest]| {
+                    self.remove_extra(session, (source, target), first).map(|()| rest)
+                });
+                rest.inspect_err(|error| queue.report(error)).ok()
+            });
+        }
+        blocked.release().all(|job| queue.push(job));
         extra
     }
 

@@ -13,6 +13,7 @@ use http::HeaderName;
 
 use super::encryption::{self, Encryption};
 use super::protection::{Kind, Need, Protection};
+use super::rights::mode_in_group;
 use crate::location::RemotePath;
 use crate::units::now_ms;
 
@@ -24,6 +25,7 @@ const FILE_HEADER: &str = "x-amz-meta-mc-attrs";
 const LOCK_MODE: &str = "x-amz-object-lock-mode";
 const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+const REDIRECT: &str = "x-amz-website-redirect-location";
 const STANDARD_HEADERS: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -31,7 +33,7 @@ const STANDARD_HEADERS: [&str; 7] = [
     "content-language",
     "content-type",
     "expires",
-    "x-amz-website-redirect-location",
+    REDIRECT,
 ];
 
 #[derive(Args, Debug)]
@@ -148,7 +150,9 @@ impl Attributes {
                 .filter(|_| !is_mc || source.mode.is_none())
                 .unwrap_or_else(unknown),
         ];
-        headers.extend(source.headers);
+        let (redirect, metadata): (_, Headers) =
+            source.headers.into_iter().partition(|it| it.0 == REDIRECT);
+        headers.extend(metadata);
         headers.extend(source.of_file.filter(|_| self.preserve).map(|it| (FILE_HEADER.into(), it)));
         headers.extend(self.attr.iter().flatten().cloned());
         let class = self.storage_class.iter().map(|class| class.to_ascii_uppercase());
@@ -165,6 +169,7 @@ impl Attributes {
             (Kind::Encryption, self.encryption.headers(target), source.encryption, need(is_move)),
             (Kind::Tags, self.tags.as_deref().map(tagging), tagging(&source.tags), need(is_strict)),
             (Kind::Lock, None, source.lock, need(is_strict || is_mc)),
+            (Kind::Redirect, None, redirect, need(is_move)),
         ];
         let wanted = wanted.map(|(kind, requested, inherited, need)| match requested {
             // Some stores keep no attributes on a folder's object.
@@ -194,16 +199,29 @@ pub(super) fn file_attribute<'a>(attributes: &'a str, name: &str) -> Option<&'a 
     attributes.split('/').find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// The values come from the uploader and are untrusted, so the set-user-ID bit is never restored.
+/// The mode for a file of the group `gid`. The values come from the uploader and are untrusted, so the
+/// set-user-ID bit is never restored.
+pub(super) fn restored_mode(attributes: &str, gid: u32) -> Option<u32> {
+    let is_same_group = file_number(attributes, "gid").is_none_or(|it| it == gid);
+    Some(mode_in_group(file_number(attributes, "mode")?, is_same_group))
+}
+
+fn file_number(attributes: &str, name: &str) -> Option<u32> {
+    file_attribute(attributes, name)?.parse().ok()
+}
+
 pub(super) fn restore(file: &File, attributes: &str) -> io::Result<()> {
-    let value = |name| file_attribute(attributes, name);
-    let number = |name| value(name)?.parse::<u32>().ok();
     // Only root may give a file away.
-    let _ = fchown(file, number("uid"), number("gid"));
-    if let Some(mode) = number("mode") {
-        file.set_permissions(Permissions::from_mode(mode & 0o777))?;
+    let _ = fchown(file, file_number(attributes, "uid"), None);
+    let _ = fchown(file, None, file_number(attributes, "gid"));
+    if let Some(mode) = restored_mode(attributes, file.metadata()?.gid()) {
+        file.set_permissions(Permissions::from_mode(mode))?;
     }
-    let modified = value("mtime").and_then(|time| {
+    restore_time(file, attributes)
+}
+
+pub(super) fn restore_time(file: &File, attributes: &str) -> io::Result<()> {
+    let modified = file_attribute(attributes, "mtime").and_then(|time| {
         let (seconds, nanos) = time.split_once('#').unwrap_or((time, "0"));
         let time =
             SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))?;

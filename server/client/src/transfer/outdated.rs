@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use basalt_bench::s3::Answer;
 use basalt_wire::date;
 
-use super::attributes::{Attributes, Stored, Strictness, file_attribute, is_metadata};
+use super::attributes::{Attributes, Stored, Strictness, is_metadata, restored_mode};
 use super::protection::{Kind, Need, Protection, tags_of};
 use crate::error::{Error, Result};
 use crate::location::{Location, RemotePath};
@@ -31,11 +31,10 @@ fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> R
     let copy = match copy {
         Location::Remote(copy) => copy,
         Location::Local(path) => {
-            let mode = attributes.to_restore(&stored).and_then(|it| file_attribute(it, "mode"));
-            let actual = fs::metadata(path)?.mode();
-            return Ok(mode
-                .and_then(|it| it.parse::<u32>().ok())
-                .is_none_or(|it| (it ^ actual) & 0o777 == 0));
+            let actual = fs::metadata(path)?;
+            let mode =
+                attributes.to_restore(&stored).and_then(|it| restored_mode(it, actual.gid()));
+            return Ok(mode.is_none_or(|it| it == actual.mode() & 0o777));
         }
     };
     if let (Location::Remote(object), true) = (source, stored.has_tags) {
@@ -56,7 +55,7 @@ fn is_kept(protection: &Protection, copy: &RemotePath, head: &Answer) -> Result<
             let actual = pairs(&tags_of(copy, None)?);
             headers.all(|(_, tags)| pairs(tags) == actual)
         }
-        Kind::Lock => headers.all(|(name, value)| shows(head, name, value)),
+        Kind::Lock | Kind::Redirect => headers.all(|(name, value)| shows(head, name, value)),
         Kind::Encryption => {
             protection.need != Need::Requested
                 || headers.all(|(name, _)| head.header(name).is_some())

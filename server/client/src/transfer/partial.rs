@@ -9,9 +9,9 @@
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use crc_fast::{CrcAlgorithm, Digest, crc64_nvme};
@@ -21,6 +21,7 @@ use super::attributes::{self, Stored};
 use super::checksum::{self, Crc, Expected};
 use super::chunk::read_range;
 use super::parts::Parts;
+use super::rights;
 use super::source::Source;
 use crate::deletion;
 use crate::error::{Error, Result};
@@ -29,12 +30,16 @@ use crate::listing::{PARTIAL_SUFFIX, is_partial};
 const SLOT_BYTES: u64 = 8;
 const PRIVATE: u32 = 0o600;
 
-/// Setting the mask to read it would race with other threads.
-static UMASK: LazyLock<u32> = LazyLock::new(|| {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
-    mask.and_then(|mask| u32::from_str_radix(mask.trim(), 8).ok()).unwrap_or(0o077)
-});
+/// The local file that is copied.
+#[derive(Clone, Copy)]
+pub(super) struct Model<'a> {
+    pub(super) path: &'a Path,
+    /// The copy gets all its rights. Otherwise they are only a limit.
+    pub(super) is_kept: bool,
+}
+
+/// The directory whose permissions limit those of a new one, this many levels above the file.
+type Models<'a> = &'a dyn Fn(usize) -> Option<PathBuf>;
 
 pub(super) struct Partial {
     file: File,
@@ -45,20 +50,26 @@ pub(super) struct Partial {
 }
 
 /// Creates `root`, and the directories of `name` below it. Returns the last of them.
-fn create_parents(root: &str, name: &str) -> Result<PathBuf> {
+fn create_parents(root: &str, name: &str, models: Models<'_>) -> Result<PathBuf> {
     let is_plain = |segment| !matches!(segment, "" | "." | "..") && !segment.contains('\0');
     if !name.strip_suffix('/').unwrap_or(name).split('/').all(is_plain) {
         let remedy = "copy this object alone, and name the file";
         return Err(Error::new("its key has an empty segment, `.` or `..`", remedy));
     }
     let mut path = PathBuf::from(if root.is_empty() { "." } else { root });
+    let mut levels = name.matches('/').count() + 1;
     if !path.is_dir() {
-        fs::create_dir_all(&path)?;
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        // Another thread may have created it.
+        rights::create_directory(&path, models(levels).as_deref())
+            .or_else(|_| fs::create_dir_all(&path))?;
     }
     for segment in name.rsplit_once('/').into_iter().flat_map(|(parents, _)| parents.split('/')) {
         path.push(segment);
+        levels -= 1;
         let is_directory = || fs::symlink_metadata(&path).is_ok_and(|it| it.is_dir());
-        match (!is_directory()).then(|| fs::create_dir(&path)) {
+        match (!is_directory()).then(|| rights::create_directory(&path, models(levels).as_deref()))
+        {
             // Another thread may have created it.
             Some(Err(error)) if error.kind() == io::ErrorKind::AlreadyExists && !is_directory() => {
                 let cause = format!("`{}` is a file or a symbolic link", path.display());
@@ -74,15 +85,15 @@ fn create_parents(root: &str, name: &str) -> Result<PathBuf> {
 }
 
 /// Where the file `name` belongs. Its directories exist afterwards.
-pub(super) fn path_of(root: &str, name: &str) -> Result<PathBuf> {
-    Ok(create_parents(root, name)?.join(name.rsplit('/').next().unwrap_or(name)))
+pub(super) fn path_of(root: &str, name: &str, models: Models<'_>) -> Result<PathBuf> {
+    Ok(create_parents(root, name, models)?.join(name.rsplit('/').next().unwrap_or(name)))
 }
 
 pub(super) fn create_folder(root: &str, name: &str) -> Result<()> {
     if name.is_empty() {
         Ok(fs::create_dir_all(root)?)
     } else {
-        create_parents(root, name).map(drop)
+        create_parents(root, name, &|_| None).map(drop)
     }
 }
 
@@ -213,41 +224,37 @@ impl Partial {
     }
 
     /// With the source's time, a later comparison finds any newer version.
-    /// `mode` is that of a source file.
     pub(super) fn commit(
         self,
         modified_micros: u64,
-        mode: Option<u32>,
+        model: Option<Model<'_>>,
         attributes: Option<&str>,
     ) -> Result<()> {
         let commit = || {
             self.file
                 .set_modified(SystemTime::UNIX_EPOCH + Duration::from_micros(modified_micros))?;
-            match regular_file(&self.target) {
-                _ if attributes.and_then(|it| attributes::file_attribute(it, "mode")).is_some() => {
+            let has_mode =
+                attributes.and_then(|it| attributes::file_attribute(it, "mode")).is_some();
+            // Some file systems have no permissions.
+            match model {
+                Some(model) if has_mode => rights::take(&self.file, model.path)?,
+                _ if has_mode => {}
+                _ if regular_file(&self.target).is_some() => {
+                    rights::take(&self.file, &self.target)?
                 }
-                Some(replaced) => self.take_rights_of(&replaced)?,
+                Some(model) if model.is_kept => _ = rights::take(&self.file, model.path),
+                Some(model) => _ = rights::limit(&self.file, model.path, 0o666),
                 None if self.is_private => {
-                    let mode = (mode.unwrap_or(0o666) | PRIVATE) & 0o666 & !*UMASK;
-                    let _ = self.file.set_permissions(Permissions::from_mode(mode));
+                    _ = self.file.set_permissions(Permissions::from_mode(0o666 & !*rights::UMASK));
                 }
                 None => {}
             }
-            attributes.map_or(Ok(()), |attributes| attributes::restore(&self.file, attributes))?;
+            let restore =
+                if model.is_some() { attributes::restore_time } else { attributes::restore };
+            attributes.map_or(Ok(()), |attributes| restore(&self.file, attributes))?;
             deletion::replace_requested(&self.path, &self.target)
         };
         commit().map_err(Error::from).inspect_err(|error| self.abandon(error))
-    }
-
-    /// Another group gets no more than everybody had.
-    fn take_rights_of(&self, replaced: &fs::Metadata) -> io::Result<()> {
-        // Only root may give a file away.
-        let _ = fchown(&self.file, Some(replaced.uid()), None);
-        let mode = match fchown(&self.file, None, Some(replaced.gid())) {
-            Ok(()) => replaced.mode(),
-            Err(_) => replaced.mode() & (0o707 | (replaced.mode() & 0o7) << 3),
-        };
-        self.file.set_permissions(Permissions::from_mode(mode & 0o777))
     }
 }
 
@@ -260,7 +267,7 @@ mod tests {
     use super::*;
 
     fn open(root: &str, name: &str) -> Result<Partial> {
-        Partial::open(path_of(root, name)?, false)
+        Partial::open(path_of(root, name, &|_| None)?, false)
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Gives a new object its tags, object lock and encryption, which a store may refuse or ignore.
+//! Gives a new object its tags, object lock, encryption and redirect, which a store may refuse or ignore.
 //!
 //! Invariant: a copy that lacks one of them fails, or the run warns of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use super::attributes::Headers;
@@ -16,6 +16,7 @@ pub(super) enum Kind {
     Encryption,
     Tags,
     Lock,
+    Redirect,
 }
 
 impl Kind {
@@ -24,6 +25,7 @@ impl Kind {
             Self::Encryption => "encryption",
             Self::Tags => "tags",
             Self::Lock => "retention or legal hold",
+            Self::Redirect => "website redirect",
         }
     }
 
@@ -31,6 +33,7 @@ impl Kind {
         match self {
             Self::Encryption => "configure a key on the target's server",
             Self::Tags => "use a store that has tags, and a key that may set them",
+            Self::Redirect => "use a store that keeps x-amz-website-redirect-location",
             Self::Lock => {
                 "copy into a bucket with object lock (`mb --with-lock`), with a key that may set it"
             }
@@ -59,19 +62,31 @@ pub(super) struct Protection {
 pub(super) struct Buckets {
     /// Whether a bucket keeps this kind.
     keeps: Mutex<BTreeMap<(String, Kind), bool>>,
+    /// The bucket has accepted a needed kind without keeping it.
+    ignores: Mutex<BTreeSet<(String, Kind)>>,
     encrypts_by_default: Mutex<BTreeMap<String, bool>>,
 }
 
 impl Buckets {
     /// Calls `write` with `headers` and those of `wanted`, and again with fewer if the store refuses them.
+    /// An object that `is_trusted_later` does not stay without what it needs.
     pub(super) fn write(
         &self,
         target: &RemotePath,
         (headers, mut wanted): (Headers, Vec<Protection>),
+        is_trusted_later: bool,
         warn: &dyn Fn(&Error),
         mut write: impl FnMut(&Headers) -> Result<()>,
     ) -> Result<()> {
         wanted.retain(|it| !self.is_needless(target, it));
+        let ignores = || self.ignores.lock().expect("not poisoned");
+        let is_futile = |it: &Protection| {
+            it.need != Need::Optional && ignores().contains(&key(target, it.kind))
+        };
+        if let Some(futile) = wanted.iter().find(|it| is_futile(it)) {
+            let error = Error::new("the store has not kept that for another object", "");
+            return Err(with_remedy(error, std::slice::from_ref(futile)));
+        }
         let mut write_without = |left_out: u32| {
             let sent = wanted.iter().enumerate().filter(|(at, _)| left_out & (1 << at) == 0);
             let sent = sent.flat_map(|(_, it)| it.headers.iter().cloned());
@@ -98,7 +113,14 @@ impl Buckets {
             let kind = protection.kind;
             let error = Error::new(cause, kind.remedy());
             if protection.need != Need::Optional {
-                let what = format!("`{target}` is stored without its {}", kind.name());
+                let mut what = format!("`{target}` is stored without its {}", kind.name());
+                if is_trusted_later {
+                    ignores().extend((!target.key().ends_with('/')).then(|| key(target, kind)));
+                    what += match target.remote.send(&target.call("DELETE")) {
+                        Ok(_) => ", and therefore removed again",
+                        Err(_) => ". Remove it, or the next run takes it for complete",
+                    };
+                }
                 return Err(Error { what, ..error });
             }
             // A folder's object says nothing about the others.
@@ -144,7 +166,9 @@ impl Buckets {
         };
         let is_kept = match protection.kind {
             Kind::Encryption => shows(&[encryption::HEADER]),
-            Kind::Lock => shows(&Vec::from_iter(protection.headers.iter().map(|it| it.0.as_str()))),
+            Kind::Lock | Kind::Redirect => {
+                shows(&Vec::from_iter(protection.headers.iter().map(|it| it.0.as_str())))
+            }
             Kind::Tags => tags_of(target, None).map(|tags| !tags.is_empty()),
         };
         let is_kept =

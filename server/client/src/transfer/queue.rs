@@ -11,6 +11,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 
 use super::attributes::{Attributes, Strictness};
+use super::overlap::Overlap;
 use super::{Findings, Job, Transfer};
 use crate::error::{Context, Error, Result};
 use crate::location::Location;
@@ -39,6 +40,7 @@ struct Run<'a> {
     bar: ProgressBar,
     findings: Findings,
     queued: AtomicU64,
+    ended: AtomicU64,
     copied: AtomicU64,
     copied_bytes: AtomicU64,
     failed: AtomicU64,
@@ -50,6 +52,7 @@ pub(crate) struct Queue<'a> {
     run: &'a Run<'a>,
     jobs: SyncSender<Box<Job>>,
     start_worker: &'a dyn Fn(),
+    overlap: Overlap,
 }
 
 /// Runs the jobs that `list` queues, and reports each. `after` runs before the summary, unless the
@@ -57,6 +60,7 @@ pub(crate) struct Queue<'a> {
 pub(crate) fn run<T>(
     session: &Session,
     options: &Options,
+    overlap: Overlap,
     list: impl FnOnce(&Queue<'_>) -> T,
     after: impl FnOnce(T) -> Result<()>,
 ) -> Result<()> {
@@ -74,6 +78,7 @@ pub(crate) fn run<T>(
         bar,
         findings,
         queued,
+        ended: 0.into(),
         copied,
         copied_bytes,
         failed,
@@ -83,7 +88,7 @@ pub(crate) fn run<T>(
     let waiting = Mutex::new(waiting);
     let listed = thread::scope(|scope| {
         let start_worker = || drop(scope.spawn(|| run.work(&waiting)));
-        let listed = list(&Queue { run: &run, jobs, start_worker: &start_worker });
+        let listed = list(&Queue { run: &run, jobs, start_worker: &start_worker, overlap });
         run.bar.set_style(style(WHEN_LISTED));
         listed
     });
@@ -105,11 +110,24 @@ fn style(template: &str) -> ProgressStyle {
 impl Queue<'_> {
     /// Returns false if the run has ended early.
     pub(crate) fn push(&self, job: Job) -> bool {
+        if let Err(error) = self.overlap.check(&job).context(|| job.failure()) {
+            self.report(&error);
+            return true;
+        }
         if self.run.queued.fetch_add(1, Ordering::Relaxed) < self.run.options.max_workers.into() {
             (self.start_worker)();
         }
         self.run.bar.inc_length(job.entry.size);
         self.jobs.send(Box::new(job)).is_ok() && !self.run.is_stopped()
+    }
+
+    /// Waits until the jobs so far have ended. Returns false if the run has ended early.
+    pub(crate) fn wait(&self) -> bool {
+        let Run { queued, ended, .. } = self.run;
+        while ended.load(Ordering::Acquire) < queued.load(Ordering::Relaxed) {
+            thread::sleep(Duration::from_millis(5));
+        }
+        !self.run.is_stopped()
     }
 
     pub(crate) fn report(&self, error: &Error) {
@@ -129,7 +147,12 @@ impl Run<'_> {
     fn work(&self, waiting: &Mutex<Receiver<Box<Job>>>) {
         let next = || waiting.lock().expect("not poisoned").recv().ok();
         // A stopped run still empties the queue, so that the listing is not blocked.
-        std::iter::from_fn(next).filter(|_| !self.is_stopped()).for_each(|job| self.copy(&job));
+        while let Some(job) = next() {
+            if !self.is_stopped() {
+                self.copy(&job);
+            }
+            self.ended.fetch_add(1, Ordering::Release);
+        }
     }
 
     fn copy(&self, job: &Job) {
@@ -151,9 +174,7 @@ impl Run<'_> {
         };
         let outcome = transfer.run();
         bar.inc(job.entry.size.saturating_sub(transfer.counted.into_inner()));
-        let (source, target) = (job.source_path(), job.target_path());
-        let verb = if job.is_move { "move" } else { "copy" };
-        if let Err(error) = outcome.context(|| format!("cannot {verb} `{source}` to `{target}`")) {
+        if let Err(error) = outcome.context(|| job.failure()) {
             self.failed.fetch_add(1, Ordering::Relaxed);
             let is_outage = matches!(error.kind, crate::error::Kind::Unreachable { .. });
             self.outage_failures.fetch_add(is_outage.into(), Ordering::Relaxed);

@@ -37,12 +37,19 @@ pub(super) fn write(path: &str, source: &Location, entry: &Entry) -> Result<()> 
     super::read(source, entry.version.as_deref(), Range::All, &mut |it| Ok(file.write_all(it)?))
 }
 
-/// Standard output keeps its position, because the client prints to it too.
+pub(crate) fn is_standard_output(path: &str) -> bool {
+    let id = |it: io::Result<Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
+    id(fs::metadata(path)).is_some_and(|it| Some(it) == id(output().and_then(|it| it.metadata())))
+}
+
+fn output() -> io::Result<File> {
+    io::stdout().as_fd().try_clone_to_owned().map(File::from)
+}
+
+/// Standard output keeps its position, because other programs may write to it too.
 fn open(path: &str) -> io::Result<File> {
-    let (target, output) = (fs::metadata(path)?, io::stdout().as_fd().try_clone_to_owned());
-    let is_target = |it: Metadata| (it.dev(), it.ino()) == (target.dev(), target.ino());
-    match output.map(File::from) {
-        Ok(output) if output.metadata().is_ok_and(is_target) => Ok(output),
-        _ => File::options().write(true).append(target.is_file()).open(path),
+    match is_standard_output(path) {
+        true => output(),
+        false => File::options().write(true).append(fs::metadata(path)?.is_file()).open(path),
     }
 }

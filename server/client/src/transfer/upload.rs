@@ -92,7 +92,8 @@ pub(super) fn copy(
     attributes: &Attributes,
 ) -> Result<()> {
     let mut call = target.call("PUT").headers(headers).headers(&source.copy_headers());
-    if attributes.has_metadata() {
+    // Some stores leave this header out when they copy the metadata.
+    if attributes.has_metadata() || headers.iter().any(|(name, _)| name == "expires") {
         call = call.header("x-amz-metadata-directive", "REPLACE");
     }
     if attributes.replaces_tags() || headers.iter().any(|(name, _)| name == "x-amz-tagging") {
@@ -111,7 +112,7 @@ pub(crate) fn upload_stream(
     let (wanted, mut bytes) =
         (attributes.of_copy(target, Stored::default(), Strictness::default()), 0);
     // A stream has only what the flags request, so it is neither sent twice nor warned of.
-    Buckets::default().write(target, wanted, &|_| {}, |headers| {
+    Buckets::default().write(target, wanted, false, &|_| {}, |headers| {
         send_stream(input, target, headers, part_bytes).map(|sent| bytes = sent)
     })?;
     Ok(bytes)

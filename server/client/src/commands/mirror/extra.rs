@@ -54,6 +54,22 @@ impl Extra {
         self.kept_folders.push(format!("{}/", name.trim_end_matches('/')));
     }
 
+    /// The entries whose names are `chosen`, and the others.
+    pub(super) fn split(self, is_chosen: impl Fn(&str) -> bool) -> Result<[Self; 2]> {
+        let mut parts = [(); 2].map(|()| Self {
+            has_copies: self.has_copies,
+            kept_names: self.kept_names.clone(),
+            kept_folders: self.kept_folders.clone(),
+            kept_inodes: self.kept_inodes.clone(),
+            ..Self::new()
+        });
+        for entry in self.entries.into_entries() {
+            let entry = entry?;
+            parts[usize::from(!is_chosen(&entry.name))].add(&entry)?;
+        }
+        Ok(parts)
+    }
+
     /// Calls `remove` with each name that the source lacks, and that no copy has been written to.
     pub(super) fn for_each_absent(
         self,
