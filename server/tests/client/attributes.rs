@@ -1,6 +1,7 @@
 //! The tags, lock, encryption and permissions of copies, for every size and route.
 
 use basalt_harness::text;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use crate::shell::Shell;
 
@@ -112,4 +113,55 @@ fn a_preserving_mirror_follows_a_change_of_attributes_and_then_copies_nothing() 
         basalt tag set s/from/small a=c; chmod 600 in/small
         mirror 1; mirror 0
         basalt tag list s/copy/small | grep c; stat -c %a out/small | grep 600");
+}
+
+#[test]
+fn a_local_copy_is_open_to_nobody_else_and_a_moved_file_keeps_its_mode() {
+    let modes = Shell::new(None).ok("
+        umask 022; mkdir -p in/open; echo 1 > in/open/run; chmod 700 in; chmod 755 in/open/run
+        { basalt cp -r in ./copy; basalt mirror in ./mirror; basalt mv -r in ./moved; } >&2
+        stat -c %a copy copy/in copy/in/open mirror moved/in moved/in/open/run");
+    assert_eq!(modes, "755\n700\n755\n700\n700\n755\n");
+}
+
+#[test]
+fn the_rights_of_a_group_or_an_acl_do_not_pass_to_another_group() {
+    let shell = Shell::new(None);
+    // The user 33 may read, and the file's group may not.
+    let entries = [(1_u16, 6_u16, !0_u32), (2, 4, 33), (4, 0, !0), (16, 4, !0), (32, 0, !0)];
+    let entries = entries.map(|(tag, bits, id)| {
+        [&tag.to_le_bytes()[..], &bits.to_le_bytes(), &id.to_le_bytes()].concat()
+    });
+    let (name, acl) = ("system.posix_acl_access", [vec![2, 0, 0, 0], entries.concat()].concat());
+    shell.ok("echo 1 > listed; echo 2 > grouped; chmod 640 grouped");
+    // Not every file system has ACLs, and not every user has a second group.
+    if setxattr(shell.path("listed"), name, &acl, XattrFlags::empty()).is_ok() {
+        assert_eq!(shell.ok("basalt cp listed new >&2; stat -c %a new"), "600\n");
+        shell.ok("basalt cp grouped listed");
+        let mut kept = vec![0; acl.len()];
+        getxattr(shell.path("listed"), name, &mut kept[..]).unwrap();
+        assert_eq!(kept, acl);
+    }
+    if shell.run("chgrp $(($(id -g) + 1)) grouped").status.success() {
+        assert_eq!(shell.ok("basalt cp grouped other >&2; stat -c %a other"), "600\n");
+    }
+}
+
+#[test]
+fn a_copy_within_a_store_keeps_a_redirect() {
+    let shell = Shell::with_server();
+    shell.ok("
+        echo 1 > file; basalt mb s/bucket
+        basalt cp --attr 'x-amz-website-redirect-location=/new;team=data' file s/bucket/a
+        basalt cp s/bucket/a s/bucket/b");
+    let head = shell.cluster.client(0).exchange("HEAD", "/bucket/b", &[], b"");
+    assert_eq!(head.header("x-amz-website-redirect-location"), Some("/new"));
+    assert_eq!(head.header("x-amz-meta-team"), Some("data"));
+}
+
+#[test]
+fn an_unknown_word_does_not_turn_off_the_check_of_certificates() {
+    let shell = Shell::new(None);
+    shell.fails("MC_INSECURE=never basalt ls .", 2, "MC_INSECURE");
+    shell.ok("for word in '' 0 False on; do MC_INSECURE=$word basalt ls .; done");
 }

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
@@ -170,7 +171,7 @@ fn a_second_run_sends_only_the_parts_that_a_killed_one_lacks() {
 }
 
 /// Sets the alias `m` to a store that responds with a status and a body to each request's head.
-/// Returns the heads that it has received.
+/// Header fields and an empty line may precede the body. Returns the heads that it has received.
 fn mock(shell: &Shell, respond: fn(&str) -> (u16, String)) -> Arc<Mutex<Vec<String>>> {
     let heads = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&heads);
@@ -181,11 +182,14 @@ fn mock(shell: &Shell, respond: fn(&str) -> (u16, String)) -> Arc<Mutex<Vec<Stri
             head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         std::io::copy(&mut reader.take(length.unwrap_or(0)), &mut std::io::sink()).unwrap();
         let (status, body) = respond(&head);
+        let (fields, body) = body
+            .split_once("\r\n\r\n")
+            .map_or((String::new(), &*body), |(fields, body)| (format!("{fields}\r\n"), body));
         seen.lock().unwrap().push(head);
         let length = body.len();
         _ = write!(
             &stream,
-            "HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            "HTTP/1.1 {status} -\r\n{fields}connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
         );
     });
     shell.ok(&format!("basalt alias set m http://{address} key secret --api s3v4"));
@@ -274,4 +278,143 @@ fn a_store_that_refuses_crcs_gets_an_md5() {
         stored.len() == 3 && stored.iter().all(|head| head.contains("content-md5: ")),
         "{stored:?}"
     );
+}
+
+/// The heads that begin with `method`.
+fn requests(heads: &Mutex<Vec<String>>, method: &str) -> Vec<String> {
+    heads.lock().unwrap().iter().filter(|it| it.starts_with(method)).cloned().collect()
+}
+
+#[test]
+fn an_upload_announces_no_checksum_that_its_parts_lack() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        let id = if head.contains("x-amz-checksum-algorithm") { "announced" } else { "plain" };
+        (200, format!("<Result><UploadId>{id}</UploadId></Result>"))
+    });
+    shell.ok("head -c 17000000 /dev/zero > large; basalt cp large m/bucket/");
+    let parts = requests(&heads, "PUT");
+    assert!(parts.len() == 2 && parts.iter().all(|it| it.contains("uploadId=plain")), "{parts:?}");
+    assert!(requests(&heads, "DELETE")[0].contains("uploadId=announced"));
+}
+
+#[test]
+fn mv_deletes_on_a_condition_where_the_store_has_one() {
+    static IS_REPLACED: AtomicBool = AtomicBool::new(false);
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        match head.starts_with("DELETE") && head.contains("if-match: \"old\"") {
+            true if head.contains("/raced") => {
+                IS_REPLACED.store(true, Ordering::Relaxed);
+                (412, String::new())
+            }
+            true => (501, String::new()),
+            false if IS_REPLACED.load(Ordering::Relaxed) => {
+                (200, "etag: \"new\"\r\n\r\nx".to_owned())
+            }
+            false => (200, "etag: \"old\"\r\n\r\nx".to_owned()),
+        }
+    });
+    shell.ok("basalt mv m/bucket/plain ./");
+    shell.fails("basalt mv m/bucket/raced ./", 1, "is kept");
+    let conditions =
+        Vec::from_iter(requests(&heads, "DELETE").iter().map(|it| it.contains("if-match")));
+    assert_eq!(conditions, [true, false, true]);
+}
+
+#[test]
+fn mv_trusts_no_store_that_only_repeats_the_spelling_of_a_key() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match head.contains("list-type") {
+        true if head.contains("prefix=a%2F%2Fb ") => page(&["a//b"], ""),
+        true => page(&[], ""),
+        false => (200, "x".to_owned()),
+    });
+    for key in ["a//b", "a/./b", "a/../b", "a\\b"] {
+        shell.fails(
+            &format!("echo 1 > file; basalt mv file 'm/bucket/{key}'"),
+            1,
+            "under one name",
+        );
+        assert!(shell.path("file").exists());
+    }
+}
+
+#[test]
+fn a_mirror_leaves_no_object_that_lacks_its_encryption() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head.contains("list-type") {
+        true => page(&[], ""),
+        false => (200, String::new()),
+    });
+    let mirror =
+        "mkdir in; touch in/{a,b}; basalt mirror --max-workers 1 --enc-s3 m/bucket in m/bucket";
+    shell.fails(mirror, 1, "removed again");
+    assert_eq!(["PUT", "DELETE /bucket/a"].map(|it| requests(&heads, it).len()), [1, 1]);
+}
+
+#[test]
+fn a_rule_that_loses_a_condition_is_withdrawn() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |_| {
+        (200, "<L><Rule><ID>r</ID><Expiration><Days>1</Days></Expiration></Rule></L>".to_owned())
+    });
+    let rules = r#"{"Rules":[{"ID":"r","Status":"Enabled","Expiration":{"Days":1},"Filter":{"Tag":{"Key":"a"}}}]}"#;
+    shell.fails(
+        &format!("echo '{rules}' | basalt ilm rule import m/bucket"),
+        1,
+        "drops the condition `Tag`",
+    );
+    for flags in ["--tags a=1", "--size-gt 1MiB", "--prefix a", "--noncurrent-expire-newer 2"] {
+        shell.fails(&format!("basalt ilm rule edit --id r {flags} m/bucket"), 1, "are not changed");
+    }
+    assert_eq!(requests(&heads, "PUT").len(), 10);
+    mock(&shell, |head| {
+        (if head.contains("GET /bucket?lifecycle") { 404 } else { 200 }, String::new())
+    });
+    shell.ok("basalt ilm rule add --expire-days 1 m/bucket");
+}
+
+#[test]
+fn an_object_without_a_checksum_is_read_if_its_etag_suggests_other_content() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        let listing = |name: &str| {
+            let entry = format!("<Key>k</Key><Size>9</Size><ETag>{name}-2</ETag>");
+            (200, format!("<ListBucketResult><Contents>{entry}</Contents></ListBucketResult>"))
+        };
+        match head.split([' ', '?']).nth(1).unwrap() {
+            "/source/k" => (200, "x-amz-checksum-crc32: y/Q5Jg==\r\n\r\n123456789".to_owned()),
+            "/same/k" => (200, "123456789".to_owned()),
+            "/other/k" => (200, "987654321".to_owned()),
+            bucket => listing(bucket),
+        }
+    });
+    assert_eq!(shell.ok("basalt diff m/source m/same"), "");
+    assert!(shell.ok("basalt diff m/source m/other").starts_with('!'));
+}
+
+#[test]
+fn a_policy_is_attached_with_the_content_type_that_minio_requires() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        (if head.contains("application/octet-stream") { 200 } else { 400 }, String::new())
+    });
+    shell.ok("basalt admin policy attach m readonly --user reader");
+}
+
+#[test]
+fn neither_an_expiry_date_nor_a_redirect_is_dropped_in_silence() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        let fields =
+            "expires: Tue, 01 Jan 2030 00:00:00 GMT\r\nx-amz-website-redirect-location: /new";
+        match head.starts_with("HEAD /bucket/source") {
+            true => (200, format!("{fields}\r\n\r\nx")),
+            false => (200, "<ListBucketResult/>".to_owned()),
+        }
+    });
+    shell.fails("basalt cp m/bucket/source m/bucket/copy", 0, "lacks its website redirect");
+    assert!(requests(&heads, "PUT")[0].contains("x-amz-metadata-directive: REPLACE"));
+    shell.fails("basalt mv m/bucket/source m/bucket/copy", 1, "without its website redirect");
 }

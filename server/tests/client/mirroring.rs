@@ -91,3 +91,71 @@ fn a_download_creates_empty_folders_and_removes_no_link_to_a_directory() {
         mc mirror --remove s/bucket out
         [ -d out/empty -a -L out/link -a -d out/old -a ! -e out/old/file ]");
 }
+
+/// Sets the alias `l` to a user of `s` who may do everything but `action` on `resources`.
+fn limit(shell: &Shell, action: &str, resources: &[&str]) {
+    let resources = Vec::from_iter(resources.iter().map(|it| format!("arn:aws:s3:::{it}")));
+    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
+        { "Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::one*" },
+        { "Effect": "Deny", "Action": action, "Resource": resources },
+    ] });
+    shell.ok(&format!(
+        "echo '{policy}' | basalt admin policy create s limited -
+         basalt admin user add s limited password; basalt admin policy attach s limited --user limited
+         basalt alias set l {} limited password",
+        shell.cluster.url(0)
+    ));
+}
+
+#[test]
+fn the_copy_of_a_blocked_bucket_is_private_also_after_a_failed_run() {
+    let (shell, old) = (Shell::with_server(), Shell::with_server());
+    old.ok("basalt mb s/one; echo 1 | basalt pipe s/one/key; basalt anonymous set download s/one");
+    let block = "<PublicAccessBlockConfiguration><BlockPublicPolicy>true</BlockPublicPolicy>\
+        <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    old.cluster.client(0).put("/one?publicAccessBlock=", block.as_bytes());
+    shell.ok(&old.alias_command("old"));
+    for action in ["s3:PutBucketPublicAccessBlock", "s3:PutBucketPolicy"] {
+        limit(&shell, action, &["one"]);
+        shell.fails("basalt mirror --preserve old l", 1, "cannot copy the settings");
+        assert_eq!(shell.keys("s"), [""; 0]);
+    }
+    shell.ok("basalt mirror --preserve old s; basalt anonymous get s/one | grep private");
+    assert_eq!(shell.keys("s"), ["one/key"]);
+    for setting in ["/one?policy=", "/one?publicAccessBlock="] {
+        let [copy, model] = [&shell, &old].map(|it| it.cluster.client(0).get(setting));
+        assert_eq!(copy, model);
+    }
+}
+
+#[test]
+fn the_copy_of_a_bucket_that_the_key_cannot_list_is_not_removed() {
+    let (shell, other) = (Shell::with_server(), Shell::with_server());
+    shell.ok(&format!(
+        "{}; touch file; basalt mb s/one s/two t/backup; basalt cp file s/one; basalt cp file s/two",
+        other.alias_command("t")
+    ));
+    limit(&shell, "s3:*", &["two"]);
+    for target in ["./out", "t/backup"] {
+        shell.ok(&format!("basalt mirror --remove s {target}"));
+        shell.fails(&format!("basalt mirror --remove l {target}"), 1, "may have it");
+        shell.ok(&format!(
+            "basalt mirror --remove --exclude 'two/*' l {target}; basalt cat {target}/two/file"
+        ));
+    }
+    shell.ok("basalt rb --force s/two; basalt mirror --remove s ./out; [ ! -e out/two ]");
+}
+
+#[test]
+fn a_file_and_a_directory_take_the_place_of_each_other() {
+    let shell = Shell::with_server();
+    shell.ok("mkdir -p in/a/b; echo 1 > in/a/b/c; echo 2 > in/d; basalt mb s/bucket; basalt mirror in s/bucket");
+    for command in ["basalt mirror s/bucket", "mc mirror s/bucket", "basalt mirror in"] {
+        shell.ok("rm -rf out; mkdir -p out/d/{e,empty}; touch out/{a,d/e/f,stale}");
+        shell.fails(&format!("{command} out --overwrite"), 1, "cannot copy");
+        shell.ok(&format!("{command} out --overwrite --remove; diff -r in out"));
+    }
+    shell.ok("rm out/d; mkdir out/d; touch out/d/kept out/stale");
+    shell.fails("basalt mirror --overwrite --remove --exclude '*kept' in out", 1, "cannot copy");
+    shell.ok("[ -f out/d/kept -a -f out/stale ]");
+}

@@ -82,3 +82,60 @@ fn mv_keeps_a_source_that_is_its_own_target_or_was_not_copied() {
     shell.fails("basalt mv -r s/bucket/fi ./out", 1, "no such");
     assert_eq!(shell.ok("basalt cat file s/bucket/file"), "1\n1\n");
 }
+
+#[test]
+fn no_copy_is_written_into_a_source() {
+    let shell = Shell::with_server();
+    shell.ok("basalt mb s/bucket");
+    for command in ["mv -r", "cp -r", "mirror --overwrite"] {
+        shell.ok("
+            mkdir -p up/data/data; echo outer > up/data/f; echo inner > up/data/data/f
+            rm -f up/f; basalt rm -r --force s/bucket/ || true; basalt cp -r up/ s/bucket");
+        for top in ["s/bucket", "./up"] {
+            shell.fails(&format!("basalt {command} {top}/data/ {top}/"), 1, "into the source");
+            assert_eq!(
+                shell.ok(&format!("basalt cat {top}/f {top}/data/data/f")),
+                "outer\ninner\n"
+            );
+        }
+    }
+    shell.ok("mkdir -p new/up; echo new > new/up/f");
+    shell.fails("basalt mv -r new/ up/f ./", 1, "into the source");
+    assert_eq!(shell.ok("cat f new/up/f"), "outer\nnew\n");
+}
+
+#[test]
+fn mv_keeps_a_source_whose_key_the_target_merges_with_another() {
+    let shell = Shell::with_server();
+    let other = Shell::new(None).started(&["data"], &[("BASALT_COMPAT_ON_FIRST_START", "on")]);
+    shell.ok(&format!("{}; basalt mb s/data t/data s/exact", other.alias_command("t")));
+    for number in 0..20 {
+        shell.cluster.client(0).put(&format!("/data//{number}"), b"odd\n");
+        shell.cluster.client(0).put(&format!("/data/{number}"), b"plain\n");
+    }
+    shell.fails("basalt mv -r s/data/ t/data/", 1, "under one name");
+    assert_eq!(shell.ok("basalt cat t/data/{0..19}"), "plain\n".repeat(20));
+    shell.ok("basalt mv -r s/data/ s/exact/");
+    assert_eq!(shell.ok("basalt cat s/exact//{0..19}"), "odd\n".repeat(20));
+}
+
+#[test]
+fn mv_takes_a_link_before_the_file_that_it_leads_to() {
+    let shell = Shell::with_server();
+    shell.ok("
+        basalt mb s/bucket
+        fill() { mkdir -p in; echo 1 > in/a; ln -s a in/b; ln -s ../in/b in/c; }
+        fill; basalt mv --max-workers 1 -r in/ s/bucket/all/
+        fill; basalt mv --max-workers 1 in/* s/bucket/named/; rmdir in");
+    assert_eq!(shell.ok("basalt cat s/bucket/{all,named}/{a,b,c}"), "1\n".repeat(6));
+    shell.ok("mkdir -p in out/b; echo 1 > in/a; ln -s a in/b");
+    shell.fails("basalt mv -r in/ out", 1, "leads to it");
+    shell.ok("cat in/b");
+}
+
+#[test]
+fn a_copy_to_standard_output_prints_only_the_data() {
+    let shell = Shell::new(None);
+    let script = "echo 1 > file; basalt cp file /dev/stdout; basalt --json cp file /dev/fd/1";
+    assert_eq!(shell.ok(script), "1\n1\n");
+}
