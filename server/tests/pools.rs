@@ -133,6 +133,13 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
         ["the drives of set 2 are at the paths for", remedy],
     );
     serve(&mut cluster, &["c{1...4}", "d{1...4}"]);
+
+    cluster.set("MINIO_ERASURE_SET_DRIVE_COUNT", "2");
+    serve(&mut cluster, &["e{1...4}", "f{1...2}"]);
+    let variables = [&ROOT[..], &[("MINIO_ERASURE_SET_DRIVE_COUNT", "2")]].concat();
+    let (code, said) =
+        cluster.refused_start(&["--allow-buffered", "f{1...2}", "e{1...4}"], &variables);
+    assert!(code == 1 && said.contains(remedy), "{said}");
 }
 
 #[test]

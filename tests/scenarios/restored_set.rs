@@ -24,13 +24,24 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// A tier on which each version has one chunk.
 #[derive(Default)]
-struct Tier(Rc<RefCell<BTreeMap<String, Bytes>>>);
+struct Tier(Rc<RefCell<BTreeMap<String, Bytes>>>, Rc<Cell<Replies>>);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Replies {
+    #[default]
+    Arrive,
+    /// The tier stores a chunk, but the transition does not learn that.
+    AreLost,
+}
 
 impl Tier {
     /// The store of the node as it runs now, connected to this tier.
     fn store(&self, cluster: &ScriptedCluster) -> Store {
         let (store, chunks) = (cluster.store().for_records(), Rc::clone(&self.0));
+        let replies = Rc::clone(&self.1);
         store.payload_io().set_tier_transport(Rc::new(move |_, request| {
+            let is_lost =
+                replies.get() == Replies::AreLost && matches!(request, TierRequest::Send { .. });
             let mut chunks = chunks.borrow_mut();
             let answer = match request {
                 TierRequest::Check => None,
@@ -41,20 +52,26 @@ impl Tier {
                     Some(chunks[&name].slice(span.start as usize..span.end as usize))
                 }
             };
-            std::future::ready(Ok(answer.unwrap_or_default())).boxed_local()
+            let answer =
+                if is_lost { Err("no reply".into()) } else { Ok(answer.unwrap_or_default()) };
+            std::future::ready(answer).boxed_local()
         }));
         store
     }
 
     async fn fill(&self, cluster: &ScriptedCluster) {
         fill(cluster).await;
+        self.transition(cluster).await;
+        assert_eq!(self.0.borrow().len(), KEYS);
+    }
+
+    async fn transition(&self, cluster: &ScriptedCluster) {
         let store = self.store(cluster);
         let transition = Some(Transition { when: TransitionTime::Days(0), tier: TIER.to_owned() });
         let rules = Rules(vec![Rule { is_enabled: true, transition, ..Rule::default() }]);
         store.buckets().set_rules(BUCKET, Some(&rules)).await.unwrap();
         let mut pass = LifecyclePass::begin(&store.lifecycle(), BUCKET).await.unwrap().unwrap();
         while !pass.step(&async |_, _| ()).await.unwrap().is_last {}
-        assert_eq!(self.0.borrow().len(), KEYS);
     }
 
     /// Returns the chunks that are left, and the number of warnings.
@@ -106,6 +123,27 @@ fn a_tier_keeps_the_data_of_keys_that_were_written_after_the_snapshot_until_it_i
         tier.0.borrow_mut().clear();
         assert_eq!(tier.sweep(cluster).await, (0, 0));
         assert!(!tier.store(cluster).tiering().needs_tier(TIER).await.unwrap());
+    });
+}
+
+#[test]
+fn a_tier_keeps_the_data_of_transitions_that_ended_after_the_snapshot() {
+    tell(4, growing(), async |cluster| {
+        let tier = Tier::default();
+        restart(cluster).await;
+        move_keys(cluster).await;
+        fill(cluster).await;
+        tier.1.set(Replies::AreLost);
+        tier.transition(cluster).await;
+        let others = snapshot_added_set(cluster).await;
+        tier.1.set(Replies::Arrive);
+        tier.transition(cluster).await;
+        assert_eq!(tier.sweep(cluster).await, (KEYS, 0));
+        cluster.store().buckets().set_rules(BUCKET, None).await.unwrap();
+        swap_added_set(cluster, &others).await;
+        for _ in 0..2 {
+            assert_eq!(tier.sweep(cluster).await, (KEYS, 1));
+        }
     });
 }
 

@@ -170,9 +170,10 @@ impl Tiers {
 
     async fn find_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
         match self.fetch_chunk(tier, name, Span { start: 0, end: 1 }).await {
-            // S3 reports a missing key as AccessDenied to those who may not list the bucket.
-            Err(error) if matches!(error.code.as_str(), "NoSuchKey" | "AccessDenied") => {
-                Ok(Bytes::new())
+            Err(error) if error.code == "NoSuchKey" => Ok(Bytes::new()),
+            // S3 reports a missing key so to those who may read the bucket, but not list it.
+            Err(error) if error.code == "AccessDenied" => {
+                self.check_tier(tier).await.map(|()| Bytes::new())
             }
             found => found,
         }

@@ -70,21 +70,20 @@ pub fn moves(found: &[Vec<LocationContents>]) -> Vec<Move> {
     moves
 }
 
-/// Whether pools have taken each other's paths as a whole. Mounts that have changed places hardly do
-/// that, but pools in another order do. `pool_sets` counts the sets of each pool, and `usual_set`
-/// returns the set on the command line that has a drive's usual path.
+/// Whether sets have taken each other's paths as a whole, although there are several pools. Mounts
+/// that have changed places hardly do that, but pools in another order do. `pool_sets` counts the sets
+/// of each pool, and `usual_set` returns the set on the command line that has a drive's usual path.
 pub fn are_pools_reordered(
     found: &[Vec<LocationContents>],
     pool_sets: &[usize],
     usual_set: impl Fn(SetIndex) -> Option<SetIndex>,
 ) -> bool {
-    let mut owners_by_pool: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    let mut owners: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for ((listed, _), drive) in of_main_deployment(found) {
-        let owner = usual_set(drive.set).and_then(|set| pool_of(pool_sets, set));
-        owners_by_pool.entry(pool_of(pool_sets, listed)).or_default().insert(owner);
+        owners.entry(listed).or_default().insert(usual_set(drive.set));
     }
-    owners_by_pool.retain(|pool, owners| owners.len() == 1 && !owners.contains(pool));
-    owners_by_pool.len() > 1
+    owners.retain(|listed, owners| owners.len() == 1 && !owners.contains(&Some(*listed)));
+    BTreeSet::from_iter(owners.keys().map(|set| pool_of(pool_sets, *set))).len() > 1
 }
 
 pub(super) fn pool_of(pool_sets: &[usize], set: SetIndex) -> Option<usize> {

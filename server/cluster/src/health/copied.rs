@@ -113,7 +113,9 @@ async fn compare_with_other_sets(store: &Store, set: SetIndex, found: &Cell<Copy
         return;
     }
     loop {
-        match store.rebalancer().is_older_than_a_move(set).await {
+        let rebalancer = store.rebalancer();
+        let gathered = Box::pin(rebalancer.gather_receipts(set)).await;
+        match gathered.and(rebalancer.is_older_than_a_move(set).await) {
             Ok(false) => break found.set(CopyVerdict::Unchecked),
             Ok(true) => found.set(CopyVerdict::OlderThanMove),
             Err(error) => tracing::debug!(set = set.0, %error, "could not read the set's receipts"),

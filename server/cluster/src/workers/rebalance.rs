@@ -15,7 +15,8 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, PayloadMoveProgress};
 use basalt_store::placement::assignment::{Assignment, Move};
-use basalt_store::{Result, Store};
+use basalt_store::warnings::Warning;
+use basalt_store::{Result, Store, set_name};
 use futures_util::future::join3;
 
 use crate::positions::first_online_drive_of_deployment;
@@ -24,6 +25,8 @@ use crate::runner::{
 };
 use moved::{RebalanceTotals, latest_decommission};
 
+/// Shorter than the restart of a restored set.
+const SET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two steps, while keys are moving and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,6 +49,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         set,
         at_rest: None,
         is_interrupted: false,
+        sets_checked_at: None,
         clean_at: None,
         stalled_steps: 0,
         offline_since: None,
@@ -83,6 +87,8 @@ struct SetRebalancer {
     /// The drives that have held up the current move.
     offline_since: Option<(DriveSet, Moment)>,
     is_interrupted: bool,
+    /// When no set was last found to be older than a move.
+    sets_checked_at: Option<Moment>,
     /// `None` while another node works.
     moved: Rc<Cell<Option<RebalanceTotals>>>,
 }
@@ -177,6 +183,9 @@ impl SetRebalancer {
             self.rest(assignment.number);
             return Ok(Activity::Idle);
         }
+        if Box::pin(self.awaits_older_set()).await {
+            return Ok(Activity::Stalled);
+        }
         if let Some(one) = assignment.moves().iter().find(|one| one.from == set) {
             return self.advance_move(&assignment, one, reporter).await;
         }
@@ -184,6 +193,37 @@ impl SetRebalancer {
             return Ok(Activity::Idle);
         }
         self.advance_between_moves(&assignment, reporter).await
+    }
+
+    /// Whether a set was restored to a time before a move, and the operator has not accepted that. What
+    /// moved to it now would be lost if its newer drives were put back.
+    async fn awaits_older_set(&mut self) -> bool {
+        let (store, now) = (&self.store, self.store.runtime().now());
+        if self.sets_checked_at.is_some_and(|at| now.since(at) < SET_CHECK_INTERVAL) {
+            return false;
+        }
+        let (warnings, subject) =
+            (store.sets().warnings(), format!("moves from set {}", self.set.0));
+        for set in store.sets().indexes() {
+            if store.rebalancer().is_older_than_a_move(set).await == Ok(true) {
+                let text = format!(
+                    "No data moves, because erasure {} was restored to a time before a move. Put its \
+                     newer drives back, or accept the loss with `basalt admin activate ALIAS`.",
+                    set_name::of(set)
+                );
+                if warnings.raise(Warning::KeptData, &subject, text) {
+                    tracing::warn!(
+                        set = set.0,
+                        "no data moves, because this erasure set was restored to a time before a move; \
+                         put its newer drives back, or accept the loss with `basalt admin activate ALIAS`"
+                    );
+                }
+                return true;
+            }
+        }
+        warnings.clear(Warning::KeptData, &subject);
+        self.sets_checked_at = Some(now);
+        false
     }
 
     async fn advance_move(

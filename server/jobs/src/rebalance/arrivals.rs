@@ -7,8 +7,9 @@
 
 use std::ops::Range;
 
-use basalt_engine::record::Kind;
+use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_store::Store;
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::epoch::first_term;
@@ -53,8 +54,12 @@ impl Arrival {
     }
 }
 
-fn list_name(set: SetIndex) -> String {
-    format!("arrivals/{}", set.0)
+/// A set that replaces a lost one has a new term, and none of the earlier receipts.
+fn list_name(store: &Store, set: SetIndex) -> String {
+    match first_term(store.sets().epoch(set)) {
+        0 => format!("arrivals/{}", set.0),
+        term => format!("arrivals/{}/{term}", set.0),
+    }
 }
 
 /// The cluster record with the number of the last assignment whose missing receipts are accepted.
@@ -75,7 +80,7 @@ impl Rebalancer {
             let write = Write::staged(arrival.receipt(), record, Condition::None, &before, None);
             registers.write_key(one.to, write).await?;
         }
-        let (name, entry) = (list_name(one.to), arrival.encode());
+        let (name, entry) = (list_name(&store, one.to), arrival.encode());
         for _ in 0..ATTEMPTS {
             let list = values.get_for_update(&name).await?;
             let earlier = list.bytes.clone().unwrap_or_default();
@@ -131,6 +136,23 @@ impl Rebalancer {
         self.lacks_any_receipt(set, |arrival| Some(arrival.number) > accepted).await
     }
 
+    /// Completes the list of the receipts of `set` from each set's own copy of it. If most sets were
+    /// copied before a move, a quorum may not know of it.
+    pub async fn gather_receipts(&self, set: SetIndex) -> Result<()> {
+        let store = self.store.for_records();
+        let name = list_name(&store, set);
+        let key = Key::new(Keyspace::System, Incarnation::default(), name.as_bytes());
+        for other in store.sets().indexes() {
+            let own = store.registers().read_key_here(other, &key).await?;
+            let own = own.live().map(Record::metadata).unwrap_or_default();
+            let agreed = store.values().get_for_update(&name).await?;
+            if own.len() > agreed.bytes.as_ref().map_or(0, Bytes::len) {
+                store.values().update(agreed, Some(own)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Records that the operator goes on with `set`, if it [is older than a move](Self::is_older_than_a_move).
     /// Returns whether it was. The other sets still keep the data of the keys that it has lost.
     pub async fn accept_older_set(&self, set: SetIndex) -> Result<bool> {
@@ -154,11 +176,10 @@ impl Rebalancer {
         counts: impl Fn(&Arrival) -> bool,
     ) -> Result<bool> {
         let store = self.store.for_records();
-        // A set that replaced a lost one has no receipts, and its epoch says so.
-        if store.sets().removed().contains(set) || first_term(store.sets().epoch(set)) > 0 {
+        if store.sets().removed().contains(set) {
             return Ok(false);
         }
-        let mut list = store.values().get(&list_name(set)).await?.unwrap_or_default();
+        let mut list = store.values().get(&list_name(&store, set)).await?.unwrap_or_default();
         while let Some(arrival) = Arrival::take(&mut list) {
             if counts(&arrival)
                 && store.registers().read_key_here(set, &arrival.receipt()).await?.head().is_none()

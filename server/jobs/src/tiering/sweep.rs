@@ -4,6 +4,8 @@
 //! nor their source record. A transition can only follow that record, so no version will ever need
 //! them, unless its set went back in time ([`super::evidence`]).
 
+use std::collections::BTreeMap;
+
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_store::error::{Error, Result};
 use basalt_store::format::tier_stub::Stub;
@@ -35,6 +37,8 @@ pub struct Sweep {
     usage: TierUsage,
     outages: Outages,
     has_kept: bool,
+    /// By set, a digest of the versions that are on the tier.
+    held: BTreeMap<SetIndex, u128>,
 }
 
 pub(super) enum ReferenceState {
@@ -72,9 +76,9 @@ impl Sweep {
         skip_log: Option<&SkippedItems>,
     ) -> Self {
         let references = ReferenceScan::new(&tiering.store, tier, (share, sets), skip_log);
-        let (usage, outages, has_kept) = Default::default();
+        let (usage, outages, has_kept, held) = Default::default();
         let (tiering, tier) = (tiering.clone(), tier.to_owned());
-        Self { tiering, tier, references, share, usage, outages, has_kept }
+        Self { tiering, tier, references, share, usage, outages, has_kept, held }
     }
 
     /// Processes one page and returns whether it was the last. The sweep must not be used after an
@@ -95,6 +99,9 @@ impl Sweep {
                     Ok(ReferenceState::Held { bytes, is_head }) => {
                         let version = TierUsage { bytes, versions: 1, objects: is_head.into() };
                         self.usage = self.usage.plus(version);
+                        if let Reference::Set(set, copy) = reference {
+                            *self.held.entry(*set).or_default() ^= copy.reference.stub.id.0;
+                        }
                     }
                     Ok(ReferenceState::Open) => {}
                     Ok(ReferenceState::Kept) => self.has_kept = true,
@@ -124,6 +131,13 @@ impl Sweep {
             if page.len() == PAGE {
                 return Ok(false);
             }
+            for (set, digest) in &self.held {
+                if let Err(error) =
+                    Box::pin(self.tiering.store_receipt(&self.tier, *set, *digest)).await
+                {
+                    tracing::debug!(set = set.0, %error, "the next tier sweep stores the receipt");
+                }
+            }
             self.tiering.note_kept(&self.tier, self.share, self.has_kept);
             self.tiering.store_usage(&self.tier, self.share, self.usage).await.map(|()| true)
         })
@@ -147,7 +161,7 @@ impl Sweep {
             let rebalancer = self.tiering.store.rebalancer();
             if Box::pin(rebalancer.may_be_lost_on_any_set(&reference.bucket, &reference.key))
                 .await?
-                && self.keeps_chunks(reference).await?
+                && self.tiering.keeps_chunks(reference).await?
             {
                 return Ok(ReferenceState::Kept);
             }
@@ -168,7 +182,7 @@ impl Sweep {
         let state = tiering.settled_state(reference, copy.source).await?;
         if self.may_remove(&state) {
             if Box::pin(tiering.may_be_lost_in_restore(copy)).await?
-                && self.keeps_chunks(reference).await?
+                && tiering.keeps_chunks(reference).await?
             {
                 return Ok(ReferenceState::Kept);
             }
@@ -185,12 +199,6 @@ impl Sweep {
 
     fn may_remove(&self, state: &ReferenceState) -> bool {
         matches!(state, ReferenceState::None) && !self.outages.is_down(&self.tier)
-    }
-
-    async fn keeps_chunks(&self, reference: &TierReference) -> Result<bool> {
-        let TierReference { stub, bucket, key, .. } = reference;
-        let first = stub.tier_chunk_name(self.tiering.store.sets().deployment(), 0);
-        Box::pin(self.tiering.keeps(&stub.tier, &first, (bucket, key))).await
     }
 
     async fn remove_chunks(&self, stub: &Stub) -> Result<()> {
@@ -242,10 +250,21 @@ impl Tiering {
         if matches!(state, ReferenceState::Open)
             && !self.is_ruled_to(&reference.bucket, &reference.stub.tier).await?
         {
+            if Box::pin(self.lacks_receipt(&reference.stub.tier, set)).await?
+                && self.keeps_chunks(reference).await?
+            {
+                return Ok(ReferenceState::Kept);
+            }
             self.end_transition(reference, source).await?;
             return self.state_of(reference, source).await;
         }
         Ok(state)
+    }
+
+    async fn keeps_chunks(&self, reference: &TierReference) -> Result<bool> {
+        let TierReference { stub, bucket, key, .. } = reference;
+        let first = stub.tier_chunk_name(self.store.sets().deployment(), 0);
+        Box::pin(self.keeps(&stub.tier, &first, (bucket, key))).await
     }
 
     /// Reads the version that has the reference's name, whether or not its bucket still exists.
