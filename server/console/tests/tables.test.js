@@ -85,6 +85,7 @@ test("a bucket shows its namespaces, tables and views, and how to connect", asyn
   await person.judge("maintenance");
   await person.follow("sales.e+u.orders");
   await person.sees("Metadata size");
+  await person.sees("Pending deletion");
   await person.sees("Table maintenance has stopped. Cannot read s3://lake/orders/0.avro");
   await person.open("buckets", { bucket: "lake", tables: "absent" });
   await person.sees("Namespace does not exist: absent");

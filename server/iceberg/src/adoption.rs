@@ -1,16 +1,18 @@
 //! Finds the files that a table has adopted outside its folders, as `add_files` does.
 //!
-//! A commit reads the manifests that it adds. A table that was registered, was written by 0.3.0 or
-//! has lost snapshots is inspected as a whole, in the background.
+//! A commit [reads the manifests that it adds](crate::new_files). A table that was registered, was written
+//! by 0.3.0 or has lost snapshots is inspected as a whole, in the background. It stays uninspected while
+//! it has a manifest that cannot be read.
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::error::{ErrorKind, Result, raced};
+use crate::error::{ErrorKind, Result, invalid, raced};
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{bucket_and_key, is_inside};
-use crate::metadata::{Contents, Metadata};
+use crate::manifests::Status;
+use crate::metadata::Contents;
 use crate::names::TableName;
-use crate::prefixes::Prefixes;
+use crate::prefixes::{BUCKETS_MAX, Prefixes};
 use crate::records::{Entry, Kind, Summary};
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
@@ -19,17 +21,29 @@ use crate::warehouse::Warehouse;
 const ROUNDS_MAX: usize = 20;
 
 #[derive(Default)]
-struct Adopted {
+pub(crate) struct Adopted {
+    pub(crate) prefixes: Prefixes,
     /// As `BUCKET/FOLDER`.
     own: Vec<String>,
-    prefixes: Prefixes,
+    has_too_many_buckets: bool,
+}
+
+impl Adopted {
+    pub(crate) fn new(bucket: &str, folders: &[String], prefixes: Prefixes) -> Self {
+        let own = folders.iter().map(|folder| format!("{bucket}/{folder}")).collect();
+        Self { prefixes, own, has_too_many_buckets: false }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.has_too_many_buckets
+    }
 }
 
 impl Collector for Adopted {
-    fn add_file(&mut self, path: &str, is_live: bool) {
-        if let Some(object) = bucket_and_key(path).filter(|it| is_live && !is_inside(&self.own, it))
-        {
-            self.prefixes.insert(object);
+    fn add_file(&mut self, path: &str, status: Status) {
+        let object = bucket_and_key(path).filter(|it| !is_inside(&self.own, it));
+        if let Some(object) = object.filter(|_| status != Status::Deleted) {
+            self.has_too_many_buckets |= !self.prefixes.insert(object);
         }
     }
 
@@ -38,7 +52,7 @@ impl Collector for Adopted {
         let Some((directory, _)) = path.rsplit_once('/') else { return };
         if bucket_and_key(path).is_some_and(|it| !is_inside(&self.own, it)) {
             let location = directory.strip_suffix("/metadata").unwrap_or(directory);
-            self.add_file(&format!("{location}/"), true);
+            self.add_file(&format!("{location}/"), Status::Existing);
         }
     }
 
@@ -48,25 +62,9 @@ impl Collector for Adopted {
 }
 
 impl Warehouse<'_> {
-    /// A damaged manifest is skipped: no engine can read the files in it either.
-    fn adoption_walk(&self, folders: &[String], prefixes: Prefixes) -> Walk<'_, Adopted> {
-        let own = folders.iter().map(|folder| format!("{}/{folder}", self.name())).collect();
-        Walk::new(self, folders, Adopted { own, prefixes }, OnDamage::Skip)
-    }
-
-    /// Adds the files that a commit adopts to its new entry. If that fails, the commit proceeds, and
-    /// leaves the table to be inspected.
-    pub(crate) async fn note_adopted(&self, entry: &mut Entry, metadata: &Metadata) {
-        let mut walk = self.adoption_walk(&entry.folders, entry.adopted.clone());
-        walk.added_by = Some(metadata.new_lists.keys().copied().collect());
-        let lists = Vec::from_iter(metadata.new_lists.values().map(String::as_str));
-        let is_read = walk.add_lists(&lists).await.is_ok();
-        if is_read {
-            entry.adopted = walk.collector.prefixes;
-        }
-        let may_have_released = metadata.has_removed_snapshots && !entry.adopted.is_empty();
-        let summary = Summary::of(metadata);
-        entry.summary = entry.summary.and((is_read && !may_have_released).then_some(summary));
+    fn adoption_walk(&self, folders: &[String]) -> Walk<'_, Adopted> {
+        let adopted = Adopted::new(self.name(), folders, Prefixes::default());
+        Walk::new(self, folders, adopted, OnDamage::SkipMissing)
     }
 
     pub(crate) async fn adopted_by(
@@ -74,8 +72,25 @@ impl Warehouse<'_> {
         folders: &[String],
         contents: &Contents,
     ) -> Result<Prefixes> {
-        let mut walk = self.adoption_walk(folders, Prefixes::default());
-        walk.add_snapshots(&contents.snapshots).await.map(|()| walk.collector.prefixes)
+        let mut walk = self.adoption_walk(folders);
+        add_contents(&mut walk, contents).await.map(|()| walk.collector.prefixes)
+    }
+
+    /// Adds the expired snapshots that can still be restored. Those of a deletion in progress may lack files.
+    pub(crate) async fn add_restorable(
+        &self,
+        walk: &mut Walk<'_, impl Collector>,
+        entry: &Entry,
+    ) -> Result<()> {
+        let (on_damage, has_skipped) = (walk.on_damage, walk.has_skipped);
+        walk.on_damage = OnDamage::Skip;
+        for batch in &self.pending(&entry.id).await?.batches {
+            if let Some(expired) = self.expired_snapshots(batch).await? {
+                walk.add_snapshots(expired.snapshots()).await?;
+            }
+        }
+        (walk.on_damage, walk.has_skipped) = (on_damage, has_skipped);
+        Ok(())
     }
 
     /// Reads all manifests of a table, completes its entry, and returns what it has adopted.
@@ -99,7 +114,7 @@ impl Warehouse<'_> {
 
     async fn complete_entry(&self, name: &TableName) -> Result<Prefixes> {
         let first = self.entry(Kind::Table, name).await?;
-        let mut walk = self.adoption_walk(&first.folders, Prefixes::default());
+        let mut walk = self.adoption_walk(&first.folders);
         for _ in 0..ROUNDS_MAX {
             let seen = self.entry(Kind::Table, name).await?;
             if seen.summary.is_some() {
@@ -113,7 +128,12 @@ impl Warehouse<'_> {
                 document => document?.text,
             };
             let (metadata_bytes, contents) = (text.len() as u64, self.contents_of(text).await?);
-            walk.add_snapshots(&contents.snapshots).await?;
+            add_contents(&mut walk, &contents).await?;
+            self.add_restorable(&mut walk, &seen).await?;
+            // A missing manifest may be put back, and name what the table had adopted.
+            for prefix in seen.adopted.as_slice().iter().filter(|_| walk.has_skipped) {
+                walk.collector.prefixes.insert(prefix);
+            }
             let complete = |entry: &Entry| {
                 let mut entry = Some(entry).filter(|it| **it == seen)?.clone();
                 entry.summary = Some(Summary { metadata_bytes, mode: contents.mode() });
@@ -126,5 +146,16 @@ impl Warehouse<'_> {
             }
         }
         Err(raced(None))
+    }
+}
+
+async fn add_contents(walk: &mut Walk<'_, Adopted>, contents: &Contents) -> Result<()> {
+    walk.on_damage = OnDamage::for_adoption(contents.skips_unreadable());
+    walk.add_snapshots(&contents.snapshots).await?;
+    match walk.collector.is_complete() || contents.skips_unreadable() {
+        true => Ok(()),
+        false => Err(invalid(format!(
+            "It has adopted files in more than {BUCKETS_MAX} buckets. Rewrite some with a query engine, and expire their snapshots."
+        ))),
     }
 }

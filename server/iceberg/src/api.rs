@@ -226,6 +226,8 @@ impl Call<'_> {
             Operation::SetMaintenance => self.set_maintenance().await,
             Operation::GetTableMaintenance => self.table_maintenance().await,
             Operation::MaintainTable => self.maintain_table().await,
+            Operation::ListExpiredSnapshots => self.expired_snapshots().await,
+            Operation::RestoreSnapshot => self.restore_snapshot().await,
             Operation::Export => self.export().await,
             Operation::Import => {
                 let warehouse = self.open_for_export().await?;

@@ -89,6 +89,11 @@ impl Error {
         !self.lacks_key && matches!(self.kind, BadRequest | Forbidden | Internal)
     }
 
+    /// Whether another attempt may succeed without an operator.
+    pub(crate) fn is_temporary(&self) -> bool {
+        !self.lacks_key && !self.is_permanent()
+    }
+
     /// Whether the catalog has rejected what it read.
     pub(crate) fn is_invalid(&self) -> bool {
         self.kind == ErrorKind::BadRequest && self.is_permanent()

@@ -27,6 +27,8 @@ use crate::warehouse::Warehouse;
 const EXPORT_BYTES_MAX: usize = 64 << 10;
 /// A busy table changes during every write. The next pass exports it again.
 const WRITES_MAX: usize = 3;
+/// The pages and versions that the refresh of one record prunes. The worker prunes the rest.
+const PRUNED_BY_REFRESH: (u32, u32) = (1, 8);
 pub(crate) const NAMESPACE_FILES: &str = "namespaces/";
 pub(crate) const TABLE_FILES: &str = "tables/";
 
@@ -48,6 +50,10 @@ pub(crate) struct ExportedTable {
     pub(crate) exclusive: Vec<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) base: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported_base: Option<u64>,
     /// `None` if they are not known completely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) adopted: Option<Prefixes>,
@@ -57,6 +63,11 @@ impl ExportedTable {
     /// Whether its catalog has imported it, and has had no commit since.
     pub(crate) fn is_standby(&self) -> bool {
         self.imported == Some(digest(&self.metadata_location))
+    }
+
+    /// See [`Entry::base`].
+    pub(crate) fn base(&self) -> u64 {
+        self.base.unwrap_or_else(|| digest(&self.metadata_location))
     }
 }
 
@@ -77,14 +88,18 @@ impl Exported {
         self.0.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// The key of the newest copy of each record, newest first.
     pub(crate) fn newest<'a>(&'a self, prefix: &'a str) -> Vec<&'a String> {
-        let record = |key: &'a String| key.rsplit_once('-').map_or(&key[..], |(record, _)| record);
-        let newest = BTreeMap::from_iter(self.under(prefix).map(|(key, _)| (record(key), key)));
-        let mut keys = Vec::from_iter(newest.into_values());
-        keys.sort_by_key(|key| Reverse(written_ms(key)));
-        keys
+        newest(self.under(prefix).map(|(key, _)| key))
     }
+}
+
+/// Of sorted keys, that of the newest copy of each record, newest first.
+pub(crate) fn newest<'a>(keys: impl IntoIterator<Item = &'a String>) -> Vec<&'a String> {
+    let record = |key: &'a String| key.rsplit_once('-').map_or(&key[..], |(record, _)| record);
+    let newest = BTreeMap::from_iter(keys.into_iter().map(|key| (record(key), key)));
+    let mut keys = Vec::from_iter(newest.into_values());
+    keys.sort_by_key(|key| Reverse(written_ms(key)));
+    keys
 }
 
 pub(crate) fn written_ms(key: &str) -> u64 {
@@ -174,7 +189,7 @@ impl Warehouse<'_> {
                     break;
                 }
             }
-            Ok(())
+            self.prune_exports(&prefix, PRUNED_BY_REFRESH).await
         })
     }
 
@@ -228,6 +243,8 @@ fn export_of(read: &Read) -> Option<Vec<u8>> {
             serde_json::to_vec(&ExportedTable {
                 identifier: TableName::from_key(&read.key)?,
                 adopted: entry.summary.map(|_| entry.adopted),
+                base: entry.base,
+                imported_base: entry.imported_base,
                 kind,
                 metadata_location,
                 folders,

@@ -36,7 +36,7 @@ type Opened = (ObjectInfo, Option<ObjectBody>);
 
 pub(crate) struct File {
     pub(crate) text: Bytes,
-    checksum: u64,
+    pub(crate) checksum: u64,
     encryption: Encryption,
 }
 
@@ -134,6 +134,15 @@ impl Warehouse<'_> {
                 found => Ok(Some(found?)),
             }
         })
+    }
+
+    /// Whether an object exists. It needs no encryption key.
+    pub(crate) async fn exists(&self, key: &str) -> Result<bool> {
+        let (objects, name) = (self.store().objects(), Bytes::from(key.to_owned()));
+        match Box::pin(objects.object(self.name(), &name, None, false)).await {
+            Err(StoreError::NoSuchKey | StoreError::Deleted { .. }) => Ok(false),
+            found => Ok(found.map(|_| true)?),
+        }
     }
 
     /// Waits until the request may hold `bytes` in total.

@@ -21,6 +21,10 @@ use crate::warehouse::Warehouse;
 /// The last group of a UUID holds the signature.
 const SIGNATURE_BYTES: usize = 6;
 const HOUR_MS: u64 = 60 * 60 * 1000;
+/// Stands for a default location in a signature. That location follows from the new UUID, so it is empty.
+const DEFAULT_FOLDER: &str = "";
+/// How long the signature for a default location lasts. It grants no access.
+const DEFAULT_FOLDER_HOURS: u64 = 72;
 
 /// A table that takes a new folder.
 pub(crate) struct Claim<'a> {
@@ -31,10 +35,19 @@ pub(crate) struct Claim<'a> {
 }
 
 impl Warehouse<'_> {
-    /// The UUID of a table that is staged at `location`.
-    pub(crate) async fn staged_uuid(&self, name: &TableName, location: &str) -> Result<String> {
-        let (folder, random) =
-            (folder_of(self.name(), location)?, uuid(self.runtime().random_u128()));
+    /// The UUID of a table that is staged at `location`, or else at its default location.
+    pub(crate) async fn staged_uuid(
+        &self,
+        name: &TableName,
+        location: Option<&str>,
+    ) -> Result<String> {
+        let random = uuid(self.runtime().random_u128());
+        let Some(location) = location else {
+            return self
+                .signed_uuid((name, DEFAULT_FOLDER), &random, self.now_ms() / HOUR_MS)
+                .await;
+        };
+        let folder = folder_of(self.name(), location)?;
         match self.is_empty(&folder).await? {
             true => self.signed_uuid((name, &folder), &random, self.now_ms() / HOUR_MS).await,
             false => Ok(random),
@@ -44,7 +57,8 @@ impl Warehouse<'_> {
     /// The signature lasts at least as long as vended credentials. Another node's clock may be ahead.
     async fn was_staged_empty(&self, table: (&TableName, &str), uuid: &str) -> Result<bool> {
         let hour = self.now_ms() / HOUR_MS;
-        for hour in [hour, hour.saturating_sub(1), hour + 1] {
+        let hours = if table.1 == DEFAULT_FOLDER { DEFAULT_FOLDER_HOURS } else { 1 };
+        for hour in (hour.saturating_sub(hours)..=hour + 1).rev() {
             if self.signed_uuid(table, uuid, hour).await? == uuid {
                 return Ok(true);
             }
@@ -66,7 +80,7 @@ impl Warehouse<'_> {
         Ok(signed)
     }
 
-    /// Fails unless the caller may give `folder` to the table. Returns whether it holds no objects of others.
+    /// Fails unless the caller may give `folder` to the table. Returns whether it is known to hold no objects of others.
     pub(crate) async fn claim_folder(
         &self,
         caller: &CatalogCaller,
@@ -75,10 +89,11 @@ impl Warehouse<'_> {
     ) -> Result<bool> {
         let is_default =
             folder == folder_of(self.name(), &default_location(self.name(), name, uuid))?;
-        let is_unused = self.is_empty(folder).await?
-            || ((is_default
-                || (*was_staged && self.was_staged_empty((name, folder), uuid).await?))
-                && !self.holds_metadata(folder).await?);
+        let staged = (*name, if is_default { DEFAULT_FOLDER } else { folder });
+        let is_empty = self.is_empty(folder).await?;
+        let was_empty = is_empty || (*was_staged && self.was_staged_empty(staged, uuid).await?);
+        let is_unused =
+            is_empty || ((is_default || was_empty) && !self.holds_metadata(folder).await?);
         if !(is_unused && (is_default || is_named_after(name, folder))) {
             require_objects(caller, folder).map_err(|error| {
                 let (bucket, namespace) = (self.name(), namespace_folder(&name.namespace));
@@ -88,7 +103,7 @@ impl Warehouse<'_> {
                 Error { message, ..error }
             })?;
         }
-        Ok(is_unused)
+        Ok(is_unused && was_empty)
     }
 
     async fn is_empty(&self, folder: &str) -> Result<bool> {

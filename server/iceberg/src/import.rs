@@ -1,6 +1,6 @@
 //! Creates the namespaces, tables and views of an export, and advances those that are behind it.
 //!
-//! An import never discards a commit. A table that both catalogs have changed is only reported.
+//! An import never discards a client's commit. A table that both catalogs have changed is only reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,7 +164,12 @@ impl Warehouse<'_> {
             let check =
                 |folder: &String| folder_of(self.name(), &format!("s3://{}/{folder}", self.name()));
             let folders = &table.folders.iter().map(check).collect::<Result<Vec<_>>>()?;
-            let origin = Origin::Imported { folders, exclusive, adopted: table.adopted.as_ref() };
+            let origin = Origin::Imported {
+                folders,
+                exclusive,
+                adopted: table.adopted.as_ref(),
+                base: table.base,
+            };
             let register = async |overwrites| {
                 let registration = Registration { metadata_location, overwrites, origin };
                 self.register(caller, (*kind, name), registration).await.map(drop)
@@ -184,8 +189,11 @@ impl Warehouse<'_> {
             };
             match if is_own { Standing::Ahead } else { self.standing(entry, &table).await? } {
                 Standing::Equal if !table.is_standby() && !entry.is_standby() => {
-                    let imported = Some(digest(metadata_location));
-                    let mark = |it: &Entry| (it == entry).then(|| Entry { imported, ..it.clone() });
+                    let (imported, imported_base) =
+                        (Some(digest(metadata_location)), Some(entry.base()));
+                    let mark = |it: &Entry| {
+                        (it == entry).then(|| Entry { imported, imported_base, ..it.clone() })
+                    };
                     self.amend(name, mark).await.map(|_| Outcome::Current)
                 }
                 Standing::Equal | Standing::Ahead => Ok(Outcome::Current),
@@ -210,6 +218,18 @@ impl Warehouse<'_> {
         }
         let missing = || invalid(format!("The metadata file {theirs} does not exist."));
         let is_newer = file_number(theirs) > file_number(ours);
+        // Commits that only expire snapshots do not count, so the table maintenance of one site cannot
+        // make it diverge from the other.
+        if entry.base() == table.base() {
+            let follows = entry.is_standby() && !table.is_standby() && is_newer;
+            return Ok(if follows { Standing::Behind } else { Standing::Ahead });
+        }
+        if entry.imported_base.or(entry.imported) == Some(table.base()) {
+            return Ok(Standing::Ahead);
+        }
+        if table.imported_base.or(table.imported) == Some(entry.base()) {
+            return Ok(Standing::Behind);
+        }
         let their_uuid = self.uuid_in(key_of(self.name(), theirs)?).await?;
         if their_uuid.is_none() {
             // Table maintenance deletes a file that a stale export names.

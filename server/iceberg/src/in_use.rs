@@ -13,14 +13,12 @@ use basalt_jobs::{TableFiles, TableUse, TableUses};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
-use crate::error::{Error, ErrorKind, Result, invalid, raced};
+use crate::error::{Error, ErrorKind, Result};
 use crate::export::ExportedTable;
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{has_table_extension, is_metadata_file, key_of};
-use crate::metadata::Contents;
 use crate::names::TableName;
-use crate::prefixes::{covers, outermost, overlap};
-use crate::records::{Entry, digest};
+use crate::prefixes::{Prefixes, covers, outermost};
 use crate::warehouse::{Catalog, Warehouse};
 
 const REUSE_FACTOR: u32 = 4;
@@ -31,6 +29,8 @@ pub(crate) struct InUseCache {
     adoptions: RefCell<Until<Rc<Adoptions>>>,
     /// By bucket. It has only those with an export of another catalog, or that could not be listed.
     exports: RefCell<BTreeMap<String, Until<Result<Rc<ForeignTables>>>>>,
+    /// What was last read at each replication target, by its ARN.
+    pub(crate) at_targets: RefCell<BTreeMap<String, Rc<ForeignTables>>>,
 }
 
 /// A result, and when it must be read again.
@@ -40,13 +40,20 @@ type Until<T> = (Moment, T);
 pub(crate) type ForeignTables = BTreeMap<String, Rc<ExportedTable>>;
 
 #[derive(Default)]
-struct Adoptions {
-    /// Each `BUCKET/KEY` prefix, with the ID of the entry that has adopted it.
-    prefixes: Vec<(String, String)>,
-    /// The warehouse, name and entry ID of each table that may have adopted more.
-    uninspected: Vec<(String, TableName, String)>,
+pub(crate) struct Adoptions {
+    pub(crate) tables: Vec<Adopter>,
     /// Why some entries were not read.
-    error: Option<Error>,
+    pub(crate) error: Option<Error>,
+}
+
+/// A table that has adopted files, or may have.
+pub(crate) struct Adopter {
+    pub(crate) warehouse: String,
+    pub(crate) name: TableName,
+    pub(crate) id: String,
+    pub(crate) prefixes: Prefixes,
+    /// Otherwise it may have adopted more.
+    pub(crate) is_inspected: bool,
 }
 
 impl InUseCache {
@@ -61,7 +68,7 @@ impl Catalog {
         now.plus(now.since(started) * REUSE_FACTOR)
     }
 
-    async fn adoptions(&self) -> Rc<Adoptions> {
+    pub(crate) async fn adoptions(&self) -> Rc<Adoptions> {
         let started = self.store.runtime().now();
         let (until, known) = self.in_use.adoptions.borrow().clone();
         if started < until {
@@ -74,11 +81,15 @@ impl Catalog {
             let listed = async {
                 let warehouse = self.open(&name, "", None).await?;
                 let listed = warehouse.for_each_table(|table, entry| {
-                    if entry.summary.is_none() {
-                        found.uninspected.push((name.clone(), table, entry.id.clone()));
+                    if entry.summary.is_none() || !entry.adopted.is_empty() {
+                        found.tables.push(Adopter {
+                            warehouse: name.clone(),
+                            name: table,
+                            id: entry.id.clone(),
+                            prefixes: entry.adopted.clone(),
+                            is_inspected: entry.summary.is_some(),
+                        });
                     }
-                    let prefixes = entry.adopted.as_slice().iter();
-                    found.prefixes.extend(prefixes.map(|it| (it.clone(), entry.id.clone())));
                 });
                 listed.await
             };
@@ -99,15 +110,19 @@ impl TableFiles for Catalog {
             let foreign =
                 async { self.open(&bucket, "", None).await?.foreign_tables().await }.await;
             let adoptions = self.adoptions().await;
-            let mut prefixes = Vec::from_iter(adoptions.prefixes.iter().map(|it| it.0.clone()));
+            let prefixes = adoptions.tables.iter().flat_map(|it| it.prefixes.as_slice());
+            let (mut prefixes, mut is_unsure) =
+                (Vec::from_iter(prefixes.cloned()), foreign.is_err());
             for table in foreign.iter().flat_map(|tables| tables.values()) {
+                is_unsure |= table.adopted.is_none();
                 prefixes.extend(table.folders.iter().map(|folder| format!("{bucket}/{folder}")));
                 prefixes.extend(table.adopted.iter().flat_map(|it| it.as_slice()).cloned());
             }
             let prefixes = outermost(prefixes);
             // An outage or a damaged table must not stop the expiry of logs and backups.
-            let is_incomplete = adoptions.error.is_some() || !adoptions.uninspected.is_empty();
-            let is_unsure = is_incomplete || foreign.is_err();
+            let is_incomplete =
+                adoptions.error.is_some() || adoptions.tables.iter().any(|it| !it.is_inspected);
+            is_unsure |= is_incomplete;
             let uses = move |key: &[u8]| {
                 // Hive's files have no extension.
                 let is_bare =
@@ -128,53 +143,6 @@ impl TableFiles for Catalog {
 }
 
 impl Warehouse<'_> {
-    /// The `BUCKET/KEY` prefixes in these folders that entries other than `own` have adopted.
-    /// A damaged table does not count: no engine can read it either.
-    pub(crate) async fn adopted_by_others(
-        &self,
-        folders: &[String],
-        own: &str,
-    ) -> Result<Vec<String>> {
-        let adoptions = self.catalog.adoptions().await;
-        if let Some(error) = adoptions.error.clone().filter(|error| !error.is_permanent()) {
-            return Err(error);
-        }
-        let theirs = adoptions.prefixes.iter().filter(|(_, entry)| entry != own);
-        let mut prefixes = Vec::from_iter(theirs.map(|(prefix, _)| prefix.clone()));
-        for (warehouse, table, _) in adoptions.uninspected.iter().filter(|it| it.2 != own) {
-            match async { self.catalog.open(warehouse, "", None).await?.inspect(table).await }.await
-            {
-                Ok(adopted) => prefixes.extend_from_slice(adopted.as_slice()),
-                Err(error) if error.is_permanent() => {}
-                // It was dropped or renamed.
-                Err(Error { kind: ErrorKind::NoSuchTable, .. }) => return Err(raced(None)),
-                Err(error) => return Err(error),
-            }
-        }
-        let folders = Vec::from_iter(folders.iter().map(|it| format!("{}/{it}", self.name())));
-        prefixes.retain(|prefix| folders.iter().any(|folder| overlap(folder, prefix)));
-        Ok(outermost(prefixes))
-    }
-
-    /// The newer files of another site would look like orphans here, and replication may carry a
-    /// deletion back. Only the site that has all commits deletes a table's files.
-    pub(crate) async fn check_other_sites(&self, entry: &Entry, contents: &Contents) -> Result<()> {
-        for (key, table) in &*self.foreign_tables().await? {
-            let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
-            let file = &table.metadata_location;
-            let has_their_commits = table.is_standby()
-                || entry.imported == Some(digest(file))
-                || contents.log.contains(file);
-            if table.folders.iter().any(shares) && (entry.is_standby() || !has_their_commits) {
-                let export = key.split_inclusive('/').take(2).collect::<String>();
-                return Err(invalid(format!(
-                    "The table belongs to the catalog that writes {export}. Commit to it on one site only, and import on the other. If that catalog is gone, delete the folder."
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// The tables in the exports that have come into this bucket from other catalogs.
     pub(crate) async fn foreign_tables(&self) -> Result<Rc<ForeignTables>> {
         let (cache, started) = (&self.catalog.in_use.exports, self.runtime().now());
@@ -193,7 +161,7 @@ impl Warehouse<'_> {
     }
 
     async fn read_foreign_tables(&self, known: &ForeignTables) -> Result<ForeignTables> {
-        let read = async |key: String| match known.get(&key) {
+        let read = async |key: String| match known.get(&key).filter(|it| it.adopted.is_some()) {
             Some(table) => Ok((key, Rc::clone(table))),
             None => self.read_foreign_table(&key).await.map(|table| (key, Rc::new(table))),
         };
@@ -220,7 +188,10 @@ impl Warehouse<'_> {
                 .await?
             && let Ok(contents) = self.contents_of(file.text).await
         {
-            table.adopted = Some(self.adopted_by(&table.folders, &contents).await?);
+            table.adopted = match self.adopted_by(&table.folders, &contents).await {
+                Err(error) if error.is_permanent() => None,
+                adopted => Some(adopted?),
+            };
         }
         Ok(table)
     }

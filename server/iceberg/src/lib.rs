@@ -7,18 +7,23 @@
 //!   a catalog from an export.
 //! - `namespaces`, `tables` and `removal` are the operations. `plan` commits their metadata, and
 //!   `access` and `folders` decide what their caller may do.
-//! - `sweep` deletes a table's files, `adoption` and `in_use` know those outside its folders, and
-//!   `walk` reads manifests for them. `export` copies a catalog into objects.
+//! - `sweep` finds a table's files, and `pending` records the unreferenced ones. `new_files`, `adoption`,
+//!   `adopters`, `in_use` and `other_sites` know who else needs a file, and `walk` reads manifests for them.
+//!   `export` and `export_history` copy a catalog into objects.
 //! - `transaction` changes several records atomically. `files` reads and writes objects, and
 //!   `file_cache` keeps metadata in memory.
 //! - `records` defines what is stored, and `warehouse` is the context of one operation.
-//! - `metadata`, `manifests`, `prefixes`, `location` and `names` are plain synchronous code.
+//! - `metadata`, `manifests`, `avro`, `authorship`, `prefixes`, `location` and `names` are plain synchronous code.
 
 mod access;
+mod adopters;
 mod adoption;
 mod api;
+mod authorship;
+mod avro;
 mod error;
 mod export;
+mod export_history;
 mod file_cache;
 mod files;
 mod folders;
@@ -30,6 +35,9 @@ mod manifests;
 mod metadata;
 mod names;
 mod namespaces;
+mod new_files;
+mod other_sites;
+mod pending;
 mod plan;
 mod prefixes;
 mod record_store;

@@ -74,10 +74,15 @@ pub(crate) fn default_location(bucket: &str, table: &TableName, uuid: &str) -> S
     location
 }
 
-/// Whether a folder is a [`default_location`]. Nobody else had a reason to write there.
-pub(crate) fn is_generated(folder: &str) -> bool {
-    let suffix = folder.trim_end_matches('/').rsplit_once('-').map_or("", |(_, suffix)| suffix);
-    suffix.len() == 2 * SUFFIX_BYTES && suffix.bytes().all(|digit| digit.is_ascii_hexdigit())
+/// Whether Iceberg's `remove_orphan_files` skips this path below a table's location: a segment begins
+/// with `_` or `.`, and is no partition.
+pub(crate) fn is_hidden(path: &str, partition_fields: &[String]) -> bool {
+    let is_partition = |segment: &str| {
+        segment
+            .split_once('=')
+            .is_some_and(|(name, _)| partition_fields.iter().any(|it| it == name))
+    };
+    path.split('/').any(|segment| segment.starts_with(['_', '.']) && !is_partition(segment))
 }
 
 /// The folder that holds the default locations of a namespace's tables.

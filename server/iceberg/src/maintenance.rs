@@ -9,11 +9,12 @@ use basalt_cluster::runner::{
 };
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::Incarnation;
+use basalt_store::catalog::EXPORT_FOLDER;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::records::{PAGE_RECORDS, REMOVALS, Read, TRANSACTIONS, Value};
+use crate::records::{PAGE_RECORDS, REMOVALS, Read, TRANSACTIONS, UNREFERENCED, Value};
 use crate::table_maintenance::TableWorker;
 use crate::warehouse::{Catalog, Warehouse};
 
@@ -21,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// A transaction that is undecided after this time has lost its coordinator.
 const ABANDONED_AFTER_MS: u64 = 60_000;
 const RECORDS_IN_FLIGHT: usize = 16;
+/// The pages and versions of the export that a pass prunes.
+const PRUNED_BY_PASS: (u32, u32) = (50, 1000);
 
 /// The result of one pass over a warehouse.
 #[derive(Default)]
@@ -44,7 +47,10 @@ impl Catalog {
     async fn maintain(&self, (incarnation, name): (Incarnation, &str)) -> Result<Pass> {
         match self.open(name, "", None).await {
             Ok(warehouse) if warehouse.bucket.incarnation == incarnation => {
-                warehouse.maintain().await
+                let pass = warehouse.maintain().await?;
+                let folder = format!("{EXPORT_FOLDER}{}/", warehouse.export_id());
+                let pruned = Box::pin(warehouse.prune_exports(&folder, PRUNED_BY_PASS)).await;
+                Ok(Pass { error: pass.error.or(pruned.err()), ..pass })
             }
             Err(error) if error.kind != ErrorKind::NoSuchWarehouse => Err(error),
             // The clean-up after a deleted bucket removes its records.
@@ -117,7 +123,7 @@ impl Warehouse<'_> {
         })
     }
 
-    /// Calls `visit` for each record with a prefix, and collects what it returns.
+    /// Calls `visit` for each record with a prefix, except those of marks, and collects what it returns.
     async fn visit<T>(
         &self,
         prefix: &str,
@@ -126,7 +132,9 @@ impl Warehouse<'_> {
     ) -> Result<Vec<T>> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
-            let (reads, next) = self.list((prefix, after.as_deref()), PAGE_RECORDS).await?;
+            let (mut reads, next) = self.list((prefix, after.as_deref()), PAGE_RECORDS).await?;
+            reads.retain(|read| !read.as_ref().is_ok_and(|it| it.key.starts_with(UNREFERENCED)));
+            let next = next.filter(|key| !key.starts_with(UNREFERENCED));
             pass.records += reads.len() as u64;
             let visits = stream::iter(reads).map(async |read| visit(read?).await);
             for visited in visits.buffered(RECORDS_IN_FLIGHT).collect::<Vec<_>>().await {

@@ -1,22 +1,13 @@
 //! Reads the paths in manifest lists and manifests, which are Avro files. This code does no I/O.
 //!
-//! A file is read completely or refused: a path that was missed could be deleted as an orphan.
+//! A file is read completely or refused: a path that was missed could be deleted as an orphan. The
+//! exception is [`read_additions`], which decides no deletion.
 
-use std::sync::Once;
+use std::ops::ControlFlow::{Break, Continue};
 
 use apache_avro::types::Value;
-use apache_avro::validator::{RecordFieldNameValidator, set_record_field_name_validator};
-use apache_avro::{AvroResult, Reader, util};
 
-/// The limit of a decompressed block.
-const BLOCK_BYTES_MAX: usize = 64 << 20;
-const DEPTH_MAX: usize = 32;
-/// Bounds the time for a small file that expands.
-const RECORDS_MAX: u32 = 5_000_000;
-const STATUS_DELETED: i64 = 2;
-
-/// Why a file cannot be read.
-pub(crate) type Damage = String;
+use crate::avro::{self, Damage, Extent};
 
 /// An entry of a manifest list.
 pub(crate) struct Manifest {
@@ -25,57 +16,61 @@ pub(crate) struct Manifest {
     pub(crate) added_by: Option<i64>,
 }
 
-/// Iceberg keeps the letters of any alphabet in the names of partition fields.
-struct AnyFieldName;
-
-impl RecordFieldNameValidator for AnyFieldName {
-    fn validate(&self, _: &str) -> AvroResult<()> {
-        Ok(())
-    }
+/// What a manifest says about a data or delete file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    Existing,
+    Added,
+    /// The snapshot no longer has the file.
+    Deleted,
 }
 
 pub(crate) fn read_list(
     file: &[u8],
     mut visit: impl FnMut(Manifest) -> Result<(), Damage>,
 ) -> Result<(), Damage> {
-    for_each_record(file, |record| {
-        visit(Manifest {
-            path: text(record, "manifest_path")?.to_owned(),
-            bytes: number(record, "manifest_length")?.max(0).cast_unsigned(),
-            added_by: number(record, "added_snapshot_id").ok(),
-        })
-    })
+    avro::read(file, Extent::Whole, |record| visit(manifest(record)?).map(Continue))
 }
 
-/// Calls `visit` with the path of each data or delete file, and whether the snapshot still has it.
-pub(crate) fn read_manifest(file: &[u8], mut visit: impl FnMut(&str, bool)) -> Result<(), Damage> {
-    for_each_record(file, |record| {
-        let path = text(field(record, "data_file")?, "file_path")?;
-        visit(path, number(record, "status")? != STATUS_DELETED);
-        Ok(())
-    })
-}
-
-fn for_each_record(
-    mut file: &[u8],
-    mut visit: impl FnMut(&Value) -> Result<(), Damage>,
-) -> Result<(), Damage> {
-    static CONFIGURED: Once = Once::new();
-    CONFIGURED.call_once(|| {
-        util::max_allocation_bytes(BLOCK_BYTES_MAX);
-        util::max_decode_recursion_depth(DEPTH_MAX);
-        // It fails only in a test that has used the library already.
-        drop(set_record_field_name_validator(Box::new(AnyFieldName)));
-    });
-    let damage = |error: apache_avro::Error| format!("it is not valid Avro ({error})");
-    for (number, record) in (1..).zip(Reader::new(&mut file).map_err(damage)?) {
-        if number > RECORDS_MAX {
-            return Err(format!("it has more than {RECORDS_MAX} entries"));
+/// The manifests in which a snapshot has added its `files`, if the `start` of its list has them all.
+/// Most writers put them first.
+pub(crate) fn read_additions(start: &[u8], snapshot: i64, files: u64) -> Option<Vec<Manifest>> {
+    let (mut manifests, mut left) = (Vec::new(), files);
+    let read = avro::read(start, Extent::Start, |record| {
+        let manifest = manifest(record)?;
+        if manifest.added_by == Some(snapshot) {
+            let added = number(record, "added_files_count");
+            let added = added.or_else(|_| number(record, "added_data_files_count"))?;
+            left = left.saturating_sub(added.max(0).cast_unsigned());
+            manifests.push(manifest);
         }
-        visit(&record.map_err(damage)?)?;
-    }
-    // The library takes an empty block for the end.
-    if file.is_empty() { Ok(()) } else { Err("it has bytes after an empty block".into()) }
+        Ok(if left == 0 { Break(()) } else { Continue(()) })
+    });
+    (read.is_ok() && left == 0).then_some(manifests)
+}
+
+fn manifest(record: &Value) -> Result<Manifest, Damage> {
+    Ok(Manifest {
+        path: text(record, "manifest_path")?.to_owned(),
+        bytes: number(record, "manifest_length")?.max(0).cast_unsigned(),
+        added_by: number(record, "added_snapshot_id").ok(),
+    })
+}
+
+/// Calls `visit` with the path of each data or delete file.
+pub(crate) fn read_manifest(
+    file: &[u8],
+    mut visit: impl FnMut(&str, Status),
+) -> Result<(), Damage> {
+    avro::read(file, Extent::Whole, |record| {
+        let status = match number(record, "status")? {
+            0 => Status::Existing,
+            2 => Status::Deleted,
+            _ => Status::Added,
+        };
+        visit(text(field(record, "data_file")?, "file_path")?, status);
+        Ok(Continue(()))
+    })
 }
 
 fn field<'a>(record: &'a Value, name: &str) -> Result<&'a Value, Damage> {

@@ -2,8 +2,10 @@
 //! This code does no I/O and reads no clock. Fields that it does not know are preserved.
 
 mod contents;
+mod expired;
 mod json;
 mod layout;
+mod references;
 mod requirement;
 mod retention;
 mod schema;
@@ -14,8 +16,6 @@ mod table;
 mod tests;
 mod update;
 mod view;
-
-use std::collections::BTreeMap;
 
 use basalt_engine::checksum::crc64;
 use bytes::Bytes;
@@ -32,9 +32,11 @@ use table::Table;
 use view::View;
 
 pub(crate) use contents::{Contents, Snapshot};
+pub(crate) use expired::{ExpiredSnapshots, restored_tag};
 pub(crate) use json::parse;
 pub(crate) use retention::Expiry;
 pub(crate) use settings::Mode;
+pub(crate) use snapshots::NewSnapshot;
 
 pub(crate) const METADATA_BYTES_MAX: usize = 32 << 20;
 /// A commit that frees space may exceed that limit by its entry in the log, or a property.
@@ -61,12 +63,15 @@ pub(crate) struct CreateRequest {
     properties: Option<Properties>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(crate) struct CommitRequest {
     pub(crate) identifier: Option<TableName>,
     #[serde(default)]
     requirements: Vec<Requirement>,
     updates: Vec<Box<RawValue>>,
+    /// What the commit adds before its updates.
+    #[serde(skip)]
+    restored: Option<ExpiredSnapshots>,
 }
 
 /// What an operation takes from its surroundings.
@@ -103,13 +108,15 @@ pub(crate) struct Metadata {
     /// Earlier metadata files that the table wants deleted, and the locations that it has had.
     pub(crate) obsolete_files: Vec<String>,
     pub(crate) own_locations: Vec<String>,
-    /// The manifest lists of the snapshots that the commit adds.
-    pub(crate) new_lists: BTreeMap<i64, String>,
+    pub(crate) new_snapshots: Vec<NewSnapshot>,
+    pub(crate) restores_snapshot: bool,
     pub(crate) has_removed_snapshots: bool,
     pub(crate) mode: Option<Mode>,
+    /// See [`settings::skips_unreadable`].
+    pub(crate) skips_unreadable: bool,
     /// Whether it changes the properties of table maintenance.
     pub(crate) changes_settings: bool,
-    /// Whether it removes snapshots, or changes the properties that say which must stay.
+    /// Whether it removes snapshots or references, or changes the limits that say which must stay.
     pub(crate) changes_retention: bool,
     /// Whether it makes the metadata smaller, or lets files be deleted.
     pub(crate) frees_space: bool,
@@ -160,6 +167,7 @@ impl Metadata {
             uuid: uuid.into(),
             location: location.into(),
             mode: settings::mode(properties),
+            skips_unreadable: settings::skips_unreadable(properties),
             text,
             directory,
             paths,

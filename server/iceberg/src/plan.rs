@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::access::{self, Use};
+use crate::authorship::{MAINTENANCE, file_stem, next_position};
 use crate::error::{ErrorKind, Result, invalid, raced};
 use crate::file_cache::{Document, Encryption};
 use crate::files::Quota;
@@ -72,6 +73,7 @@ pub(crate) enum Origin<'a> {
         folders: &'a [String],
         exclusive: &'a [u64],
         adopted: Option<&'a Prefixes>,
+        base: Option<u64>,
     },
 }
 
@@ -85,12 +87,14 @@ impl Warehouse<'_> {
         origin: Origin<'_>,
     ) -> Result<()> {
         let last = subject.before.entry().and_then(|entry| file_number(&entry.metadata_location));
-        let (number, uuid) = (last.map_or(0, |last| last + 1), self.new_uuid());
+        let author = subject.caller.map_or_else(|| MAINTENANCE.to_owned(), |_| self.export_id());
+        let number = last.map_or(0, |last| last + 1);
+        let stem = file_stem(&author, &metadata.uuid, number, &self.new_uuid());
         let (codec, content) = match metadata.is_compressed {
             true => (".gz", self.compress(metadata.text.clone()).await?),
             false => ("", metadata.text.clone()),
         };
-        let file = format!("{}/{number:05}-{uuid}{codec}.metadata.json", metadata.directory);
+        let file = format!("{}/{stem}{codec}.metadata.json", metadata.directory);
         let quota = if metadata.frees_space { Quota::Waived } else { Quota::Applies };
         let caller = subject.caller;
         self.plan_entry(plan, subject, (metadata, file.clone()), origin).await?;
@@ -114,6 +118,7 @@ impl Warehouse<'_> {
                 let summary = Some(Summary::default());
                 Entry { kind, id: self.new_uuid(), summary, ..Entry::default() }
             });
+            note_history(&mut entry, &file, origin, caller.is_none());
             (entry.metadata_location, entry.checksum) = (file, metadata.checksum);
             self.plan_folders(&mut plan.transaction, &subject, (&mut entry, &metadata), origin)
                 .await?;
@@ -126,8 +131,8 @@ impl Warehouse<'_> {
                     )));
                 }
             }
-            let changes_retention = before.entry().is_some()
-                && (metadata.changes_retention || origin == Origin::Registered);
+            let changes_retention = origin == Origin::Registered
+                || (before.entry().is_some() && metadata.changes_retention);
             if let Some(caller) = caller.filter(|_| kind == Kind::Table)
                 && (metadata.changes_settings
                     || (changes_retention && self.mode_of(metadata.mode).await? == Mode::On))
@@ -135,7 +140,9 @@ impl Warehouse<'_> {
                 access::check(caller, Use::DeleteFiles, name, &entry)?;
             }
             match origin {
-                Origin::Request | Origin::Staged => self.note_adopted(&mut entry, &metadata).await,
+                Origin::Request | Origin::Staged => {
+                    Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
+                }
                 Origin::Registered => {
                     entry.summary = None;
                     entry.report.iter_mut().for_each(|report| report.set_problem(None));
@@ -276,5 +283,23 @@ impl Warehouse<'_> {
             self.catalog.files.insert(entry, document);
         }
         Ok(plan.results)
+    }
+}
+
+/// Notes who has written `file`, before it becomes the entry's metadata.
+fn note_history(entry: &mut Entry, file: &str, origin: Origin<'_>, is_maintenance: bool) {
+    match origin {
+        Origin::Request | Origin::Staged => {
+            entry.base = is_maintenance.then(|| entry.base());
+            entry.signed_from.get_or_insert(next_position(&entry.metadata_location));
+        }
+        Origin::Registered => {
+            (entry.base, entry.signed_from) =
+                (None, entry.signed_from.max(Some(next_position(file))));
+        }
+        Origin::Imported { base, .. } => {
+            (entry.base, entry.signed_from) = (base, Some(next_position(file)));
+            entry.imported_base = base.or(Some(digest(file)));
+        }
     }
 }

@@ -11,8 +11,7 @@ const COUNT_MAX: usize = 16;
 /// The set must fit into an entry's record.
 const BYTES_MAX: usize = 900;
 const ONE_BYTES_MAX: usize = 300;
-/// Paths in further buckets are ignored.
-const BUCKETS_MAX: usize = 8;
+pub(crate) const BUCKETS_MAX: usize = 8;
 const BUCKET_BYTES_MAX: usize = 63;
 
 /// Sorted, and none begins with another.
@@ -31,13 +30,14 @@ impl Prefixes {
     /// For a set that a client may have written.
     pub(crate) fn checked(&self) -> Self {
         let mut checked = Self::default();
-        self.0.iter().for_each(|prefix| checked.insert(prefix));
+        self.0.iter().for_each(|prefix| _ = checked.insert(prefix));
         checked
     }
 
-    pub(crate) fn insert(&mut self, path: &str) {
+    /// Returns `false` if the path is left out because the set has too many buckets.
+    pub(crate) fn insert(&mut self, path: &str) -> bool {
         if covers(&self.0, path.as_bytes()) {
-            return;
+            return true;
         }
         // JSON would make these characters longer.
         let end = path.find(|one: char| one.is_control() || "\"\\".contains(one));
@@ -45,7 +45,7 @@ impl Prefixes {
         let mut buckets = BTreeSet::from_iter(self.0.iter().map(|prefix| bucket_of(prefix)));
         buckets.insert(bucket_of(path));
         if buckets.len() > BUCKETS_MAX || buckets.contains(&None) {
-            return;
+            return buckets.contains(&None);
         }
         self.add(path.to_owned());
         while self.0.len() > COUNT_MAX || self.0.iter().map(String::len).sum::<usize>() > BYTES_MAX
@@ -58,6 +58,7 @@ impl Prefixes {
             });
             self.add(shorter.to_owned());
         }
+        true
     }
 
     fn add(&mut self, prefix: String) {
@@ -104,7 +105,7 @@ mod tests {
         paths.extend(["lake/one.parquet".into(), format!("other/\"{}", "é".repeat(500))]);
         paths.extend((0..9).map(|n| format!("lake/long/{n}{}", "é".repeat(500))));
         let mut prefixes = Prefixes::default();
-        paths.iter().for_each(|path| prefixes.insert(path));
+        paths.iter().for_each(|path| _ = prefixes.insert(path));
         assert!(paths.iter().all(|path| covers(prefixes.as_slice(), path.as_bytes())));
         for other in ["lake/logs/a", "lake/one.log", "lake/raw2/a", "lake2/raw/é1/1.orc"] {
             assert!(!covers(prefixes.as_slice(), other.as_bytes()), "{other}");
@@ -115,8 +116,8 @@ mod tests {
     #[test]
     fn no_paths_make_it_cover_a_bucket_that_they_do_not_name() {
         let mut prefixes = Prefixes::default();
-        ["", "l", "/", "l\"ogs/a"].iter().for_each(|path| prefixes.insert(path));
-        (0..40).for_each(|n| prefixes.insert(&format!("logs{n}/{}", "x".repeat(400))));
+        ["", "l", "/", "l\"ogs/a"].iter().for_each(|path| _ = prefixes.insert(path));
+        (0..40).for_each(|n| _ = prefixes.insert(&format!("logs{n}/{}", "x".repeat(400))));
         assert!(
             !covers(prefixes.as_slice(), b"logs/a")
                 && covers(prefixes.as_slice(), &[b"logs7/", &[b'x'; 400][..]].concat())

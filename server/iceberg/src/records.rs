@@ -20,14 +20,14 @@ use crate::warehouse::Warehouse;
 
 pub(crate) const TRANSACTIONS: &str = "transaction/";
 pub(crate) const REMOVALS: &str = "removal/";
+/// Starts the keys of [`crate::pending`], which sort after all others.
+pub(crate) const UNREFERENCED: &str = "unreferenced/";
 /// The record with the properties of the warehouse itself.
 pub(crate) const SETTINGS: &str = "settings";
 pub(crate) const PAGE_RECORDS: u32 = 1000;
 /// A record with an intent holds two values.
 const ONE_VALUE_BYTES_MAX: usize = (VALUE_BYTES_MAX - 200) / 2;
 const PROBLEM_BYTES_MAX: usize = 320;
-/// The name of a metadata file that the catalog has written is shorter.
-pub(crate) const UNSWEPT_BYTES_MAX: usize = 70;
 
 pub(crate) type Properties = BTreeMap<String, String>;
 /// Records, and the key after which the next page begins.
@@ -65,6 +65,15 @@ pub(crate) struct Entry {
     /// The [`digest`] of the metadata location that the last import has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<u64>,
+    /// See [`Self::base`]. `None` if that is the current metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) base: Option<u64>,
+    /// The base that the last import has set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported_base: Option<u64>,
+    /// From this position on, this catalog has [signed](crate::authorship) all its metadata files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signed_from: Option<u64>,
     /// Covers, as `BUCKET/KEY`, the files that its snapshots have outside its folders.
     #[serde(default, skip_serializing_if = "Prefixes::is_empty")]
     pub(crate) adopted: Prefixes,
@@ -91,9 +100,15 @@ pub(crate) struct Report {
     pub(crate) is_dry_run: bool,
     /// Why it stopped then.
     pub(crate) problem: Option<String>,
-    /// The name of the metadata file before an expiry whose files may not all be deleted yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unswept: Option<String>,
+    /// What waits for the end of its grace period.
+    #[serde(default)]
+    pub(crate) pending: Freed,
+    /// When the first of that is due.
+    pub(crate) due_ms: Option<u64>,
+    /// The objects that were marked up to this time are being deleted.
+    pub(crate) deleting_ms: Option<u64>,
+    #[serde(default)]
+    pub(crate) has_deleted: bool,
     pub(crate) last: Option<Run>,
     pub(crate) total: Freed,
 }
@@ -105,6 +120,8 @@ pub(crate) struct Run {
     pub(crate) dry_run: bool,
     /// The table's location has held objects of others.
     pub(crate) keeps_orphans: bool,
+    #[serde(default)]
+    pub(crate) files_kept_for_other_tables: u64,
     pub(crate) freed: Freed,
 }
 
@@ -143,6 +160,34 @@ impl Entry {
     pub(crate) fn is_standby(&self) -> bool {
         self.imported == Some(digest(&self.metadata_location))
     }
+
+    /// The [`digest`] of the last metadata location that table maintenance did not write.
+    pub(crate) fn base(&self) -> u64 {
+        self.base.unwrap_or_else(|| digest(&self.metadata_location))
+    }
+
+    pub(crate) fn deleting_ms(&self) -> Option<u64> {
+        self.report.as_ref()?.deleting_ms
+    }
+
+    /// Whether table maintenance may ever have deleted one of its files.
+    pub(crate) fn has_deleted(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.has_deleted || report.total.files > 0)
+    }
+}
+
+impl Freed {
+    pub(crate) fn file(bytes: u64) -> Self {
+        Self { snapshots: 0, files: 1, bytes }
+    }
+
+    pub(crate) fn less(self, other: Self) -> Self {
+        Self {
+            snapshots: self.snapshots.saturating_sub(other.snapshots),
+            files: self.files.saturating_sub(other.files),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
 }
 
 impl std::ops::AddAssign for Freed {
@@ -180,6 +225,10 @@ pub(crate) struct Removal {
     pub(crate) exclusive: Vec<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported_base: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signed_from: Option<u64>,
     /// The record that has replaced a renamed one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) successor: Option<String>,
@@ -394,12 +443,14 @@ mod tests {
     #[test]
     fn the_largest_entry_fits_into_half_a_record() {
         let freed = Freed { snapshots: 1 << 50, files: 1 << 50, bytes: u64::MAX };
-        let last = Some(Run { timestamp_ms: 1 << 50, freed, ..Run::default() });
+        let (timestamp_ms, files_kept_for_other_tables) = (1 << 50, 1 << 50);
+        let last = Some(Run { timestamp_ms, files_kept_for_other_tables, freed, ..Run::default() });
         let mut report = Report { checked_ms: 1 << 50, last, total: freed, ..Report::default() };
         report.set_problem(Some(&invalid("\"é".repeat(1000))));
-        report.unswept = Some("x".repeat(UNSWEPT_BYTES_MAX));
+        (report.pending, report.due_ms, report.deleting_ms) =
+            (freed, Some(u64::MAX), Some(1 << 50));
         let mut adopted = Prefixes::default();
-        (0..99).for_each(|n| adopted.insert(&format!("lake/{n:02}{}", "x".repeat(49))));
+        (0..99).for_each(|n| _ = adopted.insert(&format!("lake/{n:02}{}", "x".repeat(49))));
         let entry = Entry {
             id: "x".repeat(36),
             metadata_location: format!(
@@ -411,6 +462,9 @@ mod tests {
             folders: vec!["f".repeat(LOCATION_BYTES_MAX); 8],
             exclusive: vec![u64::MAX; 8],
             imported: Some(u64::MAX),
+            base: Some(u64::MAX),
+            imported_base: Some(u64::MAX),
+            signed_from: Some(1 << 32),
             summary: Some(Summary { metadata_bytes: 1 << 26, mode: Some(Mode::DryRun) }),
             report: Some(report),
             kind: Kind::Table,

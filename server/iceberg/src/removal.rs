@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_s3::auth::CatalogCaller;
-use basalt_store::ListedObject;
 use futures_util::future::LocalBoxFuture;
 
 use crate::access::{self, Use};
+use crate::adopters::Adopters;
 use crate::error::Result;
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{is_metadata_file, key_of};
+use crate::manifests::Status;
 use crate::metadata::Contents;
 use crate::names::TableName;
 use crate::records::{Entry, Kind, REMOVALS, Read, Removal, Value, location_key};
-use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
+use crate::sweep::{Deleter, NamedFiles, Owned, Sweep, Visitor, refuse_foreign_commits};
 use crate::transaction::Transaction;
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
@@ -31,26 +32,21 @@ const PURGE_IN_REQUEST: Duration = Duration::from_secs(5);
 struct Purge<'a> {
     warehouse: &'a Warehouse<'a>,
     removal: &'a str,
-    current: &'a str,
-    /// The current metadata file goes last.
-    is_finishing: bool,
+    /// The current metadata file goes last, and is `None` then.
+    spared: Option<&'a str>,
+    adopters: Adopters<'a>,
+    has_kept: bool,
+    deleter: Deleter,
 }
 
-impl Selection for Purge<'_> {
-    fn selects_metadata(&self, object: &ListedObject, _: bool) -> bool {
-        object.key != self.current || self.is_finishing
-    }
-
-    fn selects(&self, _: &ListedObject, _: Ownership) -> bool {
-        true
-    }
-
-    /// Once another node has finished the purge, the listed files may be those of a new table. So may
-    /// those of a bucket that was created again.
-    async fn confirm(&mut self) -> Result<bool> {
-        let bucket = self.warehouse.store().buckets().get(self.warehouse.name()).await?;
-        Ok(bucket.incarnation == self.warehouse.bucket.incarnation
-            && self.warehouse.unfinished(self.removal).await?.is_some())
+impl Visitor for Purge<'_> {
+    async fn visit(&mut self, mut objects: Vec<Owned>) -> Result<()> {
+        objects.retain(|(object, _)| self.spared.is_none_or(|spared| object.key != spared));
+        self.has_kept |= objects.extract_if(.., |(it, _)| self.adopters.keep(&it.key)).count() > 0;
+        if objects.is_empty() || !self.is_unfinished().await? {
+            return Ok(());
+        }
+        self.deleter.delete(self.warehouse, &objects).await
     }
 }
 
@@ -68,9 +64,17 @@ impl Warehouse<'_> {
             access::check(caller, if purges { Use::DeleteFiles } else { Use::Drop }, name, &entry)?;
             let mut removal = Removal::default();
             if purges && self.current_contents(name, &entry).await?.allows_deletes() {
-                let Entry { folders, metadata_location, exclusive, imported, .. } = entry;
-                let metadata_location = Some(metadata_location);
-                removal = Removal { folders, metadata_location, exclusive, imported, ..removal };
+                let Entry { folders, exclusive, imported, imported_base, signed_from, .. } = entry;
+                let metadata_location = Some(entry.metadata_location);
+                removal = Removal {
+                    folders,
+                    metadata_location,
+                    exclusive,
+                    imported,
+                    imported_base,
+                    signed_from,
+                    ..removal
+                };
             } else {
                 self.release(&mut transaction, &entry.folders).await?;
             }
@@ -136,18 +140,27 @@ impl Warehouse<'_> {
         Box::pin(async move {
             let Some((_, removal)) = self.unfinished(key).await? else { return Ok(()) };
             if let Some((current, contents)) = self.last_metadata(&removal).await? {
-                let Removal { folders, exclusive, imported, metadata_location, .. } = removal;
-                let metadata_location = metadata_location.unwrap_or_default();
-                let entry =
-                    Entry { metadata_location, folders, exclusive, imported, ..Entry::default() };
-                let purge =
-                    Purge { warehouse: self, removal: key, current: &current, is_finishing: false };
-                match self.check_other_sites(&entry, &contents).await {
-                    Err(error) if error.is_invalid() => {
-                        self.report_left_files(&entry.folders, &error.message);
-                    }
-                    checked => checked.map(|()| purge.run(&entry, &contents))?.await?,
-                }
+                let Removal { folders, exclusive, imported, imported_base, signed_from, .. } =
+                    removal;
+                let entry = Entry {
+                    id: self.owner_of(&folders[0]).await?.unwrap_or_default(),
+                    metadata_location: format!("s3://{}/{current}", self.name()),
+                    folders,
+                    exclusive,
+                    imported,
+                    imported_base,
+                    signed_from,
+                    ..Entry::default()
+                };
+                let mut purge = Purge {
+                    warehouse: self,
+                    removal: key,
+                    spared: Some(&current),
+                    adopters: Adopters::new(self, &entry),
+                    has_kept: false,
+                    deleter: Deleter::default(),
+                };
+                Box::pin(purge.run(&entry, &contents)).await?;
             }
             self.retry(async || {
                 let Some((read, removal)) = self.unfinished(key).await? else { return Ok(()) };
@@ -206,24 +219,47 @@ impl Warehouse<'_> {
 }
 
 impl Purge<'_> {
-    async fn run(mut self, entry: &Entry, contents: &Contents) -> Result<()> {
-        let (warehouse, current) = (self.warehouse, self.current);
+    async fn run(&mut self, entry: &Entry, contents: &Contents) -> Result<()> {
+        let (warehouse, pending) = (self.warehouse, self.warehouse.pending(&entry.id).await?);
+        let mut sweep = Sweep::new(warehouse, (entry, contents), &pending);
+        self.spared.into_iter().for_each(|current| sweep.add_metadata_file(current));
+        let is_ours = async {
+            warehouse.check_other_sites(entry, contents).await?;
+            refuse_foreign_commits(&sweep.foreign_commits().await?, "Purge it there.")
+        };
+        match Box::pin(is_ours).await {
+            Err(error) if error.is_invalid() => {
+                warehouse.report_left_files(&entry.folders, &error.message);
+                return Ok(());
+            }
+            checked => checked?,
+        }
         let mut walk = Walk::new(warehouse, &entry.folders, NamedFiles::default(), OnDamage::Skip);
         walk.add_snapshots(&contents.snapshots).await?;
-        contents
-            .statistics
-            .iter()
-            .for_each(|it| walk.collector.add_file(&it.statistics_path, true));
-        let mut sweep = Sweep::new(warehouse, entry, contents).await?;
-        sweep.add_metadata_file(current);
-        sweep.delete_metadata(&mut self, |key| key == current).await?;
-        sweep.delete_files(&mut self, &walk.collector).await?;
-        self.is_finishing = true;
-        sweep.delete_metadata(&mut self, |key| key == current).await?;
-        if let Some(prefix) = sweep.adopted_by_others().first() {
-            let reason = format!("Another table has adopted files at s3://{prefix}.");
-            warehouse.report_left_files(&entry.folders, &reason);
+        for file in &contents.statistics {
+            walk.collector.add_file(&file.statistics_path, Status::Existing);
         }
-        Ok(())
+        Box::pin(self.adopters.refresh()).await?;
+        sweep.visit_metadata(self).await?;
+        sweep.visit_files(self, &walk.collector).await?;
+        self.deleter.outcome()?;
+        warehouse.remove_batches(&pending.batches).await?;
+        self.spared = None;
+        sweep.visit_metadata(self).await?;
+        if let Some(table) = self.adopters.example.as_ref().filter(|_| self.has_kept) {
+            warehouse.report_left_files(
+                &entry.folders,
+                &format!("Table {table} has adopted files there."),
+            );
+        }
+        self.deleter.outcome()
+    }
+
+    /// Once another node has finished the purge, the listed files may be those of a new table. So may
+    /// those of a bucket that was created again.
+    async fn is_unfinished(&self) -> Result<bool> {
+        let bucket = self.warehouse.store().buckets().get(self.warehouse.name()).await?;
+        Ok(bucket.incarnation == self.warehouse.bucket.incarnation
+            && self.warehouse.unfinished(self.removal).await?.is_some())
     }
 }

@@ -1,26 +1,30 @@
-//! Decides which objects are a table's own, and deletes them. Purges and table maintenance delete
-//! only through this file.
+//! Decides which objects are a table's own. Purges and table maintenance find them only through
+//! this file.
 //!
-//! An object must be in a location that the table itself has had, and no other table may have adopted it.
-//! It is then the table's own if one of these holds:
+//! An object must be in a location that the table itself has had. It is then the table's own if one
+//! of these holds:
 //!
-//! - the table's metadata names it;
+//! - the table's metadata names it, or did when table maintenance [marked](crate::pending) it;
 //! - it is a metadata file with the table's UUID;
 //! - it is an orphan: it is named and placed as engines do it, in a folder that was empty when the
 //!   table took it and that holds no other table's metadata.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use basalt_store::{Condition, Deletion, ListedObject};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::error::Result;
+use crate::authorship::{is_signed, next_position, position};
+use crate::error::{Error, Result, invalid};
 use crate::location::{
-    bucket_and_key, folder_of, has_table_extension, is_generated, is_inside, is_metadata_file,
+    bucket_and_key, folder_of, has_table_extension, is_hidden, is_inside, is_metadata_file,
+    literal_key,
 };
+use crate::manifests::Status;
 use crate::metadata::Contents;
-use crate::prefixes::{covers, outermost, overlap};
+use crate::pending::Pending;
+use crate::prefixes::{outermost, overlap};
 use crate::records::{Entry, Freed, digest};
 use crate::walk::{Collector, DIGEST_BYTES, path_digest};
 use crate::warehouse::Warehouse;
@@ -36,7 +40,7 @@ pub(crate) struct NamedFiles {
 }
 
 impl Collector for NamedFiles {
-    fn add_file(&mut self, path: &str, _: bool) {
+    fn add_file(&mut self, path: &str, _: Status) {
         self.files.extend(bucket_and_key(path).map(|it| path_digest(it.as_bytes())));
     }
 
@@ -56,40 +60,43 @@ pub(crate) enum Ownership {
     File,
     /// A manifest or manifest list in them.
     Manifest,
+    /// An earlier run of table maintenance has found it unreferenced.
+    Marked,
+    /// It has the table's UUID. `may_be_orphan` says that its folder is the table's alone.
+    Metadata { may_be_orphan: bool },
     /// Other snapshots may name it.
     PossibleOrphan,
     /// An empty object that stands for one of its directories. PyArrow writes these.
     DirectoryMarker,
 }
 
-/// Chooses what a sweep deletes.
-pub(crate) trait Selection {
-    /// The file has the table's UUID. `may_be_orphan` says that its folder is the table's alone.
-    fn selects_metadata(&self, object: &ListedObject, may_be_orphan: bool) -> bool;
-    fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool;
-    /// Runs between a listing and its deletions, and may narrow the selection. `false` cancels them.
-    async fn confirm(&mut self) -> Result<bool>;
+pub(crate) type Owned = (ListedObject, Ownership);
+
+/// Works on what a sweep finds.
+pub(crate) trait Visitor {
+    /// Gets a page of the table's objects, after it was listed.
+    async fn visit(&mut self, objects: Vec<Owned>) -> Result<()>;
 }
 
 pub(crate) struct Sweep<'a> {
-    pub(crate) freed: Freed,
-    pub(crate) is_dry_run: bool,
     warehouse: &'a Warehouse<'a>,
-    uuid: String,
+    entry: &'a Entry,
+    contents: &'a Contents,
+    pending: &'a Pending,
     folders: Vec<String>,
     metadata_folders: Vec<String>,
     orphan_folders: Vec<String>,
-    has_foreign_metadata: Cell<bool>,
-    /// As `BUCKET/KEY`.
-    adopted_by_others: Vec<String>,
+    /// The keys of the current metadata file, and of those in its log.
+    logged: BTreeSet<&'a str>,
+    has_other_table: Cell<bool>,
 }
 
 impl<'a> Sweep<'a> {
-    pub(crate) async fn new(
+    pub(crate) fn new(
         warehouse: &'a Warehouse<'a>,
-        entry: &Entry,
-        contents: &Contents,
-    ) -> Result<Self> {
+        (entry, contents): (&'a Entry, &'a Contents),
+        pending: &'a Pending,
+    ) -> Self {
         let bucket = warehouse.name();
         let (mut folders, mut metadata_folders, mut orphan_folders) = (vec![], vec![], vec![]);
         for location in contents.locations.iter().map(|it| it.trim_end_matches('/')) {
@@ -100,28 +107,23 @@ impl<'a> Sweep<'a> {
                 Vec::from_iter(all.filter(|it| it.starts_with(&folder)))
             };
             metadata_folders.extend(inside(contents.metadata_directories(location)));
-            if is_generated(&folder) || entry.exclusive.contains(&digest(&folder)) {
+            if entry.exclusive.contains(&digest(&folder)) {
                 orphan_folders.extend(inside(contents.directories(location)));
             }
             folders.push(folder);
         }
-        let adopted = async || warehouse.adopted_by_others(&folders, &entry.id).await;
-        Ok(Self {
-            freed: Freed::default(),
-            is_dry_run: false,
-            uuid: contents.uuid.clone(),
-            adopted_by_others: warehouse.retry(adopted).await?,
+        let logged = contents.log.iter().chain([&entry.metadata_location]);
+        Self {
+            logged: logged.filter_map(|file| literal_key(bucket, file)).collect(),
             folders: outermost(folders),
             metadata_folders: outermost(metadata_folders),
-            has_foreign_metadata: Cell::new(false),
+            has_other_table: Cell::new(false),
             orphan_folders,
             warehouse,
-        })
-    }
-
-    /// The prefixes that the sweep leaves because other tables have adopted files there.
-    pub(crate) fn adopted_by_others(&self) -> &[String] {
-        &self.adopted_by_others
+            entry,
+            contents,
+            pending,
+        }
     }
 
     /// A registered file may be anywhere in the location.
@@ -131,123 +133,146 @@ impl<'a> Sweep<'a> {
         }
     }
 
-    /// Known after [`Self::delete_metadata`].
+    /// Known after [`Self::visit_metadata`].
     pub(crate) fn can_find_orphans(&self) -> bool {
-        !self.orphan_folders.is_empty() && !self.has_foreign_metadata.get()
+        !self.orphan_folders.is_empty() && !self.has_other_table.get()
     }
 
-    /// Must precede [`Self::delete_files`], because it finds out whether another table shares the
-    /// location. `known` files are the table's without a look at them.
-    pub(crate) async fn delete_metadata(
-        &mut self,
-        selection: &mut impl Selection,
-        known: impl Fn(&str) -> bool,
-    ) -> Result<()> {
-        let own = async |sweep: &Self, objects: Vec<ListedObject>| {
-            let check = async |object: ListedObject| {
-                let key = String::from_utf8_lossy(&object.key).into_owned();
-                Result::Ok((known(&key) || sweep.has_own_uuid(&key).await?).then_some(object))
+    /// The metadata files with which another catalog has continued the table's history.
+    pub(crate) async fn foreign_commits(&self) -> Result<Vec<ListedObject>> {
+        let first = self.entry.signed_from.unwrap_or(next_position(&self.entry.metadata_location));
+        let mut found = Vec::new();
+        let check = async |page: Vec<ListedObject>| {
+            for object in page.into_iter().filter(|object| is_metadata_file(&object.key)) {
+                let key = String::from_utf8_lossy(&object.key);
+                if position(&key).is_none_or(|position| position >= first)
+                    && !self.is_known(&object)
+                    && !self.is_hidden(&key)
+                    && self.has_own_uuid(&key).await?
+                {
+                    found.push(object.clone());
+                }
+            }
+            Ok(())
+        };
+        self.list(&self.metadata_folders, check).await.map(|()| found)
+    }
+
+    /// Must precede [`Self::visit_files`], because it finds out whether another table shares the location.
+    pub(crate) async fn visit_metadata(&self, visitor: &mut impl Visitor) -> Result<()> {
+        let check = async |object: ListedObject| {
+            let key = String::from_utf8_lossy(&object.key).into_owned();
+            let is_own = self.is_known(&object)
+                || (!self.is_hidden(&key) && self.has_own_uuid(&key).await?);
+            let ownership = match self.pending.marked_ms(&object) {
+                Some(_) => Ownership::Marked,
+                None => {
+                    Ownership::Metadata { may_be_orphan: is_inside(&self.orphan_folders, &key) }
+                }
             };
-            let files = objects.into_iter().filter(|object| is_metadata_file(&object.key));
-            let checked = stream::iter(files).map(check).buffered(READS_IN_FLIGHT);
-            checked.try_filter_map(async |own| Ok(own)).try_collect().await
+            Result::Ok(is_own.then_some((object, ownership)))
         };
-        let selects = |sweep: &Self, selection: &_, object: &ListedObject| {
-            let may_be_orphan =
-                is_inside(&sweep.orphan_folders, &String::from_utf8_lossy(&object.key));
-            Selection::selects_metadata(selection, object, may_be_orphan)
+        let visit = async |page: Vec<ListedObject>| {
+            let files = page.into_iter().filter(|object| is_metadata_file(&object.key));
+            let checked = stream::iter(files).map(&check).buffered(READS_IN_FLIGHT);
+            visitor.visit(checked.try_filter_map(async |own| Ok(own)).try_collect().await?).await
         };
-        self.run(self.metadata_folders.clone(), selection, own, selects).await
+        self.list(&self.metadata_folders, visit).await
     }
 
-    /// Deletes a file before the manifest that names it, and that before its list, so that another
-    /// attempt still finds what remains.
-    pub(crate) async fn delete_files(
-        &mut self,
-        selection: &mut impl Selection,
+    /// Visits a file before the manifest that names it, and that before its list. After an interrupted
+    /// deletion, another attempt thus finds what remains.
+    pub(crate) async fn visit_files(
+        &self,
+        visitor: &mut impl Visitor,
         named: &NamedFiles,
     ) -> Result<()> {
-        let selects = |sweep: &Self, selection: &_, object: &ListedObject| {
-            let ownership = sweep.ownership(object, named);
-            ownership.is_some_and(|ownership| Selection::selects(selection, object, ownership))
+        let mut manifests = Vec::new();
+        let visit = async |page: Vec<ListedObject>| {
+            let files = page.into_iter().filter(|object| !is_metadata_file(&object.key));
+            let owned = files.filter_map(|it| self.ownership(&it, named).map(|kind| (it, kind)));
+            let mut owned = Vec::from_iter(owned);
+            manifests.extend(owned.extract_if(.., |(_, kind)| *kind == Ownership::Manifest));
+            visitor.visit(owned).await
         };
-        let manifests = RefCell::new(Vec::new());
-        let defer = async |sweep: &Self, mut objects: Vec<ListedObject>| {
-            let is_manifest =
-                |it: &mut ListedObject| sweep.ownership(it, named) == Some(Ownership::Manifest);
-            manifests.borrow_mut().extend(objects.extract_if(.., is_manifest));
-            Ok(objects)
-        };
-        self.run(self.folders.clone(), selection, defer, selects).await?;
+        self.list(&self.folders, visit).await?;
         // Every writer names its manifest lists so.
-        let is_list = |it: &ListedObject| it.key.windows(6).any(|part| part == b"/snap-");
-        let (lists, manifests): (Vec<_>, Vec<_>) = manifests.take().into_iter().partition(is_list);
+        let is_list = |(it, _): &Owned| it.key.windows(6).any(|part| part == b"/snap-");
+        let (lists, manifests): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_list);
         for page in manifests.chunks(PAGE_OBJECTS).chain(lists.chunks(PAGE_OBJECTS)) {
-            self.delete_selected(page.to_vec(), selection, &selects).await??;
+            visitor.visit(page.to_vec()).await?;
         }
         Ok(())
     }
 
-    /// A failed deletion does not stop the others.
-    async fn run<S: Selection>(
-        &mut self,
-        folders: Vec<String>,
-        selection: &mut S,
-        filter: impl AsyncFn(&Self, Vec<ListedObject>) -> Result<Vec<ListedObject>>,
-        selects: impl Fn(&Self, &S, &ListedObject) -> bool,
+    /// Visits the objects that were last marked up to a time.
+    pub(crate) async fn visit_marked(
+        &self,
+        visitor: &mut impl Visitor,
+        until_ms: u64,
     ) -> Result<()> {
-        let mut outcome = Ok(());
+        let visit = async |mut page: Vec<ListedObject>| {
+            page.retain(|it| self.pending.marked_ms(it).is_some_and(|ms| ms <= until_ms));
+            visitor.visit(page.into_iter().map(|it| (it, Ownership::Marked)).collect()).await
+        };
+        self.list(&self.folders, visit).await
+    }
+
+    async fn list(
+        &self,
+        folders: &[String],
+        mut visit: impl AsyncFnMut(Vec<ListedObject>) -> Result<()>,
+    ) -> Result<()> {
         for folder in folders {
             let mut after = None;
             loop {
-                let (objects, next) = self.warehouse.list_files(&folder, after).await?;
-                let objects = filter(self, objects).await?;
-                outcome = outcome.and(self.delete_selected(objects, selection, &selects).await?);
+                let (objects, next) = self.warehouse.list_files(folder, after).await?;
+                visit(objects).await?;
                 after = next;
                 if after.is_none() {
                     break;
                 }
             }
         }
-        outcome
+        Ok(())
     }
 
-    /// The outer error is that of the confirmation, and the inner one that of a deletion.
-    async fn delete_selected<S: Selection>(
-        &mut self,
-        mut objects: Vec<ListedObject>,
-        selection: &mut S,
-        selects: &impl Fn(&Self, &S, &ListedObject) -> bool,
-    ) -> Result<Result<()>> {
-        objects.retain(|it| {
-            selects(self, selection, it) && !covers(&self.adopted_by_others, &self.path(&it.key))
-        });
-        if objects.is_empty() || !selection.confirm().await? {
-            return Ok(Ok(()));
-        }
-        objects.retain(|it| selects(self, selection, it));
-        Ok(self.delete(objects).await)
+    /// Whether a metadata file is the table's, without a look at it.
+    fn is_known(&self, object: &ListedObject) -> bool {
+        let key = String::from_utf8_lossy(&object.key);
+        self.logged.contains(&*key)
+            || is_signed(&key, &self.warehouse.export_id(), &self.contents.uuid)
+            || self.pending.marked_ms(object).is_some()
     }
 
     async fn has_own_uuid(&self, key: &str) -> Result<bool> {
         let is_own = match self.warehouse.uuid_in(key).await {
             Ok(None) => return Ok(false),
-            Ok(Some(uuid)) => uuid.eq_ignore_ascii_case(&self.uuid),
+            Ok(Some(uuid)) => uuid.eq_ignore_ascii_case(&self.contents.uuid),
             Err(error) if error.is_permanent() => false,
             Err(error) => return Err(error),
         };
-        self.has_foreign_metadata.update(|has| has || !is_own);
+        self.has_other_table.update(|has| has || !is_own);
         Ok(is_own)
     }
 
+    fn is_hidden(&self, key: &str) -> bool {
+        let mut paths = self.folders.iter().filter_map(|folder| key.strip_prefix(folder));
+        paths.any(|path| is_hidden(path, &self.contents.partition_fields))
+    }
+
     fn ownership(&self, object: &ListedObject, named: &NamedFiles) -> Option<Ownership> {
-        let (digest, key) =
-            (path_digest(&self.path(&object.key)), String::from_utf8_lossy(&object.key));
+        let (digest, key) = (
+            path_digest(&self.warehouse.path_of(&object.key)),
+            String::from_utf8_lossy(&object.key),
+        );
         if named.manifests.contains(&digest) {
             Some(Ownership::Manifest)
         } else if named.files.contains(&digest) {
             Some(Ownership::File)
-        } else if !self.can_find_orphans() {
+        } else if self.pending.marked_ms(object).is_some() {
+            Some(Ownership::Marked)
+        } else if !self.can_find_orphans() || self.is_hidden(&key) {
             None
         } else if key.ends_with('/') && object.size == 0 {
             let is_own = self.orphan_folders.iter().any(|folder| overlap(folder, &key));
@@ -257,33 +282,53 @@ impl<'a> Sweep<'a> {
             is_own.then_some(Ownership::PossibleOrphan)
         }
     }
+}
 
-    fn path(&self, key: &[u8]) -> Vec<u8> {
-        [self.warehouse.name().as_bytes(), b"/", key].concat()
-    }
+/// Deletes listed objects. A failed deletion does not stop the others.
+#[derive(Default)]
+pub(crate) struct Deleter {
+    pub(crate) freed: Freed,
+    failure: Option<Error>,
+}
 
-    async fn delete(&mut self, objects: Vec<ListedObject>) -> Result<()> {
-        let results = match self.is_dry_run {
-            true => vec![Ok(true); objects.len()],
-            false => {
-                let deletions = Vec::from_iter(objects.iter().map(|it| self.unless_replaced(it)));
-                self.warehouse.delete_each(&deletions).await?
+impl Deleter {
+    /// Leaves the objects that were written again since their listing.
+    pub(crate) async fn delete(
+        &mut self,
+        warehouse: &Warehouse<'_>,
+        objects: &[Owned],
+    ) -> Result<()> {
+        let bucket = &warehouse.bucket;
+        // An object in MinIO's files has no record yet, so only its ETag can be compared.
+        let is_minio = warehouse.store().minio().backs(&bucket.name, bucket.incarnation);
+        let deletions = objects.iter().map(|(object, _)| Deletion {
+            condition: match is_minio {
+                true => Condition::Matches(object.etag.to_string()),
+                false => Condition::Record(object.operation),
+            },
+            ..Deletion::of(object.key.clone())
+        });
+        let results = warehouse.delete_each(&Vec::from_iter(deletions)).await?;
+        for ((object, _), result) in objects.iter().zip(results) {
+            match result {
+                Ok(true) => self.freed += Freed::file(object.size),
+                Ok(false) => {}
+                Err(error) => drop(self.failure.get_or_insert(error)),
             }
-        };
-        for (object, _) in objects.iter().zip(&results).filter(|it| matches!(it.1, Ok(true))) {
-            self.freed += Freed { snapshots: 0, files: 1, bytes: object.size };
         }
-        results.into_iter().try_for_each(|result| result.map(drop))
+        Ok(())
     }
 
-    /// An object in MinIO's files has no record yet, so only its ETag can be compared.
-    fn unless_replaced(&self, object: &ListedObject) -> Deletion {
-        let Warehouse { bucket, .. } = self.warehouse;
-        let condition = match self.warehouse.store().minio().backs(&bucket.name, bucket.incarnation)
-        {
-            true => Condition::Matches(object.etag.to_string()),
-            false => Condition::Record(object.operation),
-        };
-        Deletion { condition, ..Deletion::of(object.key.clone()) }
+    /// The first failure so far.
+    pub(crate) fn outcome(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
     }
+}
+
+/// Fails if there are [`Sweep::foreign_commits`].
+pub(crate) fn refuse_foreign_commits(files: &[ListedObject], remedy: &str) -> Result<()> {
+    let Some(last) = files.iter().max_by_key(|file| file.modified_ms) else { return Ok(()) };
+    let key = String::from_utf8_lossy(&last.key);
+    let name = key.rsplit('/').next().unwrap_or_default();
+    Err(invalid(format!("Another catalog has committed to this table, last in {name}. {remedy}")))
 }

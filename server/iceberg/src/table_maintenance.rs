@@ -1,154 +1,76 @@
-//! Maintains one table: expires snapshots, and deletes the files that only they used, old metadata
-//! files and orphans.
+//! Maintains one table in two steps. A run [marks](marking) the files that only expiring snapshots use,
+//! old metadata files and orphans, and then expires those snapshots. A run after the grace period
+//! [deletes](deletion) the marked files that are still unreferenced.
 //!
-//! Invariant: a file is deleted only if the metadata that was current after the file was listed
-//! does not need it. The commit that expires snapshots thus decides nothing about files, and its
-//! outcome may be unknown. Two nodes may maintain a table at once.
+//! The commit that expires snapshots thus decides nothing about files, and its outcome may be unknown.
+//! Two nodes may maintain a table at once.
 
+mod deletion;
+mod live;
+mod marking;
+mod restore;
 mod status;
 mod worker;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use basalt_engine::checksum::crc64;
-use basalt_store::ListedObject;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use crate::adopters::Adopters;
 use crate::error::{ErrorKind, Result, invalid};
 use crate::files::COPIES_TO_PARSE;
-use crate::location::{file_number, key_of};
-use crate::metadata::{Contents, Expiry, Mode};
+use crate::location::key_of;
+use crate::manifests::Status;
+use crate::metadata::{Contents, ExpiredSnapshots, Expiry, Mode};
 use crate::names::TableName;
+use crate::pending::{Batch, Marker, Pending};
 use crate::plan::{Plan, Subject};
-use crate::records::{Entry, Kind, Report, Run, UNSWEPT_BYTES_MAX};
-use crate::sweep::{NamedFiles, Ownership, Selection, Sweep};
+use crate::records::{Entry, Freed, Kind, Report, Run};
+use crate::sweep::{Deleter, NamedFiles, Sweep, refuse_foreign_commits};
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
+use deletion::Deletion;
+use live::{LiveFiles, check_gc};
+use marking::Marking;
 
 pub(crate) use worker::TableWorker;
 
-/// What a set of name digests takes for each.
-const NAME_BYTES: u64 = 16;
+const TAKE_OVER: &str = "Drop the table here without a purge, or register that file with overwrite. \
+    To discard those commits instead, run table maintenance with take-over.";
 
 /// How much a run does.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Request {
     pub(crate) is_dry_run: bool,
     /// Whether it looks for old metadata and orphans even if no snapshot has expired.
     pub(crate) always_sweeps: bool,
-    /// Whether the worker has started it. It then ends when table maintenance is turned off.
+    /// Whether the worker has started it. It then obeys the bucket policy, and ends when table
+    /// maintenance is turned off.
     pub(crate) is_scheduled: bool,
+    /// Whether the commits of another catalog are given up.
+    pub(crate) takes_over: bool,
 }
 
-/// The files that a table needs, by the last segment of their paths. However an engine spells the
-/// rest of a path, the file is kept. So is another with the same name.
+/// What a run has done, also after an error.
 #[derive(Default)]
-struct LiveNames(BTreeSet<u64>);
-
-impl LiveNames {
-    fn contains(&self, key: &[u8]) -> bool {
-        self.0.contains(&crc64(key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()))
-    }
+struct Outcome {
+    run: Option<Run>,
+    /// What waits for the end of its grace period, and when the first of it is due.
+    pending: Option<(Freed, Option<u64>)>,
+    /// All that was marked up to this time is deleted.
+    deleted_ms: Option<u64>,
+    /// Snapshots can no longer be restored, so the table may have released adopted files.
+    has_forgotten_snapshots: bool,
 }
 
-impl Collector for LiveNames {
-    fn add_file(&mut self, path: &str, is_live: bool) {
-        let Some(name) = path.rsplit('/').next().filter(|_| is_live) else { return };
-        self.0.insert(crc64(name.as_bytes()));
-        if name.contains('%') {
-            self.0.extend(basalt_wire::percent::decode(name, false).map(|it| crc64(it.as_bytes())));
-        }
-    }
-
-    fn add_manifest(&mut self, path: &str) {
-        self.add_file(path, true);
-    }
-
-    fn bytes(&self) -> u64 {
-        self.0.len() as u64 * NAME_BYTES
-    }
-}
-
-/// Selects what a table no longer needs, and follows the table's commits.
-struct Garbage<'a> {
-    warehouse: &'a Warehouse<'a>,
-    name: &'a TableName,
-    /// The entry whose metadata was added last.
-    seen: Entry,
-    uuid: String,
-    mode: Option<Mode>,
-    request: Request,
-    live: Walk<'a, LiveNames>,
-    /// The snapshots whose files do not count as live. In a real run, none after its commit.
-    ignored: BTreeSet<i64>,
-    /// A commit in progress has a file with a higher number than the current one, and the export names
-    /// none lower than this.
-    number_limit: Option<u64>,
-    orphaned_before_ms: u64,
-}
-
-impl Garbage<'_> {
-    async fn add(&mut self, entry: Entry, contents: &Contents) -> Result<()> {
-        if entry.id != self.seen.id || contents.uuid != self.uuid {
-            return Err(ErrorKind::CommitFailed.with("The table was replaced meanwhile."));
-        }
-        check_gc(contents)?;
-        let is_live = |id: &i64| !self.ignored.contains(id);
-        self.live.folders.clone_from(&entry.folders);
-        self.live
-            .add_snapshots(contents.snapshots.iter().filter(|it| is_live(&it.snapshot_id)))
-            .await?;
-        let statistics = contents.statistics.iter().filter(|it| is_live(&it.snapshot_id));
-        let statistics = statistics.map(|it| &it.statistics_path);
-        for path in statistics.chain(&contents.log).chain([&entry.metadata_location]) {
-            self.live.collector.add_file(path, true);
-        }
-        self.number_limit = self.number_limit.min(file_number(&entry.metadata_location));
-        (self.seen, self.mode) = (entry, contents.mode());
-        Ok(())
-    }
-
-    async fn follow(&mut self, always: bool) -> Result<()> {
-        let (warehouse, name, seen) = (self.warehouse, self.name, &self.seen);
-        let read = async || {
-            let entry = warehouse.entry(Kind::Table, name).await?;
-            if !always
-                && (&entry.id, &entry.metadata_location) == (&seen.id, &seen.metadata_location)
-            {
-                return Ok(None);
-            }
-            Ok(Some((warehouse.current_contents(name, &entry).await?, entry)))
-        };
-        match warehouse.retry(read).await? {
-            Some((contents, entry)) => self.add(entry, &contents).await,
-            None => Ok(()),
-        }
-    }
-}
-
-impl Selection for Garbage<'_> {
-    fn selects_metadata(&self, object: &ListedObject, may_be_orphan: bool) -> bool {
-        let numbers = file_number(&String::from_utf8_lossy(&object.key)).zip(self.number_limit);
-        let is_old = numbers.is_some_and(|(number, limit)| number <= limit);
-        let is_orphan = may_be_orphan && object.modified_ms < self.orphaned_before_ms;
-        (is_old || is_orphan) && !self.live.collector.contains(&object.key)
-    }
-
-    fn selects(&self, object: &ListedObject, ownership: Ownership) -> bool {
-        let may_go = match ownership {
-            Ownership::File | Ownership::Manifest => true,
-            Ownership::PossibleOrphan => object.modified_ms < self.orphaned_before_ms,
-            Ownership::DirectoryMarker => false,
-        };
-        may_go && !self.live.collector.contains(&object.key)
-    }
-
-    async fn confirm(&mut self) -> Result<bool> {
-        self.follow(false).await?;
-        self.warehouse.check_mode(self.request, self.mode).await.map(|()| true)
-    }
+/// A table as a run has found it.
+struct Found {
+    entry: Entry,
+    text: Bytes,
+    contents: Contents,
+    expiry: Expiry,
+    now_ms: u64,
 }
 
 impl Warehouse<'_> {
@@ -159,132 +81,139 @@ impl Warehouse<'_> {
         request: Request,
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let (id, mut run) = (self.entry(Kind::Table, name).await?.id, None);
-            let outcome = self.run_maintenance(name, request, &mut run).await;
+            let (id, mut outcome) = (self.entry(Kind::Table, name).await?.id, Outcome::default());
+            let result = self.run_maintenance(name, request, &mut outcome).await;
             let report = |entry: &Entry| {
-                let mut report = Report {
-                    checked_ms: self.now_ms(),
-                    is_dry_run: request.is_dry_run,
-                    ..entry.report.clone().unwrap_or_default()
-                };
-                report.set_problem(outcome.as_ref().err());
-                if outcome.is_ok() && run.is_some_and(|run| !run.dry_run) {
-                    report.unswept = None;
-                }
-                report.last = run.or(report.last);
-                report.total += run.filter(|run| !run.dry_run).unwrap_or_default().freed;
-                (entry.id == id).then(|| Entry { report: Some(report), ..entry.clone() })
+                let mut entry = Some(entry).filter(|it| it.id == id)?.clone();
+                let report = entry.report.get_or_insert_default();
+                (report.checked_ms, report.is_dry_run) = (self.now_ms(), request.is_dry_run);
+                report.set_problem(result.as_ref().err());
+                outcome.add_to(report);
+                let may_have_released =
+                    outcome.has_forgotten_snapshots && !entry.adopted.is_empty();
+                entry.summary = entry.summary.filter(|_| !may_have_released);
+                Some(entry)
             };
             let stored = self.amend(name, report).await;
-            outcome.and(stored.map(drop))
+            result.and(stored.map(drop))
         })
     }
 
-    /// `run` holds what was freed, also after an error.
     async fn run_maintenance(
         &self,
         name: &TableName,
         request: Request,
-        run: &mut Option<Run>,
+        outcome: &mut Outcome,
     ) -> Result<()> {
-        let (Request { is_dry_run, always_sweeps, .. }, now_ms) = (request, self.confirmed_ms()?);
+        let now_ms = self.confirmed_ms()?;
         let read = async || {
             let entry = self.entry(Kind::Table, name).await?;
-            Ok((self.decide_expiry(name, &entry, now_ms).await?, entry))
+            let (text, contents, expiry) = self.decide_expiry(name, &entry, now_ms).await?;
+            Ok(Found { entry, text, contents, expiry, now_ms })
         };
-        let ((contents, expiry), entry) = self.retry(read).await?;
-        check_gc(&contents)?;
+        let found = self.retry(read).await?;
+        let Found { entry, contents, expiry, .. } = &found;
+        check_gc(contents)?;
         if entry.is_standby() {
             return Err(invalid(
                 "The table was imported, and the site that commits to it maintains it. A commit here changes that.",
             ));
         }
-        self.check_other_sites(&entry, &contents).await?;
-        if expiry.is_empty() && !always_sweeps && unswept_file(&entry).is_none() {
+        self.check_allowed(request, entry, contents.mode()).await?;
+        self.check_other_sites(entry, contents).await?;
+        let (grace_ms, pending) = (contents.grace_period_ms()?, self.pending(&entry.id).await?);
+        let is_due = !request.is_dry_run && found.due_ms(&pending, grace_ms).is_some();
+        if expiry.is_empty() && !request.always_sweeps && !is_due {
             return Ok(());
         }
 
         // All manifests are read before anything changes.
-        let mut garbage = Garbage {
-            warehouse: self,
-            name,
-            seen: entry.clone(),
-            uuid: contents.uuid.clone(),
-            mode: contents.mode(),
-            request,
-            live: Walk::new(self, &entry.folders, LiveNames::default(), OnDamage::Fail),
-            ignored: expiry.snapshots.clone(),
-            number_limit: file_number(&entry.metadata_location),
-            orphaned_before_ms: now_ms.saturating_sub(contents.orphan_age_ms()?),
-        };
-        garbage.add(entry.clone(), &contents).await?;
-        let mut expired = Walk::new(self, &entry.folders, NamedFiles::default(), OnDamage::Fail);
-        expired.visited.clone_from(&garbage.live.visited);
-        add_expired(&mut expired, &contents, &expiry).await?;
-        if let Some(file) = unswept_file(&entry) {
-            garbage.live.collector.add_file(&file, true);
-            self.add_unswept(&mut expired, &file, now_ms).await?;
+        let mut live = LiveFiles::read((self, name), (entry, contents), &expiry.snapshots).await?;
+        let mut adopters = Adopters::new(self, entry);
+        // Marks and expiry destroy nothing, so another table's damage stops only the deletion.
+        let doubt = Box::pin(adopters.refresh()).await;
+        let marking = self.mark(&found, request, (&live, &adopters, &pending));
+        let (run, unreferenced) = Box::pin(marking).await?;
+        let run = outcome.run.insert(run);
+        if request.is_dry_run {
+            run.freed = Freed { snapshots: expiry.snapshots.len() as u64, ..unreferenced };
+            return doubt;
         }
+        drop(pending);
+        run.freed.snapshots = self.expire((name, &entry.id), request, expiry, now_ms).await?;
+        let pending = self.pending(&entry.id).await?;
+        outcome.pending = Some(waiting(unreferenced, &pending.batches, grace_ms));
+        let Some(due_ms) = found.due_ms(&pending, grace_ms) else { return Ok(()) };
 
-        let mut sweep = Sweep::new(self, &entry, &contents).await?;
-        sweep.is_dry_run = is_dry_run;
-
-        let run = run.insert(Run { timestamp_ms: now_ms, dry_run: is_dry_run, ..Run::default() });
-        if is_dry_run {
-            run.freed.snapshots = expiry.snapshots.len() as u64;
-        } else {
-            if !expiry.is_empty() {
-                self.note_unswept(name, &entry).await?;
-            }
-            run.freed.snapshots = self.expire((name, &entry.id), request, &expiry, now_ms).await?;
-            garbage.ignored.clear();
-            garbage.follow(true).await?;
-            self.refresh_export(&name.key()).await?;
-        }
-        let logged = BTreeSet::from_iter(contents.log.iter().chain([&entry.metadata_location]));
-        let is_logged = |key: &str| logged.contains(&format!("s3://{}/{key}", self.name()));
-        let swept = async {
-            sweep.delete_metadata(&mut garbage, is_logged).await?;
-            sweep.delete_files(&mut garbage, &expired.collector).await
-        };
-        let outcome = swept.await;
-        run.freed += sweep.freed;
-        run.keeps_orphans = !sweep.can_find_orphans();
-        outcome
+        doubt?;
+        Box::pin(self.check_replication_targets(entry, contents)).await?;
+        let (live, adopters, marker) = (&mut live, &mut adopters, Marker::new(self, entry));
+        let deleter = Deleter::default();
+        let mut deletion =
+            Deletion { warehouse: self, request, live, adopters, marker, deleter, due_ms };
+        let result =
+            Box::pin(deletion.run(name, &Sweep::new(self, (entry, contents), &pending))).await;
+        let (freed, due) = (deletion.deleter.freed, pending.until(due_ms));
+        run.freed += freed;
+        outcome.pending =
+            Some(waiting(unreferenced.less(freed), &pending.batches[due.len()..], grace_ms));
+        result?;
+        outcome.has_forgotten_snapshots = due.iter().any(|batch| batch.snapshots() > 0);
+        self.remove_batches(due).await.map(|()| outcome.deleted_ms = Some(due_ms))
     }
 
-    /// Lets the next run finish the deletions if this one is interrupted after its commit.
-    async fn note_unswept(&self, name: &TableName, before: &Entry) -> Result<()> {
-        let file = before.metadata_location.rsplit('/').next();
-        let unswept = file.filter(|it| it.len() <= UNSWEPT_BYTES_MAX).map(str::to_owned);
-        let note = |entry: &Entry| {
-            let report =
-                Report { unswept: unswept.clone(), ..entry.report.clone().unwrap_or_default() };
-            (entry.id == before.id).then(|| Entry { report: Some(report), ..entry.clone() })
-        };
-        self.amend(name, note).await.map(drop)
-    }
-
-    /// Adds what remains of the snapshots that had expired in an earlier metadata file.
-    async fn add_unswept(
-        &self,
-        walk: &mut Walk<'_, NamedFiles>,
-        file: &str,
-        now_ms: u64,
-    ) -> Result<()> {
-        let read = async {
-            let Some(file) = self.read_file(key_of(self.name(), file)?, COPIES_TO_PARSE).await?
-            else {
-                return Ok(None);
-            };
-            self.expiry_in(file.text, now_ms).await.map(Some)
-        };
-        walk.on_damage = OnDamage::Skip;
-        match read.await {
-            Ok(Some((contents, expiry))) => add_expired(walk, &contents, &expiry).await,
-            Err(error) if !error.is_permanent() => Err(error),
-            _ => Ok(()),
+    /// Returns the run, and all that is unreferenced.
+    async fn mark<'a>(
+        &'a self,
+        found: &'a Found,
+        request: Request,
+        (live, adopters, pending): (&'a LiveFiles<'a>, &'a Adopters<'a>, &'a Pending),
+    ) -> Result<(Run, Freed)> {
+        let Found { entry, contents, expiry, now_ms, .. } = found;
+        let mut expiring = Walk::new(self, &entry.folders, NamedFiles::default(), OnDamage::Fail);
+        expiring.visited.clone_from(live.visited());
+        let expires = |id: i64| expiry.snapshots.contains(&id);
+        for file in contents.statistics.iter().filter(|it| expires(it.snapshot_id)) {
+            expiring.collector.add_file(&file.statistics_path, Status::Existing);
         }
+        expiring
+            .add_snapshots(contents.snapshots.iter().filter(|it| expires(it.snapshot_id)))
+            .await?;
+
+        let sweep = Sweep::new(self, (entry, contents), pending);
+        let given_up = &sweep.foreign_commits().await?;
+        if !request.takes_over {
+            refuse_foreign_commits(given_up, TAKE_OVER)?;
+        }
+        let mut marker = (!request.is_dry_run).then(|| Marker::new(self, entry));
+        if let Some(marker) = &mut marker
+            && !expiry.snapshots.is_empty()
+            && contents.grace_period_ms()? > 0
+        {
+            let (text, ids) = (found.text.clone(), expiry.snapshots.clone());
+            let expired =
+                self.catalog.compute(text.len(), move || ExpiredSnapshots::of(&text, &ids));
+            let file = key_of(self.name(), &entry.metadata_location)?;
+            let beside = &file[..file.rfind('/').map_or(0, |slash| slash + 1)];
+            marker.keep_snapshots(beside, &expired.await?).await?;
+        }
+        let orphaned_before_ms = now_ms.saturating_sub(contents.orphan_age_ms()?);
+        let (unreferenced, adopted) = Default::default();
+        let mut marking =
+            Marking { live, adopters, marker, orphaned_before_ms, given_up, unreferenced, adopted };
+        sweep.visit_metadata(&mut marking).await?;
+        sweep.visit_files(&mut marking, &expiring.collector).await?;
+        if let Some(marker) = &mut marking.marker {
+            marker.flush().await?;
+        }
+        let run = Run {
+            timestamp_ms: *now_ms,
+            dry_run: request.is_dry_run,
+            keeps_orphans: !sweep.can_find_orphans(),
+            files_kept_for_other_tables: marking.adopted.files,
+            freed: Freed::default(),
+        };
+        Ok((run, marking.unreferenced))
     }
 
     async fn decide_expiry(
@@ -292,16 +221,12 @@ impl Warehouse<'_> {
         name: &TableName,
         entry: &Entry,
         now_ms: u64,
-    ) -> Result<(Contents, Expiry)> {
+    ) -> Result<(Bytes, Contents, Expiry)> {
         let text = self.current_metadata(name, entry, COPIES_TO_PARSE).await?.text;
-        self.expiry_in(text, now_ms).await
-    }
-
-    async fn expiry_in(&self, text: Bytes, now_ms: u64) -> Result<(Contents, Expiry)> {
         let bytes = text.len();
         let decide = move || {
             let contents = Contents::parse(&text)?;
-            contents.expiry(now_ms.cast_signed()).map(|expiry| (contents, expiry))
+            contents.expiry(now_ms.cast_signed()).map(|expiry| (text, contents, expiry))
         };
         self.catalog.compute(bytes, decide).await
     }
@@ -320,9 +245,9 @@ impl Warehouse<'_> {
             let _turn = turn.lock().await;
             let before = self.read_to_change(&name.key()).await?;
             let entry = before.entry_of(Kind::Table, name)?;
-            let (contents, mut expiry) = self.decide_expiry(name, entry, now_ms).await?;
+            let (_, contents, mut expiry) = self.decide_expiry(name, entry, now_ms).await?;
             check_gc(&contents)?;
-            self.check_mode(request, contents.mode()).await?;
+            self.check_allowed(request, entry, contents.mode()).await?;
             expiry.snapshots.retain(|id| planned.snapshots.contains(id));
             if entry.id != id || expiry.is_empty() {
                 return Ok(0);
@@ -335,37 +260,48 @@ impl Warehouse<'_> {
         .await
     }
 
-    async fn check_mode(&self, request: Request, of_table: Option<Mode>) -> Result<()> {
-        if request.is_scheduled && !request.is_dry_run && self.mode_of(of_table).await? != Mode::On
-        {
+    /// Fails if the worker may no longer change the table.
+    async fn check_allowed(
+        &self,
+        request: Request,
+        entry: &Entry,
+        mode: Option<Mode>,
+    ) -> Result<()> {
+        if !request.is_scheduled || request.is_dry_run {
+            return Ok(());
+        }
+        if self.mode_of(mode).await? != Mode::On {
             return Err(ErrorKind::CommitFailed.with("It was turned off meanwhile."));
         }
-        Ok(())
+        let file = key_of(self.name(), &entry.metadata_location)?;
+        match self.catalog.auth.denied_to_table_maintenance(self.name(), &entry.folders, file).await? {
+            None => Ok(()),
+            Some(action) => Err(ErrorKind::Forbidden.with(format!(
+                "The bucket policy denies {action} in the table's location. Change the policy, or set the table property basalt.maintenance to off."
+            ))),
+        }
     }
 }
 
-async fn add_expired(
-    walk: &mut Walk<'_, NamedFiles>,
-    contents: &Contents,
-    expiry: &Expiry,
-) -> Result<()> {
-    let is_expired = |id: i64| expiry.snapshots.contains(&id);
-    for file in contents.statistics.iter().filter(|it| is_expired(it.snapshot_id)) {
-        walk.collector.add_file(&file.statistics_path, true);
+impl Found {
+    /// The time up to which marks are due, if there is a deletion to begin or to finish.
+    fn due_ms(&self, pending: &Pending, grace_ms: u64) -> Option<u64> {
+        let limit_ms = if grace_ms == 0 { u64::MAX } else { self.now_ms.saturating_sub(grace_ms) };
+        pending.until(limit_ms).last().map(|batch| batch.marked_ms).max(self.entry.deleting_ms())
     }
-    walk.add_snapshots(contents.snapshots.iter().filter(|it| is_expired(it.snapshot_id))).await
 }
 
-fn unswept_file(entry: &Entry) -> Option<String> {
-    let (directory, _) = entry.metadata_location.rsplit_once('/')?;
-    Some(format!("{directory}/{}", entry.report.as_ref()?.unswept.as_ref()?))
+impl Outcome {
+    fn add_to(&self, report: &mut Report) {
+        report.last = self.run.or(report.last);
+        report.total += self.run.filter(|run| !run.dry_run).unwrap_or_default().freed;
+        (report.pending, report.due_ms) = self.pending.unwrap_or((report.pending, report.due_ms));
+        report.deleting_ms = report.deleting_ms.filter(|ms| Some(*ms) > self.deleted_ms);
+    }
 }
 
-fn check_gc(contents: &Contents) -> Result<()> {
-    match contents.allows_deletes() {
-        true => Ok(()),
-        false => Err(invalid(
-            "The property gc.enabled is not true, so another table may use these files. Leave table maintenance off for this table, unless you know that none does.",
-        )),
-    }
+fn waiting(files: Freed, batches: &[Batch], grace_ms: u64) -> (Freed, Option<u64>) {
+    let pending = Freed { snapshots: batches.iter().map(Batch::snapshots).sum(), ..files };
+    let due_ms = batches.first().map(|batch| batch.marked_ms.saturating_add(grace_ms));
+    (pending, due_ms.filter(|_| pending != Freed::default()))
 }

@@ -106,9 +106,10 @@ impl Warehouse<'_> {
         Box::pin(self.retry(async move || {
             let before = self.read_to_change(&name.key()).await?;
             refuse_existing(&before, kind, name)?;
-            let uuid = match request.location.as_deref().filter(|it| !it.is_empty()) {
-                Some(location) if request.is_staged() => self.staged_uuid(name, location).await?,
-                _ => self.new_uuid(),
+            let location = request.location.as_deref().filter(|it| !it.is_empty());
+            let uuid = match request.is_staged() {
+                true => self.staged_uuid(name, location).await?,
+                false => self.new_uuid(),
             };
             let shared = Arc::clone(request);
             let build = move |context: &Context<'_>| metadata::create(kind, &shared, context);

@@ -9,10 +9,11 @@ use basalt_store::shared_memory::Charge;
 use futures_util::future::{LocalBoxFuture, join_all};
 use sha2::{Digest, Sha256};
 
+use crate::avro::Damage;
 use crate::error::{Error, Result, invalid};
 use crate::files::read_body;
 use crate::location::{is_inside, literal_key};
-use crate::manifests::{self, Damage, Manifest};
+use crate::manifests::{self, Manifest, Status};
 use crate::metadata::Snapshot;
 use crate::warehouse::Warehouse;
 
@@ -23,13 +24,17 @@ const CHUNKS_PER_TURN: u32 = 64;
 /// For the manifests that a chunk of lists adds. That is about 100,000 of them.
 const LISTED_BYTES_MAX: usize = 24 << 20;
 const FILE_BYTES_MAX: u64 = 128 << 20;
+/// Of a manifest list, this holds the header and the first entries.
+const START_BYTES: u64 = 32 << 10;
+const MISSING: &str = "it does not exist";
+const OUTSIDE: &str = "it is outside the table's location";
 /// What a set of digests takes for each.
 pub(crate) const DIGEST_BYTES: u64 = 28;
 
 /// Gathers what a walk finds. It moves to the thread that parses the manifests.
 pub(crate) trait Collector: Default + Send + 'static {
-    /// A data or delete file. It is not live if its manifest only records its removal.
-    fn add_file(&mut self, path: &str, is_live: bool);
+    /// A data or delete file.
+    fn add_file(&mut self, path: &str, status: Status);
     /// A manifest list or manifest.
     fn add_manifest(&mut self, _path: &str) {}
     fn bytes(&self) -> u64;
@@ -39,7 +44,15 @@ pub(crate) trait Collector: Default + Send + 'static {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnDamage {
     Fail,
+    /// Fails for a file that exists, since an engine may be able to read it.
+    SkipMissing,
     Skip,
+}
+
+impl OnDamage {
+    pub(crate) fn for_adoption(skips_unreadable: bool) -> Self {
+        if skips_unreadable { Self::Skip } else { Self::SkipMissing }
+    }
 }
 
 /// After an error, it has not collected everything and must be dropped.
@@ -48,9 +61,10 @@ pub(crate) struct Walk<'a, C> {
     pub(crate) folders: Vec<String>,
     /// The digests of the lists and manifests that were read.
     pub(crate) visited: BTreeSet<u128>,
-    /// If set, only the manifests that these snapshots have added are read.
-    pub(crate) added_by: Option<BTreeSet<i64>>,
+    /// If set, only the manifests that this snapshot has added are read.
+    pub(crate) added_by: Option<i64>,
     pub(crate) on_damage: OnDamage,
+    pub(crate) has_skipped: bool,
     warehouse: &'a Warehouse<'a>,
     memory: Charge,
 }
@@ -70,8 +84,8 @@ impl<'a, C: Collector> Walk<'a, C> {
         on_damage: OnDamage,
     ) -> Self {
         let (folders, memory) = (folders.to_vec(), warehouse.store().shared_memory().charge(0));
-        let (visited, added_by) = Default::default();
-        Self { collector, folders, visited, added_by, warehouse, on_damage, memory }
+        let (visited, added_by, has_skipped) = Default::default();
+        Self { collector, folders, visited, added_by, has_skipped, warehouse, on_damage, memory }
     }
 
     pub(crate) async fn add_snapshots(
@@ -100,15 +114,42 @@ impl<'a, C: Collector> Walk<'a, C> {
                 let new =
                     lists.iter().filter(|list| self.visited.insert(path_digest(list.as_bytes())));
                 let new = Vec::from_iter(new.map(|list| (*list, 0)));
-                let mut manifests = &self.read_lists(&new).await?[..];
-                while !manifests.is_empty() {
-                    let (batch, rest) = manifests.split_at(batch_length(manifests));
-                    self.read_manifests(batch).await?;
-                    manifests = rest;
-                }
+                let manifests = self.read_lists(&new).await?;
+                self.add_manifests(&manifests).await?;
             }
             Ok(())
         })
+    }
+
+    /// Reads only the manifests in which a snapshot has added its `files`, if its list begins with them.
+    /// That takes the same time however long the list is. Returns whether it does.
+    pub(crate) async fn add_additions(
+        &mut self,
+        list: &str,
+        snapshot: i64,
+        files: u64,
+    ) -> Result<bool> {
+        let key =
+            literal_key(self.warehouse.name(), list).filter(|it| is_inside(&self.folders, it));
+        let Some(key) = key else { return Ok(false) };
+        let Some((info, body)) = self.warehouse.open_file(key, START_BYTES).await? else {
+            return Ok(false);
+        };
+        let start = read_body(body, info.size.min(START_BYTES)).await?;
+        let parse = move || Ok(manifests::read_additions(&start, snapshot, files));
+        match self.warehouse.catalog.compute(usize::MAX, parse).await? {
+            Some(manifests) => Box::pin(self.add_manifests(&manifests)).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    async fn add_manifests(&mut self, mut manifests: &[Manifest]) -> Result<()> {
+        while !manifests.is_empty() {
+            let (batch, rest) = manifests.split_at(batch_length(manifests));
+            self.read_manifests(batch).await?;
+            manifests = rest;
+        }
+        Ok(())
     }
 
     /// Returns the manifests that were not visited before.
@@ -117,12 +158,11 @@ impl<'a, C: Collector> Walk<'a, C> {
             return Ok(Vec::new());
         }
         let files = self.fetch_all(lists).await?;
-        let (mut visited, added_by) = (std::mem::take(&mut self.visited), self.added_by.clone());
+        let (mut visited, added_by) = (std::mem::take(&mut self.visited), self.added_by);
         let parse = move || {
             let (mut manifests, mut damages) = (Vec::new(), Vec::new());
-            let is_wanted = |it: &Manifest| {
-                added_by.as_ref().zip(it.added_by).is_none_or(|(ids, id)| ids.contains(&id))
-            };
+            let is_wanted =
+                |it: &Manifest| added_by.zip(it.added_by).is_none_or(|(wanted, id)| wanted == id);
             let mut bytes = 0;
             for (path, file) in files {
                 let add = |it: Manifest| {
@@ -159,7 +199,7 @@ impl<'a, C: Collector> Walk<'a, C> {
         let parse = move || {
             let mut damages = Vec::new();
             for (path, file) in files {
-                let add = |path: &str, is_live| collector.add_file(path, is_live);
+                let add = |path: &str, status| collector.add_file(path, status);
                 let read = file.and_then(|file| manifests::read_manifest(&file, add));
                 damages.extend(read.err().map(|damage| (path, damage)));
             }
@@ -189,9 +229,9 @@ impl<'a, C: Collector> Walk<'a, C> {
     async fn fetch(&self, path: &str, bytes_min: u64) -> Result<Vec<u8>> {
         let key = literal_key(self.warehouse.name(), path);
         let key = key.filter(|key| is_inside(&self.folders, key));
-        let key = key.ok_or_else(|| invalid("it is outside the table's location"))?;
+        let key = key.ok_or_else(|| invalid(OUTSIDE))?;
         let file = self.warehouse.open_file(key, FILE_BYTES_MAX).await?;
-        match file.ok_or_else(|| invalid("it does not exist"))? {
+        match file.ok_or_else(|| invalid(MISSING))? {
             (info, _) if info.size > FILE_BYTES_MAX => {
                 Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")))
             }
@@ -210,10 +250,12 @@ impl<'a, C: Collector> Walk<'a, C> {
         }
     }
 
-    fn damaged(&self, what: &str, damage: &str) -> Result<()> {
+    fn damaged(&mut self, what: &str, damage: &str) -> Result<()> {
+        self.has_skipped = true;
         match self.on_damage {
             OnDamage::Skip => Ok(()),
-            OnDamage::Fail => Err(invalid(format!(
+            OnDamage::SkipMissing if [MISSING, OUTSIDE].contains(&damage) => Ok(()),
+            OnDamage::Fail | OnDamage::SkipMissing => Err(invalid(format!(
                 "Cannot read {what}: {}. Restore it. Otherwise use a query engine to roll back the branches that need it, and to expire the snapshots that do.",
                 damage.trim_end_matches('.')
             ))),

@@ -8,6 +8,8 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Random, SpawnBlocking};
 use basalt_iam::identity::Identities;
 use basalt_jobs::Jobs;
+use basalt_s3::auth::Authorizer;
+use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_store::rules::replication::uuid;
@@ -26,6 +28,8 @@ pub struct Catalog {
     pub(crate) store: Store,
     pub(crate) events: Rc<Notifier>,
     pub(crate) identities: Identities,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) replication: Rc<ReplicationConfig>,
     pub(crate) files: FileCache,
     pub(crate) in_use: InUseCache,
     records: RefCell<Rc<dyn RecordStore>>,
@@ -43,11 +47,18 @@ pub(crate) struct Warehouse<'a> {
 }
 
 impl Catalog {
-    pub fn new(store: &Store, events: Rc<Notifier>, identities: Identities) -> Rc<Self> {
+    pub fn new(
+        store: &Store,
+        events: Rc<Notifier>,
+        auth: Rc<Authorizer>,
+        replication: Rc<ReplicationConfig>,
+    ) -> Rc<Self> {
         let catalog = Rc::new(Self {
             store: store.clone(),
             events,
-            identities,
+            identities: auth.identities.clone(),
+            auth,
+            replication,
             in_use: InUseCache::default(),
             files: FileCache::new(&store.shared_memory()),
             records: RefCell::new(Rc::new(store.catalog_records())),
@@ -99,6 +110,11 @@ impl Warehouse<'_> {
 
     pub(crate) fn name(&self) -> &str {
         &self.bucket.name
+    }
+
+    /// `BUCKET/KEY`.
+    pub(crate) fn path_of(&self, key: &[u8]) -> Vec<u8> {
+        [self.name().as_bytes(), b"/", key].concat()
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

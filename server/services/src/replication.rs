@@ -11,6 +11,7 @@ mod link;
 mod queue;
 pub mod scheduler;
 mod target_check;
+mod target_reader;
 mod targets;
 mod transfer;
 

@@ -376,6 +376,21 @@ fn no_operation_gets_round_a_denial_of_the_tables_folder() {
     root(&world).expect("POST", "maintenance", &json!({"mode": "on"}));
     let collects = json!({"action": "set-properties", "updates": {"gc.enabled": "true"}});
     assert_eq!([collects, update].map(|it| ann.update("hr.pay", &it).0), [403, 200]);
+
+    let mut writer = Writer::new(&world);
+    (0..2).for_each(|_| drop(writer.commit("hr.pay", Change::Append)));
+    let set = |name: &str, kind: &str, id: i64, kept: Option<i64>| json!({"action": "set-snapshot-ref", "ref-name": name, "type": kind, "snapshot-id": id, "min-snapshots-to-keep": kept});
+    let changes = [
+        (set("v1", "tag", 1, None), 200),
+        (set("v1", "tag", 2, None), 403),
+        (json!({"action": "remove-snapshot-ref", "ref-name": "v1"}), 403),
+        (set("main", "branch", 2, Some(9)), 200),
+        (set("main", "branch", 2, None), 200),
+        (set("main", "branch", 2, Some(1)), 403),
+    ];
+    for (change, status) in changes {
+        assert_eq!(ann.update("hr.pay", &change).0, status, "{change}");
+    }
 }
 
 #[test]

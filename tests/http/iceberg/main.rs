@@ -5,6 +5,8 @@
 mod access;
 mod api;
 mod bucket;
+mod doubt;
+mod grace_period;
 mod histories;
 mod image;
 mod maintenance;

@@ -11,17 +11,21 @@ use serde_json::{Value, json};
 use crate::writer::{Writer, files, let_pass, put_all, set_properties, start_workers};
 use crate::{Reply, assert_fails, lake, root};
 
-const TABLE: &str = "sales.a";
-const STATUS: &str = "namespaces/sales/tables/a/maintenance";
-const HOUR_MS: u64 = DAY_MS / 24;
+pub(crate) const TABLE: &str = "sales.a";
+pub(crate) const STATUS: &str = "namespaces/sales/tables/a/maintenance";
+pub(crate) const GRACE_PERIOD: &str = "basalt.maintenance.grace-period-ms";
+pub(crate) const HOUR_MS: u64 = DAY_MS / 24;
+
+/// An [`old_table_with`] no grace period.
+fn old_table(world: &World) -> Writer<'_> {
+    old_table_with(world, json!({GRACE_PERIOD: "0"}))
+}
 
 /// Six snapshots, all past the retention of an hour. The third and the fifth replace all data.
-fn old_table(world: &World) -> Writer<'_> {
+pub(crate) fn old_table_with(world: &World, mut properties: Value) -> Writer<'_> {
     root(world).create(TABLE, Some("s3://bucket/a"));
-    let properties = json!({
-        "history.expire.max-snapshot-age-ms": HOUR_MS.to_string(),
-        "write.metadata.previous-versions-max": "2",
-    });
+    properties["history.expire.max-snapshot-age-ms"] = HOUR_MS.to_string().into();
+    properties["write.metadata.previous-versions-max"] = "2".into();
     set_properties(world, TABLE, &properties);
     let mut writer = Writer::new(world);
     for change in [Append, Append, Overwrite, Append, Overwrite, Append] {
@@ -31,11 +35,11 @@ fn old_table(world: &World) -> Writer<'_> {
     writer
 }
 
-fn maintain(world: &World, is_dry_run: bool) -> Reply {
+pub(crate) fn maintain(world: &World, is_dry_run: bool) -> Reply {
     root(world).call("POST", STATUS, &json!({"dry-run": is_dry_run}))
 }
 
-fn snapshot_ids(world: &World) -> Value {
+pub(crate) fn snapshot_ids(world: &World) -> Value {
     let table = root(world).load(TABLE).1;
     let snapshots = table["metadata"]["snapshots"].as_array().expect("snapshots");
     snapshots.iter().map(|snapshot| snapshot["snapshot-id"].clone()).collect()
@@ -55,6 +59,7 @@ fn it_keeps_branches_and_tags_and_deletes_all_that_only_expired_snapshots_used()
     root(&world).update(TABLE, &tag);
     let branch = writer.prepare(TABLE, ("audit", Some(3)), Append);
     root(&world).expect("POST", &table_path(TABLE), &branch);
+    let_pass(&world, 2 * HOUR_MS);
     let before = files(&world);
 
     let dry = maintain(&world, true).1;
@@ -130,13 +135,15 @@ fn it_is_off_until_a_table_or_its_bucket_turns_it_on() {
 #[test]
 fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
     let world = lake();
-    let metadata = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata"].to_string();
-    root(&world).send("PUT", "/bucket/a/metadata/00001-b.metadata.json", metadata.as_bytes());
-    let remaining = [0, 4 * DAY_MS].map(|ms| {
+    let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
+    set_properties(&world, TABLE, &json!({"lost": "true"}));
+    let request = json!({"name": "a", "metadata-location": first, "overwrite": true});
+    root(&world).expect("POST", "namespaces/sales/register", &request);
+    let remaining = [0, 4 * DAY_MS, 4 * DAY_MS].map(|ms| {
         let_pass(&world, ms);
         (maintain(&world, false).0, files(&world).len())
     });
-    assert_eq!(remaining, [(200, 2), (200, 1)]);
+    assert_eq!(remaining, [(200, 2), (200, 2), (200, 1)]);
 }
 
 #[test]
@@ -147,9 +154,10 @@ fn it_changes_nothing_unless_it_can_read_every_manifest() {
         let before = &file[..file.len() - 1];
         before.windows(16).rposition(|it| it == BLOCK_END).expect("two blocks") + 16
     }
-    let with_empty_block: Damage = |file| {
-        let (start, rest) = file.split_at(last_block(&file));
-        Some([start, b"\0\0", BLOCK_END, rest].concat())
+    let with_uncounted_record: Damage = |mut file| {
+        let count = last_block(&file);
+        file[count] = 0;
+        Some(file)
     };
     let cases: [(&str, Damage, &str); 6] = [
         ("snap-6.avro", |_| None, "does not exist"),
@@ -157,7 +165,7 @@ fn it_changes_nothing_unless_it_can_read_every_manifest() {
         ("snap-6.avro", |_| Some(b"PAR1 another format".to_vec()), "not valid Avro"),
         ("5-m0.avro", |file| Some(vec![7; file.len()]), "not valid Avro"),
         ("5-m0.avro", |file| Some(file[..last_block(&file)].to_vec()), "truncated"),
-        ("5-m0.avro", with_empty_block, "empty block"),
+        ("5-m0.avro", with_uncounted_record, "other records than it says"),
     ];
     for (name, damage, reason) in cases {
         let world = lake();
@@ -183,6 +191,7 @@ fn it_refuses_shared_files_and_settings_that_it_cannot_follow() {
     for (name, value, reason) in [
         ("basalt.maintenance", "true", "on, off or dry-run"),
         ("basalt.maintenance.orphan-age-ms", "5", "at least"),
+        (GRACE_PERIOD, "3d", "whole number"),
         ("basalt.maintenance.enabled", "on", "unknown"),
     ] {
         let update = json!({"action": "set-properties", "updates": {name: value}});
@@ -216,6 +225,7 @@ fn with_a_days_retention_day_30_costs_what_day_2_does() {
     root(&world).create(TABLE, Some("s3://bucket/a"));
     let properties = json!({
         "basalt.maintenance": "on",
+        GRACE_PERIOD: "0",
         "history.expire.max-snapshot-age-ms": DAY_MS.to_string(),
         "write.metadata.previous-versions-max": "5",
     });

@@ -82,6 +82,7 @@ fn a_clone_deletes_no_file_of_its_original() {
             downgrade_entries(&world);
         }
         let properties = json!({
+            "basalt.maintenance.grace-period-ms": "0",
             "history.expire.max-snapshot-age-ms": "1",
             "write.metadata.delete-after-commit.enabled": "true",
             "write.metadata.previous-versions-max": "1",
@@ -238,4 +239,37 @@ fn a_purge_waits_for_a_disabled_key() {
     let_pass(&world, basalt_store::DAY_MS);
     expected.extend(writer.needed("sales.b"));
     assert_eq!(files(&world), expected);
+}
+
+#[test]
+fn the_name_of_a_folder_does_not_make_it_a_tables_own() {
+    let world = lake();
+    let foreign = put_all(&world, &["export-20260104120000123456/data/part-0.parquet"]);
+    root(&world).create("sales.a", Some("s3://bucket/export-20260104120000123456"));
+    assert_eq!((root(&world).purge("sales.a").0, files(&world)), (204, foreign));
+}
+
+#[test]
+fn hidden_paths_are_no_orphans() {
+    let world = lake();
+    root(&world).create("sales.a", Some("s3://bucket/a"));
+    let hidden = put_all(&world, &["a/data/_delta_log/1.checkpoint.parquet", "a/data/.a.parquet"]);
+    put_all(&world, &["a/data/a_b/orphan.parquet"]);
+    assert_eq!((root(&world).purge("sales.a").0, files(&world)), (204, hidden));
+}
+
+#[test]
+fn a_purge_keeps_the_adopted_files_and_not_their_neighbours() {
+    let world = lake();
+    let mut writer = Writer::new(&world);
+    root(&world).create("sales.a", Some("s3://bucket/a"));
+    root(&world).create("sales.b", None);
+    for number in 0..40 {
+        writer.commit("sales.a", Append);
+        let file = format!("s3://bucket/a/data/day=a%2Fb/{}.parquet", writer.last_id);
+        if number % 2 == 0 {
+            writer.commit("sales.b", Adopt(&file));
+        }
+    }
+    assert_eq!((root(&world).purge("sales.a").0, files(&world)), (204, writer.needed("sales.b")));
 }

@@ -6,7 +6,9 @@ use basalt_fixture::iceberg::{identifier, table_path};
 use basalt_fixture::world::World;
 use serde_json::{Value, json};
 
-use crate::writer::{Writer, downgrade_entries, expire_everything, files, put_all, set_properties};
+use crate::writer::{
+    Writer, downgrade_entries, expire_everything, files, let_pass, put_all, set_properties,
+};
 use crate::{assert_fails, keys, lake, root};
 
 fn other_site() -> World {
@@ -130,4 +132,33 @@ fn a_standby_follows_a_rename_and_purges_no_file_of_the_primary() {
     assert_eq!(import(&standby), [json!(["hr.b"]), json!([])]);
     assert_eq!([root(&standby).load("sales.a").0, root(&standby).purge("hr.b").0], [404, 204]);
     assert_eq!(files(&standby), writer.needed("hr.b"));
+}
+
+#[test]
+fn table_maintenance_between_an_import_and_a_commit_does_not_make_the_sites_diverge() {
+    let sites = [lake(), other_site()];
+    let maintain = |site| {
+        let_pass(site, 0);
+        let path = format!("{}/maintenance", table_path("sales.a"));
+        root(site).expect("POST", &path, &json!({"dry-run": false}))["last-run"]["freed"].take()
+    };
+    root(&sites[0]).create("sales.a", None);
+    let properties = json!({"history.expire.max-snapshot-age-ms": "1", "write.metadata.previous-versions-max": "1"});
+    set_properties(&sites[0], "sales.a", &properties);
+    let mut writer = Writer::new(&sites[0]);
+    (0..2).for_each(|_| drop(writer.commit("sales.a", Append)));
+    replicate(&sites[0], &sites[1]);
+    import(&sites[1]);
+    for turn in 0..4 {
+        let (old, new) = (&sites[turn % 2], &sites[1 - turn % 2]);
+        replicate(new, old);
+        assert!(maintain(old)["snapshots"].as_u64() > Some(0), "turn {turn}");
+        replicate(old, new);
+        writer = writer.at(new);
+        writer.commit("sales.a", Append);
+        maintain(new);
+        writer.commit("sales.a", Append);
+        replicate(new, old);
+        assert_eq!(import(old), [json!(["sales.a"]), json!([])], "turn {turn}");
+    }
 }

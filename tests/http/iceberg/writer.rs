@@ -29,6 +29,11 @@ impl<'a> Writer<'a> {
         Self { engine: Engine::default(), last_id: 0, world }
     }
 
+    /// The same writer at another site.
+    pub(crate) fn at(self, world: &'a World) -> Self {
+        Self { world, ..self }
+    }
+
     /// Stores the files of a snapshot, and returns the request that commits it.
     pub(crate) fn prepare(
         &mut self,

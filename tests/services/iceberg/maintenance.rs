@@ -1,15 +1,17 @@
 //! Tables are maintained, by the worker and on request, while clients write, branch, tag and roll
-//! back, and nodes fail. No file that a table needs may ever vanish, nor any object of others, and
-//! in the end nothing else may remain.
+//! back, restore snapshots, and nodes fail. Some writes take days, and in the end another catalog
+//! commits. No file that a table needs may ever vanish, nor one that it needed within the grace period,
+//! nor any object of others. In the end nothing else may remain.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_fixture::iceberg::engine::{Change, Engine, Snapshot, request_path};
 use basalt_fixture::iceberg::table_path;
+use basalt_store::DAY_MS;
 use basalt_world::node_failure::DETECTION;
 use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
@@ -27,16 +29,25 @@ const FOREIGN: [&str; 4] = [
     "s3://bucket/lake/daily/exports/a.csv",
     ADOPTED,
 ];
+/// A run marks files before its commit, so a reader may see them in use for that much longer.
+const RUN_MS_MAX: u64 = 60_000;
 const ADOPTED: &str = "s3://bucket/lake/raw/a.parquet";
 
 struct Writers<'a> {
     clients: Clients<'a>,
     engine: RefCell<Engine>,
+    grace_ms: u64,
+    /// The files that the first table has needed, each with the last time at which a reader saw that.
+    read: RefCell<BTreeMap<String, u64>>,
+    /// Commits to the first table whose files are written.
+    slow_commits: RefCell<Vec<Value>>,
 }
 
 pub(in crate::services) async fn run(cluster: &Rc<Cluster>) {
     let clients = Clients::prepare(cluster, None).await;
-    let writers = Writers { clients, engine: RefCell::default() };
+    let grace_ms = [0, 2000, 3 * DAY_MS][cluster.below(3)];
+    let (engine, read, slow_commits) = Default::default();
+    let writers = Writers { clients, engine, grace_ms, read, slow_commits };
     for table in TABLES {
         writers.create(table).await;
     }
@@ -44,7 +55,7 @@ pub(in crate::services) async fn run(cluster: &Rc<Cluster>) {
         cluster.put(&request_path(file), b"not the table's").await;
     }
     for round in 1..=ROUNDS {
-        // No write is in progress, so none has a file that this makes an old orphan.
+        writers.begin_slow_writes().await;
         cluster.skip_days(1 + cluster.below(4) as u64);
         writers.work_during_a_fault().await;
         let (status, _) = writers.drop_daily().await;
@@ -53,6 +64,7 @@ pub(in crate::services) async fn run(cluster: &Rc<Cluster>) {
             writers.create(TABLES[1]).await;
         }
     }
+    writers.commit_in_another_catalog().await;
     writers.await_only_needed_files().await;
 }
 
@@ -62,6 +74,7 @@ impl Writers<'_> {
         self.clients.cluster.await_work("the purge of the location", is_created).await;
         let properties = json!({
             "basalt.maintenance": "on",
+            "basalt.maintenance.grace-period-ms": self.grace_ms.to_string(),
             "history.expire.max-snapshot-age-ms": "1",
             "history.expire.min-snapshots-to-keep": "2",
             "write.metadata.previous-versions-max": "1",
@@ -80,7 +93,12 @@ impl Writers<'_> {
     }
 
     async fn load(&self, name: &str) -> Option<Value> {
+        let began_ms = self.clients.cluster.world.wall().0;
         let (status, table) = self.clients.call("GET", &table_path(name), &Value::Null).await;
+        if status == 200 && name == TABLES[0].0 {
+            let needed = self.engine.borrow().needed(&table);
+            self.read.borrow_mut().extend(needed.into_iter().map(|file| (file, began_ms)));
+        }
         (status == 200).then_some(table)
     }
 
@@ -108,6 +126,46 @@ impl Writers<'_> {
         self.check(TABLES[0].0).await;
         let stored = self.stored("lake/").await;
         assert!(FOREIGN.iter().all(|file| stored.contains(*file)), "an object of others is gone");
+        let now_ms = cluster.world.wall().0;
+        for (file, read_ms) in self.read.borrow().iter() {
+            let has_time = read_ms + self.grace_ms > now_ms + RUN_MS_MAX;
+            assert!(stored.contains(file) || !has_time, "{file} is gone within its grace period");
+        }
+    }
+
+    /// Their commits follow in a later round, when table maintenance may have taken the files for orphans.
+    async fn begin_slow_writes(&self) {
+        let table = self.load(TABLES[0].0).await.expect("all nodes run");
+        for _ in 0..3 {
+            let branch = format!("slow-{}", self.clients.last_snapshot.get());
+            let commit = self.write_files(&table, (&branch, None), Change::Append).await;
+            self.slow_commits.borrow_mut().extend(commit);
+        }
+    }
+
+    /// It writes a snapshot and the next metadata file. Its files must outlast all periods.
+    async fn commit_in_another_catalog(&self) {
+        let (cluster, (name, location)) = (self.clients.cluster, TABLES[0]);
+        let (before, table) =
+            (self.stored("lake/").await, self.load(name).await.expect("all nodes run"));
+        self.write_files(&table, ("elsewhere", None), Change::Append).await.expect("all nodes run");
+        let file = format!("{location}/metadata/99999-other.metadata.json");
+        cluster.put(&request_path(&file), table["metadata"].to_string().as_bytes()).await;
+        let mut theirs = &self.stored("lake/").await - &before;
+        theirs.retain(|it| *it == file || it.ends_with(".avro") || it.ends_with(".parquet"));
+        let path = format!("{}/maintenance", table_path(name));
+        for _ in 0..2 {
+            cluster.skip_days(4);
+            let is_stopped = async || {
+                let answer = self.clients.call("POST", &path, &json!({"dry-run": false})).await.1;
+                answer.to_string().contains("Another catalog")
+            };
+            cluster.await_work("the warning", is_stopped).await;
+        }
+        assert!(theirs.is_subset(&self.stored("lake/").await), "the other catalog has lost a file");
+        let request = json!({"dry-run": false, "take-over": true});
+        let has_taken_over = async || self.clients.call("POST", &path, &request).await.0 == 200;
+        cluster.await_work("the takeover", has_taken_over).await;
     }
 
     async fn work(&self) {
@@ -125,7 +183,7 @@ impl Writers<'_> {
         let Some(table) = self.load(name).await else { return };
         let any = table["metadata"]["snapshots"][pick(3)]["snapshot-id"].as_i64();
         let set_ref = |name: &str, kind: &str| json!({"action": "set-snapshot-ref", "ref-name": name, "type": kind, "snapshot-id": any});
-        match pick(14) {
+        match pick(17) {
             0..3 => self.write(name, &table, ("main", None), Change::Append).await,
             3..6 => self.write(name, &table, ("main", None), Change::Overwrite).await,
             6 => self.write(name, &table, ("main", None), Change::Adopt(ADOPTED)).await,
@@ -138,6 +196,22 @@ impl Writers<'_> {
                     .await;
             }
             11 => self.check(name).await,
+            12 | 13 => {
+                let count = self.slow_commits.borrow().len();
+                let Some(at) = (count > 0).then(|| pick(count)) else { return };
+                let commit = self.slow_commits.borrow_mut().swap_remove(at);
+                self.clients.call("POST", &table_path(TABLES[0].0), &commit).await;
+            }
+            14 => {
+                let path = format!("{}/maintenance", table_path(name));
+                let expired =
+                    self.clients.call("GET", &format!("{path}/expired"), &Value::Null).await.1;
+                let snapshots = expired["snapshots"].as_array().filter(|it| !it.is_empty());
+                let Some(snapshot) = snapshots.map(|it| &it[pick(it.len())]) else { return };
+                let request =
+                    json!({"snapshot-id": snapshot["snapshot-id"], "make-current": pick(2) == 0});
+                self.clients.call("POST", &format!("{path}/restore"), &request).await;
+            }
             _ => {
                 let path = format!("{}/maintenance", table_path(name));
                 self.clients.call("POST", &path, &json!({"dry-run": false})).await;
@@ -150,20 +224,30 @@ impl Writers<'_> {
         &self,
         name: &str,
         table: &Value,
-        (branch, parent): (&str, Option<i64>),
+        place: (&str, Option<i64>),
         change: Change<'_>,
     ) {
+        if let Some(commit) = self.write_files(table, place, change).await {
+            self.clients.call("POST", &table_path(name), &commit).await;
+        }
+    }
+
+    /// Returns the commit, unless a write fails.
+    async fn write_files(
+        &self,
+        table: &Value,
+        (branch, parent): (&str, Option<i64>),
+        change: Change<'_>,
+    ) -> Option<Value> {
         let Clients { cluster, last_snapshot, .. } = &self.clients;
         last_snapshot.update(|last| last + 1);
         let (id, timestamp_ms) = (last_snapshot.get(), cluster.world.wall().0);
         let snapshot = Snapshot { id, timestamp_ms, branch, parent, change };
         let write = self.engine.borrow_mut().write(&table["metadata"], snapshot);
         for (path, content) in &write.files {
-            if cluster.request(("PUT", path, &[], content)).await.is_err() {
-                return;
-            }
+            cluster.request(("PUT", path, &[], content)).await.ok()?;
         }
-        self.clients.call("POST", &table_path(name), &write.commit).await;
+        Some(write.commit)
     }
 
     /// A file may be missing only if the table no longer needs it afterwards.
@@ -191,11 +275,12 @@ impl Writers<'_> {
         listing.elements("Key").iter().map(|key| format!("s3://bucket/{key}")).collect()
     }
 
-    /// The worker needs two runs: its own commit makes one more metadata file old.
+    /// The worker needs three runs: its own commit makes one more metadata file old, the next run marks
+    /// that, and the third deletes it.
     async fn await_only_needed_files(&self) {
         let (cluster, (name, _)) = (self.clients.cluster, TABLES[0]);
         let path = format!("{}/maintenance", table_path(name));
-        for _ in 0..2 {
+        for _ in 0..3 {
             cluster.skip_days(4);
             let now_ms = cluster.world.wall().0;
             let has_run = async || {

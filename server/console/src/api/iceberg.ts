@@ -68,17 +68,21 @@ export type Mode = "on" | "off" | "dry-run";
 export interface Maintenance {
   mode: Mode;
   total: Freed;
+  pending: Freed;
   warnings: { identifier: { namespace: string[]; name: string }; warning: string }[];
 }
 
 export interface TableMaintenance {
   mode: Mode;
   total: Freed;
+  pending: Freed;
+  "next-deletion-ms": number | null;
   "metadata-bytes": number | null;
   "last-run": {
     "timestamp-ms": number;
     "dry-run": boolean;
     "keeps-orphans": boolean;
+    "files-kept-for-other-tables": number;
     freed: Freed;
   } | null;
   warning: string | null;

@@ -1,4 +1,4 @@
-// What table maintenance has freed in a bucket or a table, and which tables need it.
+// What table maintenance has freed in a bucket or a table, what it will free, and which tables need it.
 
 import { TriangleAlert } from "lucide-preact";
 import * as iceberg from "../api/iceberg";
@@ -23,11 +23,12 @@ export function BucketMaintenance({ bucket }: { bucket: string }) {
   return (
     <Card title="Table maintenance" about="It expires snapshots and deletes unused files.">
       <Loaded load={load}>
-        {({ mode, total, warnings }) => (
+        {({ mode, total, pending, warnings }) => (
           <>
             <Facts
               of={[
                 ["Default for tables", MODES[mode]],
+                ["Pending deletion", freed(pending)],
                 ["Freed in total", freed(total)],
               ]}
             />
@@ -78,5 +79,10 @@ function facts(status: iceberg.TableMaintenance): [string, Children][] {
   if (run?.["keeps-orphans"]) {
     all.push(["Orphans", "Kept, because others may have files in this location"]);
   }
+  const kept = run?.["files-kept-for-other-tables"];
+  if (kept) all.push(["Files kept for other tables", number(kept)]);
+  const due = status["next-deletion-ms"];
+  all.push(["Pending deletion", freed(status.pending)]);
+  if (due) all.push(["Next deletion", exactMoment(due)]);
   return [...all, ["Freed in total", freed(status.total)]];
 }

@@ -138,7 +138,12 @@ impl Server {
         let NodeServices { health, metrics, admin, part, .. } = node;
         let inner = Inner {
             iceberg: IcebergApi {
-                catalog: Catalog::new(&store, Rc::clone(&api.events), identities.clone()),
+                catalog: Catalog::new(
+                    &store,
+                    Rc::clone(&api.events),
+                    Rc::clone(&auth),
+                    Rc::clone(&administration.replicator.replication),
+                ),
                 providers: Rc::<TokenService>::clone(&tokens),
                 auth: Rc::clone(&auth),
                 limit: Rc::clone(&api.limit),
@@ -227,6 +232,7 @@ fn s3_api(
         identities: auth.identities.clone(),
         responses: Default::default(),
         target_check: Box::new(remote_client(store, node)),
+        target_reader: Box::new(remote_client(store, node)),
     });
     let buckets = Rc::new(BucketApi {
         store: store.clone(),

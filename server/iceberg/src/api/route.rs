@@ -39,11 +39,13 @@ pub(crate) enum Operation {
     SetMaintenance,
     GetTableMaintenance,
     MaintainTable,
+    ListExpiredSnapshots,
+    RestoreSnapshot,
 }
 
 /// The method and path as the specification writes them, the operation, and its name in traces and metrics.
 #[rustfmt::skip]
-const ENDPOINTS: [(&str, &str, Operation, &str); 33] = [
+const ENDPOINTS: [(&str, &str, Operation, &str); 35] = [
     ("GET", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Load(Table), "LoadTable"),
     ("POST", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Commit(Table), "UpdateTable"),
     ("HEAD", "/v1/{prefix}/namespaces/{namespace}/tables/{table}", Operation::Exists(Table), "TableExists"),
@@ -77,6 +79,8 @@ const ENDPOINTS: [(&str, &str, Operation, &str); 33] = [
     ("POST", "/v1/{prefix}/maintenance", Operation::SetMaintenance, "SetMaintenance"),
     ("GET", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance", Operation::GetTableMaintenance, "GetTableMaintenance"),
     ("POST", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance", Operation::MaintainTable, "MaintainTable"),
+    ("GET", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance/expired", Operation::ListExpiredSnapshots, "ListExpiredSnapshots"),
+    ("POST", "/v1/{prefix}/namespaces/{namespace}/tables/{table}/maintenance/restore", Operation::RestoreSnapshot, "RestoreSnapshot"),
 ];
 
 pub(crate) struct Route {
@@ -116,7 +120,7 @@ pub(super) fn advertised() -> Vec<String> {
     let listed = ENDPOINTS
         .iter()
         .filter(|(_, _, it, _)| !matches!(it, Config | Export | Import | Metrics | Token))
-        .filter(|(_, path, ..)| !path.ends_with("/maintenance"));
+        .filter(|(_, path, ..)| !path.contains("/maintenance"));
     listed.map(|(method, path, ..)| format!("{method} {path}")).collect()
 }
 

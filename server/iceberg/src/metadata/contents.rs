@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::json::Fields;
+use super::references::{MAIN, Reference};
 use super::settings::{self, Mode};
-use super::snapshots::{MAIN, Reference};
+use super::snapshots::{LogEntry, REPLACED};
 use super::table::{EarlierFile, check_format};
 use super::{PATH_PROPERTIES, flag};
 use crate::error::Result;
@@ -21,8 +22,23 @@ pub(crate) struct Contents {
     pub(crate) statistics: Vec<Statistics>,
     /// The earlier metadata files, oldest first.
     pub(crate) log: Vec<String>,
+    /// The names of the fields of all partition specs.
+    pub(crate) partition_fields: Vec<String>,
     pub(super) properties: Properties,
     pub(super) refs: BTreeMap<String, Reference>,
+    pub(super) snapshot_log: Vec<LogEntry>,
+    /// See [`REPLACED`].
+    pub(super) replaced: BTreeMap<i64, i64>,
+}
+
+#[derive(Deserialize)]
+struct Spec {
+    fields: Vec<PartitionField>,
+}
+
+#[derive(Deserialize)]
+struct PartitionField {
+    name: String,
 }
 
 #[derive(Clone, Deserialize)]
@@ -56,7 +72,15 @@ impl Contents {
             refs.entry(MAIN.into()).or_insert_with(|| Reference::branch(id));
         }
         let log: Vec<EarlierFile> = fields.or_default("metadata-log")?;
+        let specs: Vec<Spec> = fields.or_default("partition-specs")?;
         Ok(Self {
+            partition_fields: specs
+                .into_iter()
+                .flat_map(|it| it.fields)
+                .map(|it| it.name)
+                .collect(),
+            snapshot_log: fields.or_default("snapshot-log")?,
+            replaced: fields.or_default(REPLACED)?,
             snapshots: fields.or_default("snapshots")?,
             log: log.into_iter().map(|earlier| earlier.metadata_file).collect(),
             properties: fields.or_default("properties")?,
@@ -78,6 +102,14 @@ impl Contents {
 
     pub(crate) fn orphan_age_ms(&self) -> Result<u64> {
         settings::orphan_age_ms(&self.properties)
+    }
+
+    pub(crate) fn grace_period_ms(&self) -> Result<u64> {
+        settings::grace_period_ms(&self.properties)
+    }
+
+    pub(crate) fn skips_unreadable(&self) -> bool {
+        settings::skips_unreadable(&self.properties)
     }
 
     /// Where the metadata files of a table with this location are.

@@ -7,11 +7,14 @@ use crate::records::Properties;
 
 pub(crate) const MODE: &str = "basalt.maintenance";
 const ORPHAN_AGE: &str = "basalt.maintenance.orphan-age-ms";
+const GRACE_PERIOD: &str = "basalt.maintenance.grace-period-ms";
+pub(crate) const SKIP_UNREADABLE: &str = "basalt.maintenance.skip-unreadable-manifests";
 const HOUR_MS: u64 = 60 * 60 * 1000;
 /// The default of Iceberg's `remove_orphan_files`.
 const ORPHAN_AGE_MS: u64 = 3 * 24 * HOUR_MS;
 /// The files of a running write are orphans until it commits.
 const ORPHAN_AGE_MS_MIN: u64 = HOUR_MS;
+const GRACE_PERIOD_MS: u64 = 3 * 24 * HOUR_MS;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -50,6 +53,20 @@ pub(super) fn orphan_age_ms(properties: &Properties) -> Result<u64> {
     })
 }
 
+/// How long an unreferenced file stays.
+pub(super) fn grace_period_ms(properties: &Properties) -> Result<u64> {
+    let Some(text) = properties.get(GRACE_PERIOD) else { return Ok(GRACE_PERIOD_MS) };
+    text.parse().map_err(|_| {
+        invalid(format!("The property {GRACE_PERIOD} must be a whole number, not {text:?}."))
+    })
+}
+
+/// Whether the table's owner has stated that the manifests which Basalt cannot read, such as encrypted
+/// ones, name no file outside the table's location.
+pub(super) fn skips_unreadable(properties: &Properties) -> bool {
+    properties.get(SKIP_UNREADABLE).is_some_and(|value| value == "true")
+}
+
 /// The properties that this module owns.
 pub(super) fn of(properties: &Properties) -> Properties {
     starting_with(properties, &[MODE])
@@ -74,6 +91,12 @@ pub(super) fn check(settings: &Properties) -> Result<()> {
             invalid(format!("The property {MODE} must be on, off or dry-run, not {value:?}."))
         }),
         ORPHAN_AGE => orphan_age_ms(settings).map(drop),
-        _ => Err(invalid(format!("The property {name} is unknown; use {MODE} or {ORPHAN_AGE}."))),
+        GRACE_PERIOD => grace_period_ms(settings).map(drop),
+        SKIP_UNREADABLE => value.parse::<bool>().map(drop).map_err(|_| {
+            invalid(format!("The property {name} must be true or false, not {value:?}."))
+        }),
+        _ => Err(invalid(format!(
+            "The property {name} is unknown; use {MODE}, {GRACE_PERIOD}, {ORPHAN_AGE} or {SKIP_UNREADABLE}."
+        ))),
     })
 }

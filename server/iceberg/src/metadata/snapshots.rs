@@ -5,18 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::expired::ExpiredSnapshots;
 use super::json::{Fields, Verbatim, Writer};
+use super::references::{self, MAIN, Reference, References};
+use super::retention::Limits;
 use crate::error::{ErrorKind, Result, invalid};
 use crate::records::Properties;
 
-pub(super) const MAIN: &str = "main";
+/// Basalt's own field. It has the time at which a reference has left a snapshot, by the snapshot's ID,
+/// unless a child of the snapshot has that time.
+pub(super) const REPLACED: &str = "replaced-snapshots";
+/// A new snapshot that is no older than this dates the replacement of its parent.
+const PROMPT_MS: i64 = 1000;
 /// Times in the metadata never decrease, so one from a wrong clock would stay for good.
 const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1000;
 
 #[derive(Default)]
 pub(super) struct History {
     snapshots: Vec<Verbatim<Snapshot>>,
-    refs: BTreeMap<String, Verbatim<Reference>>,
+    refs: References,
+    refs_before: References,
+    replaced: BTreeMap<i64, i64>,
     log: Vec<Verbatim<LogEntry>>,
     last_sequence_number: i64,
     next_row_id: i64,
@@ -29,10 +38,11 @@ pub(super) struct History {
     /// The same for statistics, and for partition statistics.
     removed_statistics: [BTreeSet<i64>; 2],
     pub(super) has_removed_snapshots: bool,
-    /// The times of the snapshots that this commit has added.
-    added: BTreeMap<i64, i64>,
-    /// Their manifest lists.
-    pub(super) new_lists: BTreeMap<i64, String>,
+    /// See [`references::are_shortened`].
+    pub(super) has_shortened_refs: bool,
+    /// The time and the parent of each snapshot that this commit has added.
+    added: BTreeMap<i64, (i64, Option<i64>)>,
+    pub(super) new_snapshots: Vec<NewSnapshot>,
     /// The files that this commit has added.
     pub(super) new_paths: Vec<String>,
 }
@@ -43,10 +53,20 @@ struct Snapshot {
     snapshot_id: i64,
 }
 
+/// A snapshot that a commit adds or restores.
+pub(crate) struct NewSnapshot {
+    pub(crate) id: i64,
+    pub(crate) list: String,
+    /// Whether a snapshot of the table has the files that this one does not add.
+    pub(crate) has_parent: bool,
+    /// The number of data and delete files that it adds, if its summary says so.
+    pub(crate) added_files: Option<u64>,
+}
+
 /// The fields of a snapshot that are checked once, when it is added.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct NewSnapshot {
+struct CheckedFields {
     parent_snapshot_id: Option<i64>,
     sequence_number: Option<i64>,
     timestamp_ms: i64,
@@ -54,37 +74,20 @@ struct NewSnapshot {
     first_row_id: Option<i64>,
     added_rows: Option<i64>,
     summary: Option<Properties>,
-    #[serde(rename = "schema-id")]
-    _schema_id: Option<i32>,
-}
-
-#[derive(Clone, Default, Debug, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Reference {
-    pub(super) snapshot_id: i64,
-    pub(super) r#type: String,
-    pub(super) max_ref_age_ms: Option<i64>,
-    pub(super) max_snapshot_age_ms: Option<i64>,
-    pub(super) min_snapshots_to_keep: Option<i32>,
-}
-
-impl Reference {
-    pub(super) fn branch(snapshot_id: i64) -> Self {
-        Self { snapshot_id, r#type: "branch".into(), ..Self::default() }
-    }
+    schema_id: Option<i32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct LogEntry {
-    timestamp_ms: i64,
-    snapshot_id: i64,
+pub(super) struct LogEntry {
+    pub(super) timestamp_ms: i64,
+    pub(super) snapshot_id: i64,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Statistics {
-    snapshot_id: i64,
+pub(super) struct Statistics {
+    pub(super) snapshot_id: i64,
     statistics_path: String,
     #[serde(rename = "file-size-in-bytes")]
     _bytes: i64,
@@ -112,7 +115,7 @@ struct Blob {
 
 impl History {
     pub(super) fn take(fields: &mut Fields<'_>) -> Result<Self> {
-        let mut refs: BTreeMap<String, Verbatim<Reference>> = fields.or_default("refs")?;
+        let mut refs: References = fields.or_default("refs")?;
         if let Some(id) = fields.take::<i64>("current-snapshot-id")?.filter(|id| *id != -1)
             && !refs.contains_key(MAIN)
         {
@@ -123,7 +126,9 @@ impl History {
         }
         let snapshots: Vec<Verbatim<Snapshot>> = fields.or_default("snapshots")?;
         Ok(Self {
+            refs_before: refs.clone(),
             refs,
+            replaced: fields.or_default(REPLACED)?,
             ids: snapshots.iter().map(|it| it.snapshot_id).collect(),
             snapshots,
             log: fields.or_default("snapshot-log")?,
@@ -149,6 +154,9 @@ impl History {
         json.field("statistics", &self.statistics);
         json.field("partition-statistics", &self.partition_statistics);
         json.field("snapshot-log", &self.log);
+        if !self.replaced.is_empty() {
+            json.field(REPLACED, &self.replaced);
+        }
     }
 
     /// Early snapshots of format 1 have none.
@@ -219,7 +227,7 @@ impl History {
     /// A stale sequence number or row ID means that another commit came first, perhaps on another
     /// branch. That is a conflict, which clients retry.
     fn add(&mut self, snapshot: Verbatim<Snapshot>, format: u8, now_ms: i64) -> Result<()> {
-        let (id, new) = (snapshot.snapshot_id, snapshot.read::<NewSnapshot>("The snapshot")?);
+        let (id, new) = (snapshot.snapshot_id, snapshot.read::<CheckedFields>("The snapshot")?);
         let stale = |what: &str, given: i64, current: i64| {
             ErrorKind::CommitFailed.with(format!(
                 "Cannot add snapshot {id} with {what} {given}: the table is at {current}"
@@ -261,17 +269,55 @@ impl History {
             }
             self.next_row_id = range.end;
         }
-        self.added.insert(id, new.timestamp_ms);
-        self.new_lists.insert(id, new.manifest_list.clone());
+        self.added.insert(id, (new.timestamp_ms, new.parent_snapshot_id));
+        let count = |name: &str| new.summary.as_ref()?.get(name)?.parse::<u64>().ok();
+        let counts = ["added-data-files", "added-delete-files"].into_iter().filter_map(count);
+        self.new_snapshots.push(NewSnapshot {
+            id,
+            list: new.manifest_list.clone(),
+            has_parent: new.parent_snapshot_id.is_some_and(|parent| self.has(parent)),
+            added_files: counts.reduce(u64::saturating_add),
+        });
         self.new_paths.push(new.manifest_list);
         self.ids.insert(id);
         self.snapshots.push(snapshot);
         Ok(())
     }
 
+    /// Adds expired snapshots again, unless the table has them. `has_schema` tells the table's schemas.
+    pub(super) fn restore(
+        &mut self,
+        expired: &ExpiredSnapshots,
+        has_schema: impl Fn(i32) -> bool,
+    ) -> Result<()> {
+        for snapshot in &expired.snapshots {
+            let (id, fields) =
+                (snapshot.snapshot_id, snapshot.read::<CheckedFields>("The snapshot")?);
+            if !self.ids.insert(id) {
+                continue;
+            }
+            if let Some(schema) = fields.schema_id.filter(|schema| !has_schema(*schema)) {
+                return Err(invalid(format!(
+                    "Snapshot {id} needs schema {schema}, which was removed."
+                )));
+            }
+            // Expired snapshots are older than the others, and some engines expect that order.
+            self.snapshots.insert(0, Verbatim::of(snapshot, "The snapshot")?);
+            let list = fields.manifest_list;
+            self.new_snapshots.push(NewSnapshot { id, list, has_parent: false, added_files: None });
+            for (own, files) in [
+                (&mut self.statistics, &expired.statistics),
+                (&mut self.partition_statistics, &expired.partition_statistics),
+            ] {
+                own.extend(files.iter().filter(|it| it.snapshot_id == id).cloned());
+            }
+        }
+        Ok(())
+    }
+
     /// A snapshot uses the files of its parent, and a cherry-pick those of its source. If that has
     /// expired since the client read it, these may be deleted.
-    fn refuse_expired_origin(&self, id: i64, new: &NewSnapshot) -> Result<()> {
+    fn refuse_expired_origin(&self, id: i64, new: &CheckedFields) -> Result<()> {
         let source = new.summary.as_ref().and_then(|it| it.get("source-snapshot-id")?.parse().ok());
         // Some writers give a first snapshot the parent 0 or -1.
         let origins = [new.parent_snapshot_id, source].into_iter().flatten();
@@ -335,8 +381,19 @@ impl History {
     }
 
     /// Logs the snapshot that the commit has made current. Returns the time of the log's last entry.
-    pub(super) fn finish(&mut self, now_ms: i64) -> Result<i64> {
+    pub(super) fn finish(&mut self, now_ms: i64, limits: Limits) -> Result<i64> {
         self.apply_removals();
+        references::keep_limits(&self.refs_before, &mut self.refs, limits)?;
+        self.has_shortened_refs = references::are_shortened(&self.refs_before, &self.refs, limits);
+        let has_prompt_child = |id: &i64| {
+            self.added
+                .values()
+                .any(|(ms, parent)| *parent == Some(*id) && *ms >= now_ms - PROMPT_MS)
+        };
+        let left =
+            references::left(&self.refs_before, &self.refs).filter(|id| !has_prompt_child(id));
+        self.replaced.extend(left.map(|id| (id, now_ms)));
+        self.replaced.retain(|id, _| self.ids.contains(id));
         let (last_id, last_ms) =
             self.log.last().map(|it| (it.snapshot_id, it.timestamp_ms)).unzip();
         let last_ms = last_ms.unwrap_or(0);
@@ -344,7 +401,7 @@ impl History {
             return Ok(last_ms);
         };
         // Readers refuse a log that is out of order, and the clocks of clients differ.
-        let timestamp_ms = self.added.get(&snapshot_id).copied().unwrap_or(now_ms).max(last_ms);
+        let timestamp_ms = self.added.get(&snapshot_id).map_or(now_ms, |it| it.0).max(last_ms);
         self.log.push(Verbatim::of(&LogEntry { timestamp_ms, snapshot_id }, "A log entry")?);
         Ok(timestamp_ms)
     }

@@ -69,12 +69,17 @@ pub(super) fn commit(
     };
     request.requirements.iter().try_for_each(|requirement| requirement.check_table(&table))?;
     let (location, mut builder) = (table.location.clone(), Builder::new(table));
+    if let Some(expired) = &request.restored {
+        let Table { history, schemas, .. } = &mut builder.table;
+        history.restore(expired, |id| schemas.iter().any(|schema| schema.id == id))?;
+    }
     request.for_each_update(|action, fields| builder.apply(action, fields, context.now_ms))?;
     let table = &mut builder.table;
     if base.is_some() && location != table.location && !table.former_locations.contains(&location) {
         table.former_locations.push(location);
     }
-    builder.finish(base, context)
+    let restores_snapshot = request.restored.is_some();
+    builder.finish(base, context).map(|metadata| Metadata { restores_snapshot, ..metadata })
 }
 
 /// A new table starts in the format that its commit first names.
@@ -232,8 +237,9 @@ impl Builder {
         if flag(&table.properties, "write.metadata.delete-after-commit.enabled") != Some(true) {
             obsolete_files.clear();
         }
-        table.last_updated_ms =
-            table.last_updated_ms.max(context.now_ms).max(table.history.finish(context.now_ms)?);
+        let limits = retention::limits_or_defaults(&table.properties);
+        let logged_ms = table.history.finish(context.now_ms, limits)?;
+        table.last_updated_ms = table.last_updated_ms.max(context.now_ms).max(logged_ms);
         let mut metadata =
             Metadata::new(table.to_json()?, (&table.uuid, &table.location), &table.properties);
         metadata.paths.append(&mut table.history.new_paths);
@@ -251,7 +257,7 @@ impl Builder {
                     && settings::mode(&self.settings) != metadata.mode)
         });
         Ok(Metadata {
-            new_lists: std::mem::take(&mut table.history.new_lists),
+            new_snapshots: std::mem::take(&mut table.history.new_snapshots),
             has_removed_snapshots: table.history.has_removed_snapshots,
             own_locations: table
                 .former_locations
@@ -262,6 +268,7 @@ impl Builder {
             obsolete_files,
             changes_settings,
             changes_retention: table.history.has_removed_snapshots
+                || table.history.has_shortened_refs
                 || settings::retention(&table.properties) != self.retention,
             frees_space,
             ..metadata

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::Request;
 use crate::error::{Result, raced};
 use crate::metadata::{Mode, settings};
-use crate::records::{Entry, Freed, Properties, Run, SETTINGS, Value};
+use crate::records::{Entry, Freed, Properties, Report, Run, SETTINGS, Value};
 use crate::transaction::Transaction;
 use crate::warehouse::Warehouse;
 
@@ -26,6 +26,9 @@ pub(crate) struct TableStatus {
     metadata_bytes: Option<u64>,
     last_run: Option<Run>,
     pub(crate) total: Freed,
+    /// What waits for the end of its grace period.
+    pub(crate) pending: Freed,
+    next_deletion_ms: Option<u64>,
     pub(crate) warning: Option<String>,
 }
 
@@ -40,18 +43,17 @@ impl Entry {
         let mode =
             self.mode(of_warehouse).filter(|mode| *mode != Mode::Off && !self.is_standby())?;
         let is_dry_run = mode == Mode::DryRun;
+        let request = Request { is_dry_run, is_scheduled: true, ..Request::default() };
         let Some(report) = self.report.as_ref().filter(|it| it.is_dry_run == is_dry_run) else {
-            return Some(Request { is_dry_run, always_sweeps: true, is_scheduled: true });
+            return Some(Request { always_sweeps: true, ..request });
         };
-        let is_unfinished = report.problem.is_some() || (report.unswept.is_some() && !is_dry_run);
+        let is_unfinished =
+            report.problem.is_some() || (report.deleting_ms.is_some() && !is_dry_run);
         let interval = if is_unfinished { RETRY_INTERVAL_MS } else { CHECK_INTERVAL_MS };
         let is_recent = |run: Run| now_ms.abs_diff(run.timestamp_ms) < SWEEP_INTERVAL_MS;
         let always_sweeps = report.problem.is_some() || !report.last.is_some_and(is_recent);
-        (now_ms.abs_diff(report.checked_ms) >= interval).then_some(Request {
-            is_dry_run,
-            always_sweeps,
-            is_scheduled: true,
-        })
+        (now_ms.abs_diff(report.checked_ms) >= interval)
+            .then_some(Request { always_sweeps, ..request })
     }
 
     pub(crate) fn status(&self, of_warehouse: Mode) -> TableStatus {
@@ -63,7 +65,8 @@ impl Entry {
             format!("The table's metadata has {} MiB, and each commit rewrites it.", bytes >> 20);
         let warning = match (mode, report.problem) {
             (_, Some(problem)) if self.summary.is_none() => Some(format!(
-                "Lifecycle rules keep all data files until this table can be read. {problem}"
+                "Lifecycle rules, purges and table maintenance keep all data files until this table can be read. {problem} If it has no files outside its location, you can instead set its property {} to true.",
+                settings::SKIP_UNREADABLE
             )),
             // The site that it was imported from maintains it.
             _ if self.is_standby() => None,
@@ -75,7 +78,8 @@ impl Entry {
             _ => (bytes >= LARGE_BYTES)
                 .then(|| format!("{size} Set the table property {} to on.", settings::MODE)),
         };
-        TableStatus { mode, metadata_bytes, last_run: report.last, total: report.total, warning }
+        let Report { last: last_run, total, pending, due_ms: next_deletion_ms, .. } = report;
+        TableStatus { mode, metadata_bytes, last_run, total, pending, next_deletion_ms, warning }
     }
 }
 

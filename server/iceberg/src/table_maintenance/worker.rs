@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::runner::{BucketGauge, Context, Next, Reporter, Schedule, StepResult, Worker};
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 
 use super::Request;
 use crate::error::{ErrorKind, Result};
@@ -16,11 +16,14 @@ use crate::warehouse::{Catalog, Warehouse};
 
 /// Also the time after which a step starts no more runs, so that purges and inspections get their turn.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// Between two searches for the marks of dropped tables.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub(crate) struct TableWorker {
     catalog: Rc<Catalog>,
     /// The IDs of the entries whose warning was logged.
     warned: BTreeSet<String>,
+    next_cleanup: Moment,
 }
 
 /// What a step finds in all warehouses.
@@ -40,7 +43,7 @@ struct Due {
 
 impl TableWorker {
     pub(crate) fn new(catalog: Rc<Catalog>) -> Self {
-        Self { catalog, warned: BTreeSet::new() }
+        Self { catalog, warned: BTreeSet::new(), next_cleanup: Moment::default() }
     }
 
     async fn visit(
@@ -52,6 +55,13 @@ impl TableWorker {
         let bucket = warehouse.name();
         for key in warehouse.unfinished_purges().await? {
             report(reporter, &format!("a purge in {bucket}"), warehouse.purge(&key).await);
+        }
+        if warehouse.runtime().now() >= self.next_cleanup {
+            report(
+                reporter,
+                &format!("warehouse {bucket}"),
+                warehouse.forget_dropped_tables().await,
+            );
         }
         let (mode, now_ms) = (warehouse.mode().await?, warehouse.now_ms());
         let (mut uninspected, mut total, mut warnings) = (Vec::new(), Freed::default(), 0);
@@ -99,7 +109,7 @@ impl Worker for TableWorker {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (store, reporter) = (&self.catalog.store, context.reporter());
-        let mut findings = Findings::default();
+        let (mut findings, started) = (Findings::default(), store.runtime().now());
         for (incarnation, name) in store.catalog_records().warehouses().await? {
             let visit = async {
                 let warehouse = self.catalog.open(&name, "", None).await?;
@@ -113,6 +123,9 @@ impl Worker for TableWorker {
         let Findings { mut due, gauges, warned } = findings;
         reporter.set_gauges(gauges);
         self.warned = warned;
+        if started >= self.next_cleanup {
+            self.next_cleanup = started.plus(CLEANUP_INTERVAL);
+        }
 
         due.sort_by_key(|due| due.checked_ms);
         let deadline = store.runtime().now().plus(INTERVAL);

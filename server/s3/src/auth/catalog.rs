@@ -4,9 +4,12 @@
 //! Iceberg's clients do not sign as they do for S3. They name one of three services, may encode the
 //! path twice, and may omit `x-amz-content-sha256` or give it in base64. All sign the body's hash.
 
-use basalt_engine::seam::SpawnBlocking;
+use std::net::Ipv4Addr;
+
+use basalt_engine::node_clock::Clients;
+use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials, is_own_access_token};
-use basalt_iam::policy::{Action, FolderRequest, Policy, TableRequest, Verdict};
+use basalt_iam::policy::{Action, Caller, FolderRequest, Policy, TableRequest, Verdict};
 use basalt_notify::trace::Signer;
 use basalt_wire::hex::hex_into;
 use bytes::Bytes;
@@ -26,12 +29,14 @@ use super::{
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::raw_document;
+use crate::protocol::configuration::POLICY;
 use crate::protocol::context::Identity;
 use crate::protocol::incoming::Incoming;
 use crate::protocol::payload::Payload;
 use crate::protocol::signature::sigv4::{self, SignedPartsV4};
 
 const SERVICES: [&str; 3] = ["s3tables", "s3", "execute-api"];
+const TABLE_MAINTENANCE_USER: &str = "basalt-table-maintenance";
 /// A longer body is hashed on another processor.
 const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
 
@@ -252,6 +257,36 @@ impl Authorizer {
         let signer = Signer { access_key: access_key.to_owned(), user: credential.user };
         let issued = self.identities.issue_bearer_token(access_key).await?;
         Ok(issued.map(|(token, expires_ms)| (token, expires_ms, signer)))
+    }
+
+    /// An action that the bucket policy denies the worker of table maintenance, for a table with these
+    /// folders and this metadata file. The worker counts as a user who connects with TLS from this machine.
+    pub async fn denied_to_table_maintenance(
+        &self,
+        bucket: &str,
+        folders: &[String],
+        metadata_key: &str,
+    ) -> Result<Option<Action>, S3Error> {
+        let Some(text) = self.store.buckets().cached_setting(bucket, POLICY).await? else {
+            return Ok(None);
+        };
+        let policy = self.policies.read(bucket, text)?;
+        let arrival = Arrival {
+            peer: Ipv4Addr::LOCALHOST.into(),
+            is_secure: true,
+            is_from_trusted_proxy: false,
+            now_ms: self.store.runtime().wall().0,
+            client: Clients::Unknown,
+            is_writer: false,
+        };
+        let caller = &Caller::User(TABLE_MAINTENANCE_USER.to_owned());
+        let (facts, policies) = (&arrival.facts(caller), &[&*policy]);
+        let request = |action, folder| FolderRequest { caller, facts, action, bucket, folder };
+        if folders.iter().any(|folder| request(Action::DeleteObject, folder).is_denied(policies)) {
+            return Ok(Some(Action::DeleteObject));
+        }
+        let mut on_metadata = [Action::GetObject, Action::PutObject].into_iter();
+        Ok(on_metadata.find(|action| request(*action, metadata_key).is_denied_for_object(policies)))
     }
 
     /// Issues credentials for the files of a table. `None` if the caller has no access to them.

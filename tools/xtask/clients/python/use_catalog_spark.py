@@ -87,7 +87,7 @@ def every_retained_snapshot_reads_after_table_maintenance():
                   f"'format-version' = '{version}', 'write.delete.mode' = 'merge-on-read', "
                   f"'write.manifest.compression-codec' = '{codec}', 'write.avro.compression-codec' = '{codec}', "
                   "'write.metadata.compression-codec' = 'gzip', 'history.expire.max-snapshot-age-ms' = '1', "
-                  "'history.expire.min-snapshots-to-keep' = '2')")
+                  "'history.expire.min-snapshots-to-keep' = '2', 'basalt.maintenance.grace-period-ms' = '0')")
         for statement in (
             "INSERT INTO {0} VALUES (0, 'gone')", "CALL lake.system.compute_table_stats('{0}')",
             "INSERT OVERWRITE {0} VALUES (1, 'a/b c'), (2, 'a/b c'), (3, 'a/b c')", "DELETE FROM {0} WHERE id = 1",

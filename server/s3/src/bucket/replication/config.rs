@@ -8,6 +8,7 @@ use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTa
 use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use basalt_store::{Bucket, Feature, Store};
 use basalt_wire::admin::error::{AdminError, Reason};
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, HeaderName};
 
@@ -41,6 +42,23 @@ pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<
     }
 }
 
+/// Reads from a remote target. An error is the reason for the failure.
+pub trait TargetReader {
+    /// The keys and subfolders that are directly in a folder. The keys are sorted.
+    fn list<'a>(
+        &'a self,
+        target: &'a RemoteTarget,
+        folder: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Vec<String>, String>>;
+
+    /// An object of up to 64 KiB.
+    fn get<'a>(
+        &'a self,
+        target: &'a RemoteTarget,
+        key: &'a str,
+    ) -> LocalBoxFuture<'a, Result<Bytes, String>>;
+}
+
 /// Asks a remote target whether it can hold a rule's replicas.
 pub trait TargetCheck {
     /// Fails only if the target is known to be unsuitable, and not if it is offline.
@@ -57,6 +75,7 @@ pub struct ReplicationConfig {
     pub identities: Identities,
     pub responses: ResponseState,
     pub target_check: Box<dyn TargetCheck>,
+    pub target_reader: Box<dyn TargetReader>,
 }
 
 impl ReplicationConfig {

@@ -1,0 +1,63 @@
+//! The first step of table maintenance: records the objects that a table no longer needs.
+
+use basalt_store::ListedObject;
+
+use super::live::LiveFiles;
+use crate::adopters::Adopters;
+use crate::error::Result;
+use crate::location::file_number;
+use crate::pending::Marker;
+use crate::records::Freed;
+use crate::sweep::{Owned, Ownership, Visitor};
+
+pub(super) struct Marking<'a> {
+    pub(super) live: &'a LiveFiles<'a>,
+    pub(super) adopters: &'a Adopters<'a>,
+    /// `None` in a dry run.
+    pub(super) marker: Option<Marker<'a>>,
+    pub(super) orphaned_before_ms: u64,
+    /// The metadata files of another catalog that the operator has given up.
+    pub(super) given_up: &'a [ListedObject],
+    /// All that is unreferenced, including what earlier runs have marked.
+    pub(super) unreferenced: Freed,
+    /// What is unreferenced, but adopted by other tables.
+    pub(super) adopted: Freed,
+}
+
+impl Marking<'_> {
+    fn may_go(&self, object: &ListedObject, ownership: Ownership) -> bool {
+        let is_old = object.modified_ms < self.orphaned_before_ms;
+        match ownership {
+            Ownership::File | Ownership::Manifest | Ownership::Marked => true,
+            // A commit in progress has a file with a higher number than the current one.
+            Ownership::Metadata { may_be_orphan } => {
+                let number = file_number(&String::from_utf8_lossy(&object.key));
+                let numbers = number.zip(file_number(&self.live.entry.metadata_location));
+                numbers.is_some_and(|(number, current)| number <= current)
+                    || (may_be_orphan && is_old)
+                    || self.given_up.iter().any(|file| file.key == object.key)
+            }
+            Ownership::PossibleOrphan => is_old,
+            Ownership::DirectoryMarker => false,
+        }
+    }
+}
+
+impl Visitor for Marking<'_> {
+    async fn visit(&mut self, objects: Vec<Owned>) -> Result<()> {
+        for (object, ownership) in objects {
+            if !self.may_go(&object, ownership) || self.live.contains(&object.key) {
+                continue;
+            }
+            match self.adopters.keep(&object.key) {
+                true => self.adopted += Freed::file(object.size),
+                false => self.unreferenced += Freed::file(object.size),
+            }
+            // The files of an expiring snapshot get a new mark, even if they have one.
+            if let Some(marker) = self.marker.as_mut().filter(|_| ownership != Ownership::Marked) {
+                marker.add(&object).await?;
+            }
+        }
+        Ok(())
+    }
+}
