@@ -169,11 +169,16 @@ impl Tiers {
     }
 
     async fn find_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
-        match self.fetch_chunk(tier, name, Span { start: 0, end: 1 }).await {
-            Err(error) if error.code == "NoSuchKey" => Ok(Bytes::new()),
-            // S3 reports a missing key so to those who may read the bucket, but not list it.
-            Err(error) if error.code == "AccessDenied" => {
-                self.check_tier(tier).await.map(|()| Bytes::new())
+        let fetch = async || self.fetch_chunk(tier, name, Span { start: 0, end: 1 }).await;
+        let mut found = fetch().await;
+        // S3 reports a missing key so to those who may read the bucket, but not list it.
+        if found.as_ref().is_err_and(|error| error.code == "AccessDenied") {
+            self.check_tier(tier).await?;
+            found = fetch().await;
+        }
+        match found {
+            Err(error) if matches!(&error.code[..], "NoSuchKey" | "AccessDenied") => {
+                Ok(Bytes::new())
             }
             found => found,
         }

@@ -348,6 +348,7 @@ impl SetRebalancer {
             Report::begin(self.store.runtime(), self.store.rebalancer().keys_on(one.from).await);
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
+        Box::pin(rebalancer.note_move_start(one)).await?;
         let walked = rebalancer.move_logs(one, |walked| {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);

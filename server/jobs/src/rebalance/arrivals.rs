@@ -33,6 +33,7 @@ pub(super) const KEPT_AFTER_RESTORE: &str = "it moved to an erasure set that was
 struct Arrival {
     /// The number of the assignment under which all its logs were there.
     number: u32,
+    /// Empty for the start of a move.
     partitions: Range<u16>,
 }
 
@@ -49,7 +50,8 @@ impl Arrival {
     }
 
     fn receipt(&self) -> Key {
-        let name = format!("{RECEIPTS}{}", self.number);
+        let stage = if self.partitions.is_empty() { "-start" } else { "" };
+        let name = format!("{RECEIPTS}{}{stage}", self.number);
         Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
     }
 }
@@ -70,10 +72,18 @@ fn accepted_name(set: SetIndex) -> String {
 impl Rebalancer {
     /// To be called when the destination has the logs of the move, and before the move ends.
     pub(super) async fn note_arrival(&self, one: &Move) -> Result<()> {
+        self.store_receipt(one, one.partitions.clone()).await
+    }
+
+    /// To be called before keys move, so that a restore during the move is noticed too.
+    pub async fn note_move_start(&self, one: &Move) -> Result<()> {
+        self.store_receipt(one, 0..0).await
+    }
+
+    async fn store_receipt(&self, one: &Move, partitions: Range<u16>) -> Result<()> {
         let store = self.store.for_records();
         let (registers, values) = (store.registers(), store.values());
-        let number = registers.assignment().await?.number;
-        let arrival = Arrival { number, partitions: one.partitions.clone() };
+        let arrival = Arrival { number: registers.assignment().await?.number, partitions };
         let before = registers.read_key_here(one.to, &arrival.receipt()).await?;
         if before.head().is_none() {
             let record = registers.system_record(Bytes::new());
@@ -84,7 +94,7 @@ impl Rebalancer {
         for _ in 0..ATTEMPTS {
             let list = values.get_for_update(&name).await?;
             let earlier = list.bytes.clone().unwrap_or_default();
-            if earlier.ends_with(&entry) {
+            if earlier.chunks(entry.len()).any(|listed| listed == entry) {
                 return Ok(());
             }
             match values.update(list, Some([&earlier[..], &entry].concat().into())).await {

@@ -118,8 +118,8 @@ impl Tiering {
         }
         let reason = format!(
             "an erasure set was restored from an older snapshot and may have lost this version, so \
-             tier {tier} keeps its data. Put the set's newer drives back, or free the data by \
-             deleting {name} below the tier's prefix"
+             tier {tier} keeps its data. Put the set's newer drives back, unless a rebalance or \
+             decommission has run since the restore. Or free the data by deleting {name} below the tier's prefix"
         );
         self.store.registers().report_skipped(JOB, of, &reason);
         Ok(true)

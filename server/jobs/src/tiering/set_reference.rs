@@ -12,6 +12,7 @@ use basalt_engine::seam::Random;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
+use basalt_store::format::epoch::first_term;
 use basalt_store::format::set_keys::SET_TIER_REFERENCES;
 use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
@@ -101,6 +102,13 @@ impl Tiering {
     ) -> Result<()> {
         self.store_marker(&reference.stub.tier).await?;
         self.store_copy(home, reference, source, false).await?;
+        // The sweep relies on receipts for a set that has replaced a lost one.
+        if first_term(self.store.sets().epoch(home)) > 0
+            && let Err(error) =
+                Box::pin(self.store_receipt(&reference.stub.tier, home, reference.stub.id.0)).await
+        {
+            tracing::debug!(set = home.0, %error, "another transition or the sweep stores the receipt");
+        }
         let mut result = Ok(());
         for set in self.spare_sets(home, reference.stub.id).await? {
             result = self.store_copy(set, reference, source, true).await;
