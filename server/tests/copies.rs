@@ -1,5 +1,6 @@
 //! A second server on a backup or a clone of a running deployment, whose tier is on a third.
 #![expect(clippy::disallowed_methods, reason = "the tests delete their own files")]
+#![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
 use std::process::Command;
 
