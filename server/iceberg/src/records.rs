@@ -35,6 +35,7 @@ type Page = (Vec<Result<Read>>, Option<String>);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[expect(clippy::large_enum_variant, reason = "most records are entries")]
 pub(crate) enum Value {
     Namespace(Properties),
     Entry(Entry),

@@ -41,7 +41,7 @@ impl Warehouse<'_> {
                 );
             }
         }
-        contents.snapshots.iter().for_each(|it| drop(found.remove(&it.snapshot_id)));
+        contents.snapshots.iter().for_each(|it| _ = found.remove(&it.snapshot_id));
         let mut found = Vec::from_iter(found.into_values());
         found.sort_by_key(|it| std::cmp::Reverse(it.timestamp_ms));
         Ok(found)
