@@ -93,12 +93,26 @@ def the_page_runs_as_written():
 
 def table_maintenance_is_turned_on_as_its_page_says():
     page = (DOCS / "operating/table-maintenance.md").read_text()
-    script = "\n".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).replace("/v1/lake/", f"/v1/{BUCKET}-page/")
+    *steps, restore = re.findall(r"```sh\n(.*?)```", page.replace("/v1/lake/", f"/v1/{BUCKET}-page/"), re.DOTALL)
     variables = os.environ | {"URL": ENDPOINT, "ACCESS_KEY": ACCESS, "SECRET_KEY": SECRET}
-    output = subprocess.run(["sh", "-ec", script], env=variables, check=True, capture_output=True, text=True).stdout
-    table, mode, bucket = json.loads("[" + output.replace("}{", "},{") + "]")
+
+    def run(*lines):
+        script = "\n".join([steps[0].splitlines()[0], *lines])
+        output = subprocess.run(["sh", "-ec", script], env=variables, check=True, capture_output=True, text=True).stdout
+        return json.loads("[" + output.replace("}{", "},{") + "]")
+
+    table, mode, bucket = run(*steps)
     assert table.keys() == json.loads(re.search(r"```json\n(.*?)```", page, re.DOTALL)[1]).keys()
     assert table["last-run"]["dry-run"] and mode["mode"] == bucket["mode"] == "on" and not bucket["warnings"]
+
+    load = "catalog namespaces/demo/tables/numbers"
+    current = run(load)[0]["metadata"]["current-snapshot-id"]
+    updates = [{"action": "remove-snapshot-ref", "ref-name": "main"},
+               {"action": "set-properties", "updates": {"history.expire.max-snapshot-age-ms": "0"}}]
+    run(f"{load} --json '{json.dumps({'updates': updates})}'", f"""{load}/maintenance --json '{{"dry-run": false}}'""")
+    expired, _, restored = run(restore.replace("4815162342", str(current)), load)
+    assert current in [snapshot["snapshot-id"] for snapshot in expired["snapshots"]]
+    assert restored["metadata"]["current-snapshot-id"] == current
 
 
 def duckdb_reads_and_changes_a_table_of_pyiceberg():
