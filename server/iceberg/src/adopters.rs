@@ -1,4 +1,4 @@
-//! Finds the files in a table's folders that other tables have adopted.
+//! Finds the files in a table's folders that other tables have adopted, or that other sites have.
 //!
 //! An entry's prefixes only select the tables to look at. Their manifests then name the files.
 
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
 use crate::in_use::Adopter;
-use crate::location::{bucket_and_key, is_inside};
+use crate::location::{bucket_and_key, is_inside, literal_key};
 use crate::manifests::Status;
 use crate::prefixes::{covers, outermost, overlap};
 use crate::records::{Entry, Kind};
@@ -22,6 +22,12 @@ struct FilesIn {
     files: BTreeSet<u128>,
 }
 
+impl FilesIn {
+    fn none(&self) -> Self {
+        Self { folders: self.folders.clone(), files: BTreeSet::new() }
+    }
+}
+
 impl Collector for FilesIn {
     fn add_file(&mut self, path: &str, status: Status) {
         let path = bucket_and_key(path).filter(|it| is_inside(&self.folders, it));
@@ -31,6 +37,10 @@ impl Collector for FilesIn {
             let decoded = basalt_wire::percent::decode(path, false);
             self.files.extend(decoded.map(|it| path_digest(it.as_bytes())));
         }
+    }
+
+    fn add_manifest(&mut self, path: &str) {
+        self.add_file(path, Status::Existing);
     }
 
     fn bytes(&self) -> u64 {
@@ -85,6 +95,24 @@ impl<'a> Adopters<'a> {
         Ok(())
     }
 
+    /// Adds what remains of the states of the table that other sites have, given as metadata locations.
+    pub(crate) async fn add_states(&mut self, entry: &Entry, states: &[String]) -> Result<()> {
+        let (warehouse, found) = (self.warehouse, self.found.none());
+        let mut walk = Walk::new(warehouse, &entry.folders, found, OnDamage::SkipMissing);
+        for file in states {
+            let key =
+                literal_key(warehouse.name(), file).filter(|it| is_inside(&entry.folders, it));
+            let Some(key) = key else { continue };
+            let Some(contents) = warehouse.contents_in(key).await? else { continue };
+            walk.add_snapshots(&contents.snapshots).await?;
+            for path in contents.statistics.iter().map(|it| &it.statistics_path).chain([file]) {
+                walk.collector.add_file(path, Status::Existing);
+            }
+        }
+        self.found.files.append(&mut walk.collector.files);
+        Ok(())
+    }
+
     async fn add(&mut self, table: &Adopter) -> Result<()> {
         let overlaps = |it: &String| self.found.folders.iter().any(|folder| overlap(folder, it));
         if table.is_inspected && !table.prefixes.as_slice().iter().any(overlaps) {
@@ -120,8 +148,7 @@ impl<'a> Adopters<'a> {
     async fn add_files(&mut self, theirs: &Warehouse<'_>, table: &Adopter) -> Result<()> {
         let entry = theirs.entry(Kind::Table, &table.name).await?;
         let (file, visited) = self.seen.remove(&entry.id).unwrap_or_default();
-        let found = FilesIn { folders: self.found.folders.clone(), files: BTreeSet::new() };
-        let mut walk = Walk::new(theirs, &entry.folders, found, OnDamage::Fail);
+        let mut walk = Walk::new(theirs, &entry.folders, self.found.none(), OnDamage::Fail);
         walk.visited = visited;
         if file != entry.metadata_location {
             walk.add_snapshots(&theirs.current_contents(&table.name, &entry).await?.snapshots)

@@ -6,8 +6,6 @@
 use basalt_wire::hex::hex_into;
 use sha2::{Digest, Sha256};
 
-use crate::location::file_number;
-
 const CHECKSUM_BYTES: usize = 6;
 /// The author of a commit that only expires snapshots. It is the same on all sites, because such a
 /// commit has nothing that another site must keep.
@@ -35,17 +33,6 @@ pub(crate) fn is_signed(file: &str, catalog: &str, table_uuid: &str) -> bool {
     })
 }
 
-/// The position of a metadata file in a table's history, also with the names of Hadoop's catalog.
-pub(crate) fn position(file: &str) -> Option<u64> {
-    let of_hadoop = || file.rsplit('/').next()?.strip_prefix('v')?.split('.').next()?.parse().ok();
-    file_number(file).or_else(|| of_hadoop().map(|number: u32| number.into()))
-}
-
-/// The position after that of `file`.
-pub(crate) fn next_position(file: &str) -> u64 {
-    position(file).map_or(0, |position| position + 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,7 +45,5 @@ mod tests {
         assert!(is_signed(&file("one"), "one", "a") && is_signed(&file(MAINTENANCE), "one", "a"));
         assert!(!is_signed(&file("two"), "one", "a") && !is_signed(&file("one"), "one", "b"));
         assert!(!is_signed(&format!("t/00007-{random}.metadata.json"), "one", "a"));
-        let files = [&file("one")[..], "t/v12.metadata.json", "t/last.metadata.json"];
-        assert_eq!(files.map(position), [Some(7), Some(12), None]);
     }
 }

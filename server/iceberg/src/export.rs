@@ -5,12 +5,13 @@
 //!
 //! Each catalog has its own subfolder, so it never changes a copy that came from another deployment.
 //! A change gets a new key, because backup tools miss an overwrite that keeps the size and the second.
+//! In a versioned bucket each change thus leaves a delete marker, which listings skip with a cursor.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use basalt_store::catalog::EXPORT_FOLDER;
-use basalt_store::{BodyDigests, Condition, Deletion, List, Listed};
+use basalt_store::{BodyDigests, Condition, Deletion, List, ListFrom, Listed, Versioning};
 use basalt_wire::hex::hex_into;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
@@ -27,8 +28,6 @@ use crate::warehouse::Warehouse;
 const EXPORT_BYTES_MAX: usize = 64 << 10;
 /// A busy table changes during every write. The next pass exports it again.
 const WRITES_MAX: usize = 3;
-/// The pages and versions that the refresh of one record prunes. The worker prunes the rest.
-const PRUNED_BY_REFRESH: (u32, u32) = (1, 8);
 pub(crate) const NAMESPACE_FILES: &str = "namespaces/";
 pub(crate) const TABLE_FILES: &str = "tables/";
 
@@ -122,12 +121,38 @@ impl Warehouse<'_> {
         key + "-"
     }
 
-    pub(crate) async fn exported(&self) -> Result<Exported> {
-        self.files_in(&format!("{EXPORT_FOLDER}{}/", self.export_id())).await
+    /// All copies; `None` where delete markers would make that listing slow.
+    pub(crate) async fn exported(&self) -> Result<Option<Exported>> {
+        if self.bucket.versioning != Versioning::Unset {
+            return Ok(None);
+        }
+        self.files_in(&format!("{EXPORT_FOLDER}{}/", self.export_id())).await.map(Some)
+    }
+
+    /// The copies of a record. Their keys ascend, so the listing starts at the oldest that this core saw last.
+    async fn copies(&self, prefix: &str) -> Result<Exported> {
+        let cursors = &self.catalog.export_cursors;
+        let cursor = cursors.borrow().get(prefix).cloned();
+        let mut copies = self.files_from(prefix, cursor.clone().map(ListFrom::Key)).await?;
+        if copies.0.is_empty() && cursor.is_some() {
+            copies = self.files_in(prefix).await?;
+        }
+        let oldest = copies.0.keys().next().and_then(|key| key.strip_suffix(".json"));
+        match oldest.filter(|_| self.bucket.versioning != Versioning::Unset) {
+            Some(oldest) => {
+                cursors.borrow_mut().insert(prefix.to_owned(), oldest.to_owned().into())
+            }
+            None => cursors.borrow_mut().remove(prefix),
+        };
+        Ok(copies)
     }
 
     pub(crate) async fn files_in(&self, folder: &str) -> Result<Exported> {
-        let (mut files, mut after) = (BTreeMap::new(), None);
+        self.files_from(folder, None).await
+    }
+
+    async fn files_from(&self, folder: &str, mut after: Option<ListFrom>) -> Result<Exported> {
+        let mut files = BTreeMap::new();
         loop {
             let (objects, next) = self.list_files(folder, after).await?;
             files.extend(objects.iter().map(|it| {
@@ -142,10 +167,13 @@ impl Warehouse<'_> {
     }
 
     /// Writes the copy of a namespace or entry, unless it is current.
-    pub(crate) async fn export(&self, read: &Read, exported: &Exported) -> Result<()> {
+    pub(crate) async fn export(&self, read: &Read, exported: Option<&Exported>) -> Result<()> {
         let Some(text) = export_of(read) else { return Ok(()) };
         let prefix = self.export_prefix(&read.key);
-        if exported.under(&prefix).map(|(_, file)| file.md5).eq([BodyDigests::of(&text).md5]) {
+        let is_current = |it: &Exported| {
+            it.under(&prefix).map(|(_, file)| file.md5).eq([BodyDigests::of(&text).md5])
+        };
+        if exported.is_some_and(is_current) {
             return Ok(());
         }
         self.refresh_export(&read.key).await
@@ -161,9 +189,18 @@ impl Warehouse<'_> {
         Box::pin(async move {
             let prefix = self.export_prefix(record);
             for _ in 0..WRITES_MAX {
-                let Exported(mut outdated) = self.files_in(&prefix).await?;
-                let mut has_written = false;
-                if let Some(text) = export_of(&self.read(record).await?) {
+                let Exported(mut outdated) = self.copies(&prefix).await?;
+                let (text, mut has_written) = (export_of(&self.read(record).await?), false);
+                // A slow writer may have put a copy before the cursor, and that would bring the table back.
+                if text.is_none()
+                    && self.catalog.export_cursors.borrow_mut().remove(&prefix).is_some()
+                {
+                    outdated = self.files_in(&prefix).await?.0;
+                    if self.read(record).await?.value.is_some() {
+                        continue;
+                    }
+                }
+                if let Some(text) = text {
                     let newest = outdated.pop_last();
                     if newest.as_ref().is_some_and(|(_, file)| file.is_pending) {
                         let replicated = outdated.iter().rfind(|(_, file)| !file.is_pending);
@@ -189,13 +226,13 @@ impl Warehouse<'_> {
                     break;
                 }
             }
-            self.prune_exports(&prefix, PRUNED_BY_REFRESH).await
+            Ok(())
         })
     }
 
     /// Whether a record's copy has been replicated, or the record is gone.
     pub(crate) async fn has_replicated_export(&self, record: &str) -> Result<bool> {
-        let Exported(files) = self.files_in(&self.export_prefix(record)).await?;
+        let Exported(files) = self.copies(&self.export_prefix(record)).await?;
         Ok(files.values().any(|file| !file.is_pending) || self.read(record).await?.value.is_none())
     }
 

@@ -73,6 +73,14 @@ impl Warehouse<'_> {
         self.catalog.compute(text.len(), move || Contents::parse(&text)).await
     }
 
+    /// `None` if the metadata file does not exist.
+    pub(crate) async fn contents_in(&self, key: &str) -> Result<Option<Contents>> {
+        match self.read_file(key, COPIES_TO_PARSE).await? {
+            Some(file) => self.contents_of(file.text).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
     /// The content of a JSON file, which may be compressed with gzip; `None` if it does not exist.
     pub(crate) fn read_file<'a>(
         &'a self,
@@ -116,8 +124,7 @@ impl Warehouse<'_> {
         if let Some(uuid) = leading_uuid(&String::from_utf8_lossy(&head)) {
             return Ok(Some(uuid.to_owned()));
         }
-        let Some(file) = self.read_file(key, COPIES_TO_PARSE).await? else { return Ok(None) };
-        Ok(Some(self.contents_of(file.text).await?.uuid))
+        Ok(self.contents_in(key).await?.map(|contents| contents.uuid))
     }
 
     /// An object and its first bytes; `None` if it does not exist.

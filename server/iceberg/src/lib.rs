@@ -9,7 +9,7 @@
 //!   `access` and `folders` decide what their caller may do.
 //! - `sweep` finds a table's files, and `pending` records the unreferenced ones. `new_files`, `adoption`,
 //!   `adopters`, `in_use` and `other_sites` know who else needs a file, and `walk` reads manifests for them.
-//!   `export` and `export_history` copy a catalog into objects.
+//!   `export` copies a catalog into objects.
 //! - `transaction` changes several records atomically. `files` reads and writes objects, and
 //!   `file_cache` keeps metadata in memory.
 //! - `records` defines what is stored, and `warehouse` is the context of one operation.
@@ -23,7 +23,6 @@ mod authorship;
 mod avro;
 mod error;
 mod export;
-mod export_history;
 mod file_cache;
 mod files;
 mod folders;

@@ -9,7 +9,6 @@ use basalt_cluster::runner::{
 };
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::Incarnation;
-use basalt_store::catalog::EXPORT_FOLDER;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 
@@ -22,8 +21,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// A transaction that is undecided after this time has lost its coordinator.
 const ABANDONED_AFTER_MS: u64 = 60_000;
 const RECORDS_IN_FLIGHT: usize = 16;
-/// The pages and versions of the export that a pass prunes.
-const PRUNED_BY_PASS: (u32, u32) = (50, 1000);
 
 /// The result of one pass over a warehouse.
 #[derive(Default)]
@@ -47,10 +44,7 @@ impl Catalog {
     async fn maintain(&self, (incarnation, name): (Incarnation, &str)) -> Result<Pass> {
         match self.open(name, "", None).await {
             Ok(warehouse) if warehouse.bucket.incarnation == incarnation => {
-                let pass = warehouse.maintain().await?;
-                let folder = format!("{EXPORT_FOLDER}{}/", warehouse.export_id());
-                let pruned = Box::pin(warehouse.prune_exports(&folder, PRUNED_BY_PASS)).await;
-                Ok(Pass { error: pass.error.or(pruned.err()), ..pass })
+                warehouse.maintain().await
             }
             Err(error) if error.kind != ErrorKind::NoSuchWarehouse => Err(error),
             // The clean-up after a deleted bucket removes its records.
@@ -106,7 +100,7 @@ impl Warehouse<'_> {
                 if let Some(etag) = read.etag.filter(|_| read.is_unresolved) {
                     self.overwrite(&read.key, etag, read.value.as_ref()).await?;
                 }
-                self.export(&read, &exported).await?;
+                self.export(&read, exported.as_ref()).await?;
                 Ok(matches!(read.value, Some(Value::Removal(_))).then_some(read.key))
             };
             let removals = self.visit("", &mut pass, visit).await?;

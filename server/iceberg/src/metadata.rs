@@ -108,6 +108,7 @@ pub(crate) struct Metadata {
     /// Earlier metadata files that the table wants deleted, and the locations that it has had.
     pub(crate) obsolete_files: Vec<String>,
     pub(crate) own_locations: Vec<String>,
+    /// Of a file that was written elsewhere, the current snapshot.
     pub(crate) new_snapshots: Vec<NewSnapshot>,
     pub(crate) restores_snapshot: bool,
     pub(crate) has_removed_snapshots: bool,
@@ -118,7 +119,7 @@ pub(crate) struct Metadata {
     pub(crate) changes_settings: bool,
     /// Whether it removes snapshots or references, or changes the limits that say which must stay.
     pub(crate) changes_retention: bool,
-    /// Whether it makes the metadata smaller, or lets files be deleted.
+    /// Whether it makes the metadata smaller, lets files be deleted, or controls table maintenance.
     pub(crate) frees_space: bool,
 }
 
@@ -223,6 +224,7 @@ pub(crate) fn inspect(kind: Kind, text: Bytes) -> Result<Metadata> {
     let table = Table::parse(&text)?;
     let mut metadata = Metadata::new(text, (&table.uuid, &table.location), &table.properties);
     metadata.changes_settings = !settings::of(&table.properties).is_empty();
+    metadata.new_snapshots.extend(table.history.current()?);
     metadata.former_locations = table.former_locations;
     // Another catalog may have moved the table, which then shows only in its snapshots.
     for file in table.history.manifest_lists()? {

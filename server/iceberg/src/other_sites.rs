@@ -2,6 +2,7 @@
 //!
 //! The newer files of another site look like orphans here, and replication carries a deletion to that
 //! site. So only the site that has all commits deletes files, and it asks its replication targets first.
+//! It keeps the state that each other site has, which the checks return as metadata locations.
 
 use std::rc::Rc;
 
@@ -18,7 +19,11 @@ use crate::warehouse::Warehouse;
 
 impl Warehouse<'_> {
     /// Checks the exports that have come into this bucket.
-    pub(crate) async fn check_other_sites(&self, entry: &Entry, contents: &Contents) -> Result<()> {
+    pub(crate) async fn check_other_sites(
+        &self,
+        entry: &Entry,
+        contents: &Contents,
+    ) -> Result<Vec<String>> {
         check_exports(&*self.foreign_tables().await?, entry, contents, "")
     }
 
@@ -28,8 +33,9 @@ impl Warehouse<'_> {
         &self,
         entry: &Entry,
         contents: &Contents,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let rules = self.store().replication_queue().rules(&self.bucket).await?.unwrap_or_default();
+        let mut states = Vec::new();
         for id in rules.targets() {
             let gets_markers = rules.0.iter().any(|rule| {
                 let covers = entry.folders.iter().any(|folder| overlap(folder, &rule.prefix));
@@ -47,10 +53,15 @@ impl Warehouse<'_> {
                         target.endpoint
                     ))
                 })?;
-                check_exports(&tables, entry, contents, &format!(" at {}", target.endpoint))?;
+                states.extend(check_exports(
+                    &tables,
+                    entry,
+                    contents,
+                    &format!(" at {}", target.endpoint),
+                )?);
             }
         }
-        Ok(())
+        Ok(states)
     }
 
     async fn tables_at(
@@ -87,19 +98,19 @@ fn check_exports(
     entry: &Entry,
     contents: &Contents,
     place: &str,
-) -> Result<()> {
-    for (key, table) in tables {
-        let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
-        if table.folders.iter().any(shares)
-            && (entry.is_standby() || !has_commits(entry, contents, table))
-        {
+) -> Result<Vec<String>> {
+    let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
+    let mut states = Vec::new();
+    for (key, table) in tables.iter().filter(|(_, table)| table.folders.iter().any(shares)) {
+        states.push(table.metadata_location.clone());
+        if entry.is_standby() || !has_commits(entry, contents, table) {
             let export = key.split_inclusive('/').take(2).collect::<String>();
             return Err(invalid(format!(
                 "The table belongs to the catalog that writes {export}{place}. Commit to it on one site only, and import on the other. If that catalog is gone, delete the folder."
             )));
         }
     }
-    Ok(())
+    Ok(states)
 }
 
 /// Whether the entry has all that clients have committed to the exported table.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use basalt_engine::checksum::crc64;
 use basalt_engine::record::Etag;
 use basalt_store::shared_memory::Charge;
+use basalt_store::version::is_uuid;
 use basalt_store::{Condition, Deletion, ListedObject};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -28,6 +29,7 @@ const MARK_BYTES: usize = 12;
 /// What the map of marks takes for each.
 const MARK_MEMORY_BYTES: u64 = 36;
 const PAGE_BATCHES: u32 = 100;
+const EXPIRED_PREFIX: &str = "expired-";
 /// A batch is stored as the only property of a namespace, which release 0.4.0 can read.
 const PROPERTY: &str = "batch";
 
@@ -79,6 +81,13 @@ impl Pending {
     pub(crate) fn has_key(&self, key: &str, until_ms: u64) -> bool {
         let digest = path_digest(key.as_bytes()) as u64;
         self.marks.range((digest, 0)..=(digest, u32::MAX)).any(|(_, ms)| *ms <= until_ms)
+    }
+
+    /// Whether the key is that of a file of expired snapshots which no batch has, such as another site's.
+    pub(crate) fn is_other_expired_file(&self, key: &str) -> bool {
+        let name = key.rsplit('/').next().and_then(|name| name.strip_prefix(EXPIRED_PREFIX));
+        name.and_then(|name| name.strip_suffix(".json")).is_some_and(is_uuid)
+            && !self.batches.iter().flat_map(|batch| &batch.expired).any(|file| file.key == key)
     }
 
     pub(crate) fn until(&self, until_ms: u64) -> &[Batch] {
@@ -146,7 +155,7 @@ impl<'a> Marker<'a> {
         it: &ExpiredSnapshots,
     ) -> Result<()> {
         let text = Bytes::from(serde_json::to_vec(it).expect("JSON values"));
-        let key = format!("{folder}expired-{}.json", self.warehouse.new_uuid());
+        let key = format!("{folder}{EXPIRED_PREFIX}{}.json", self.warehouse.new_uuid());
         let (checksum, snapshots) = (crc64(&text), it.count() as u64);
         self.store(Some(ExpiredFile { key: key.clone(), checksum, snapshots })).await?;
         self.warehouse.write_file(&key, text, Quota::Waived).await.map(drop)

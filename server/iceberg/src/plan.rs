@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use crate::access::{self, Use};
-use crate::authorship::{MAINTENANCE, file_stem, next_position};
+use crate::authorship::{MAINTENANCE, file_stem, is_signed};
 use crate::error::{ErrorKind, Result, invalid, raced};
 use crate::file_cache::{Document, Encryption};
 use crate::files::Quota;
@@ -118,7 +118,7 @@ impl Warehouse<'_> {
                 let summary = Some(Summary::default());
                 Entry { kind, id: self.new_uuid(), summary, ..Entry::default() }
             });
-            note_history(&mut entry, &file, origin, caller.is_none());
+            entry.base = caller.is_none().then(|| entry.base());
             (entry.metadata_location, entry.checksum) = (file, metadata.checksum);
             self.plan_folders(&mut plan.transaction, &subject, (&mut entry, &metadata), origin)
                 .await?;
@@ -144,11 +144,20 @@ impl Warehouse<'_> {
                     Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
                 }
                 Origin::Registered => {
+                    if is_signed(&entry.metadata_location, &self.export_id(), &metadata.uuid) {
+                        entry.report.get_or_insert_default().has_deleted = true;
+                    }
+                    if entry.has_deleted() {
+                        Box::pin(self.check_new_files(None, &mut entry, &metadata)).await?;
+                    }
                     entry.summary = None;
                     entry.report.iter_mut().for_each(|report| report.set_problem(None));
                 }
                 // The manifests may not have been replicated yet.
-                Origin::Imported { adopted, .. } => {
+                Origin::Imported { adopted, base, .. } => {
+                    entry.report.get_or_insert_default().has_deleted = true;
+                    entry.base = base;
+                    entry.imported_base = Some(entry.base());
                     entry.imported = Some(digest(&entry.metadata_location));
                     entry.summary = adopted.map(|_| Summary::of(&metadata));
                     entry.adopted = adopted.map_or(entry.adopted, Prefixes::checked);
@@ -283,23 +292,5 @@ impl Warehouse<'_> {
             self.catalog.files.insert(entry, document);
         }
         Ok(plan.results)
-    }
-}
-
-/// Notes who has written `file`, before it becomes the entry's metadata.
-fn note_history(entry: &mut Entry, file: &str, origin: Origin<'_>, is_maintenance: bool) {
-    match origin {
-        Origin::Request | Origin::Staged => {
-            entry.base = is_maintenance.then(|| entry.base());
-            entry.signed_from.get_or_insert(next_position(&entry.metadata_location));
-        }
-        Origin::Registered => {
-            (entry.base, entry.signed_from) =
-                (None, entry.signed_from.max(Some(next_position(file))));
-        }
-        Origin::Imported { base, .. } => {
-            (entry.base, entry.signed_from) = (base, Some(next_position(file)));
-            entry.imported_base = base.or(Some(digest(file)));
-        }
     }
 }

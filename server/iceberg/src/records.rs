@@ -72,9 +72,6 @@ pub(crate) struct Entry {
     /// The base that the last import has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_base: Option<u64>,
-    /// From this position on, this catalog has [signed](crate::authorship) all its metadata files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) signed_from: Option<u64>,
     /// Covers, as `BUCKET/KEY`, the files that its snapshots have outside its folders.
     #[serde(default, skip_serializing_if = "Prefixes::is_empty")]
     pub(crate) adopted: Prefixes,
@@ -228,8 +225,6 @@ pub(crate) struct Removal {
     pub(crate) imported: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_base: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) signed_from: Option<u64>,
     /// The record that has replaced a renamed one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) successor: Option<String>,
@@ -465,7 +460,6 @@ mod tests {
             imported: Some(u64::MAX),
             base: Some(u64::MAX),
             imported_base: Some(u64::MAX),
-            signed_from: Some(1 << 32),
             summary: Some(Summary { metadata_bytes: 1 << 26, mode: Some(Mode::DryRun) }),
             report: Some(report),
             kind: Kind::Table,

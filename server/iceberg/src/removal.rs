@@ -64,7 +64,7 @@ impl Warehouse<'_> {
             access::check(caller, if purges { Use::DeleteFiles } else { Use::Drop }, name, &entry)?;
             let mut removal = Removal::default();
             if purges && self.current_contents(name, &entry).await?.allows_deletes() {
-                let Entry { folders, exclusive, imported, imported_base, signed_from, .. } = entry;
+                let Entry { folders, exclusive, imported, imported_base, .. } = entry;
                 let metadata_location = Some(entry.metadata_location);
                 removal = Removal {
                     folders,
@@ -72,7 +72,6 @@ impl Warehouse<'_> {
                     exclusive,
                     imported,
                     imported_base,
-                    signed_from,
                     ..removal
                 };
             } else {
@@ -140,8 +139,7 @@ impl Warehouse<'_> {
         Box::pin(async move {
             let Some((_, removal)) = self.unfinished(key).await? else { return Ok(()) };
             if let Some((current, contents)) = self.last_metadata(&removal).await? {
-                let Removal { folders, exclusive, imported, imported_base, signed_from, .. } =
-                    removal;
+                let Removal { folders, exclusive, imported, imported_base, .. } = removal;
                 let entry = Entry {
                     id: self.owner_of(&folders[0]).await?.unwrap_or_default(),
                     metadata_location: format!("s3://{}/{current}", self.name()),
@@ -149,7 +147,6 @@ impl Warehouse<'_> {
                     exclusive,
                     imported,
                     imported_base,
-                    signed_from,
                     ..Entry::default()
                 };
                 let mut purge = Purge {

@@ -10,12 +10,12 @@
 //!   table took it and that holds no other table's metadata.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use basalt_store::{Condition, Deletion, ListedObject};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::authorship::{is_signed, next_position, position};
+use crate::authorship::is_signed;
 use crate::error::{Error, Result, invalid};
 use crate::location::{
     bucket_and_key, folder_of, has_table_extension, is_hidden, is_inside, is_metadata_file,
@@ -138,24 +138,47 @@ impl<'a> Sweep<'a> {
         !self.orphan_folders.is_empty() && !self.has_other_table.get()
     }
 
-    /// The metadata files with which another catalog has continued the table's history.
+    /// The table's metadata files that this catalog did not write, and that its history does not lead to.
     pub(crate) async fn foreign_commits(&self) -> Result<Vec<ListedObject>> {
-        let first = self.entry.signed_from.unwrap_or(next_position(&self.entry.metadata_location));
-        let mut found = Vec::new();
-        let check = async |page: Vec<ListedObject>| {
+        let mut unknown = BTreeMap::new();
+        let collect = async |page: Vec<ListedObject>| {
             for object in page.into_iter().filter(|object| is_metadata_file(&object.key)) {
-                let key = String::from_utf8_lossy(&object.key);
-                if position(&key).is_none_or(|position| position >= first)
-                    && !self.is_known(&object)
-                    && !self.is_hidden(&key)
-                    && self.has_own_uuid(&key).await?
-                {
-                    found.push(object.clone());
+                let key = String::from_utf8_lossy(&object.key).into_owned();
+                if !self.is_known(&object) && !self.is_hidden(&key) {
+                    unknown.insert(key, object);
                 }
             }
             Ok(())
         };
-        self.list(&self.metadata_folders, check).await.map(|()| found)
+        self.list(&self.metadata_folders, collect).await?;
+        Box::pin(self.remove_ancestors(&mut unknown)).await?;
+        let mut found = Vec::new();
+        for (key, object) in unknown {
+            found.extend(self.has_own_uuid(&key).await?.then_some(object));
+        }
+        Ok(found)
+    }
+
+    /// Follows the metadata log back through the oldest file that each names, for as long as one exists.
+    async fn remove_ancestors(&self, files: &mut BTreeMap<String, ListedObject>) -> Result<()> {
+        let (warehouse, mut visited) = (self.warehouse, BTreeSet::new());
+        let mut log = VecDeque::from(self.contents.log.clone());
+        while let Some(file) = log.pop_front().filter(|_| !files.is_empty()) {
+            let key = literal_key(warehouse.name(), &file);
+            let key = key.filter(|key| is_inside(&self.entry.folders, key));
+            let Some(key) = key.filter(|key| visited.insert(digest(key))) else { continue };
+            let earlier = match warehouse.contents_in(key).await {
+                Err(error) if error.is_permanent() => None,
+                earlier => earlier?,
+            };
+            if let Some(earlier) = earlier {
+                for key in earlier.log.iter().filter_map(|it| literal_key(warehouse.name(), it)) {
+                    files.remove(key);
+                }
+                log = earlier.log.into();
+            }
+        }
+        Ok(())
     }
 
     /// Must precede [`Self::visit_files`], because it finds out whether another table shares the location.
@@ -278,7 +301,8 @@ impl<'a> Sweep<'a> {
             let is_own = self.orphan_folders.iter().any(|folder| overlap(folder, &key));
             is_own.then_some(Ownership::DirectoryMarker)
         } else {
-            let is_own = is_inside(&self.orphan_folders, &key) && has_table_extension(&object.key);
+            let is_own = is_inside(&self.orphan_folders, &key)
+                && (has_table_extension(&object.key) || self.pending.is_other_expired_file(&key));
             is_own.then_some(Ownership::PossibleOrphan)
         }
     }

@@ -120,7 +120,7 @@ impl Warehouse<'_> {
             ));
         }
         self.check_allowed(request, entry, contents.mode()).await?;
-        self.check_other_sites(entry, contents).await?;
+        let mut states = self.check_other_sites(entry, contents).await?;
         let (grace_ms, pending) = (contents.grace_period_ms()?, self.pending(&entry.id).await?);
         let is_due = !request.is_dry_run && found.due_ms(&pending, grace_ms).is_some();
         if expiry.is_empty() && !request.always_sweeps && !is_due {
@@ -130,8 +130,15 @@ impl Warehouse<'_> {
         // All manifests are read before anything changes.
         let mut live = LiveFiles::read((self, name), (entry, contents), &expiry.snapshots).await?;
         let mut adopters = Adopters::new(self, entry);
-        // Marks and expiry destroy nothing, so another table's damage stops only the deletion.
-        let doubt = Box::pin(adopters.refresh()).await;
+        let find_others = async {
+            if is_due || grace_ms == 0 {
+                states.extend(self.check_replication_targets(entry, contents).await?);
+            }
+            adopters.add_states(entry, &states).await?;
+            adopters.refresh().await
+        };
+        // Marks and expiry destroy nothing, so a doubt about others stops only the deletion.
+        let doubt = Box::pin(find_others).await;
         let marking = self.mark(&found, request, (&live, &adopters, &pending));
         let (run, unreferenced) = Box::pin(marking).await?;
         let run = outcome.run.insert(run);
@@ -143,10 +150,10 @@ impl Warehouse<'_> {
         run.freed.snapshots = self.expire((name, &entry.id), request, expiry, now_ms).await?;
         let pending = self.pending(&entry.id).await?;
         outcome.pending = Some(waiting(unreferenced, &pending.batches, grace_ms));
-        let Some(due_ms) = found.due_ms(&pending, grace_ms) else { return Ok(()) };
+        let due_ms = found.due_ms(&pending, grace_ms).filter(|_| is_due || grace_ms == 0);
+        let Some(due_ms) = due_ms else { return Ok(()) };
 
         doubt?;
-        Box::pin(self.check_replication_targets(entry, contents)).await?;
         let (live, adopters, marker) = (&mut live, &mut adopters, Marker::new(self, entry));
         let deleter = Deleter::default();
         let mut deletion =

@@ -14,6 +14,7 @@ use basalt_s3::events::Notifier;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{Bucket, Store};
+use bytes::Bytes;
 use futures_util::lock::Mutex;
 
 use crate::error::{ErrorKind, Result};
@@ -32,6 +33,8 @@ pub struct Catalog {
     pub(crate) replication: Rc<ReplicationConfig>,
     pub(crate) files: FileCache,
     pub(crate) in_use: InUseCache,
+    /// Where the listing of a record's exported copies starts, by their prefix.
+    pub(crate) export_cursors: RefCell<BTreeMap<String, Bytes>>,
     records: RefCell<Rc<dyn RecordStore>>,
     /// This core's commits to a table take turns, since all but one would lose their race. So do
     /// its reads of a metadata file, which one can do for all. Safety does not depend on it.
@@ -62,6 +65,7 @@ impl Catalog {
             in_use: InUseCache::default(),
             files: FileCache::new(&store.shared_memory()),
             records: RefCell::new(Rc::new(store.catalog_records())),
+            export_cursors: RefCell::default(),
             turns: RefCell::default(),
         });
         store.lifecycle().set_table_files(Rc::<Self>::downgrade(&catalog));

@@ -1,14 +1,17 @@
 //! Table maintenance and purges keep files while others may need them, and obey denials.
 
-use basalt_fixture::iceberg::engine::Change::{Adopt, Append};
+use std::collections::BTreeSet;
+
+use basalt_fixture::iceberg::engine::Change::{Adopt, Append, Overwrite};
 use basalt_fixture::iceberg::table_path;
 use basalt_fixture::world::World;
 use basalt_store::DAY_MS;
 use serde_json::{Value, json};
 
 use crate::maintenance::{GRACE_PERIOD, STATUS, TABLE, maintain, old_table_with, snapshot_ids};
+use crate::standby::{other_site, replicate};
 use crate::writer::{Writer, files, let_pass, set_properties, start_workers};
-use crate::{assert_fails, lake, root};
+use crate::{assert_fails, keys, lake, root};
 
 const FIRST_FILE: &str = "a/data/day=a%2Fb/1.parquet";
 
@@ -29,7 +32,7 @@ fn commit_elsewhere(world: &World, name: &str) {
 
 #[test]
 fn a_commit_of_another_catalog_stops_it_until_the_operator_takes_over() {
-    for name in ["00008-0b9f3a52-7c1e-4d6a-8f20-5e4d3c2b1a09", "v8", "latest"] {
+    for name in ["00008-0b9f3a52-7c1e-4d6a-8f20-5e4d3c2b1a09", "00002-b", "v8", "latest"] {
         let world = lake();
         let mut writer = old_table_with(&world, json!({}));
         commit_elsewhere(&world, name);
@@ -45,6 +48,40 @@ fn a_commit_of_another_catalog_stops_it_until_the_operator_takes_over() {
             assert_eq!(maintain(&world, false).0, 200);
         }
         assert_eq!(files(&world), writer.needed(TABLE));
+    }
+}
+
+#[test]
+fn the_earlier_commits_of_an_imported_table_are_its_own() {
+    let (primary, standby) = (lake(), other_site());
+    let writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));
+    replicate(&primary, &standby);
+    root(&standby).expect("POST", "import", &Value::Null);
+    for key in keys(&standby).iter().filter(|key| key.starts_with(".iceberg/")) {
+        root(&standby).send("DELETE", &format!("/bucket/{key}"), b"");
+    }
+    set_properties(&standby, TABLE, &json!({"failed-over": "true"}));
+    for _ in 0..2 {
+        let_pass(&standby, DAY_MS);
+        assert_eq!(maintain(&standby, false).0, 200);
+    }
+    assert_eq!(files(&standby), writer.at(&standby).needed(TABLE));
+}
+
+#[test]
+fn the_state_that_a_standby_has_stays_until_it_imports_again() {
+    let (primary, standby) = (lake(), other_site());
+    let mut writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));
+    let is_needed = |key: &&String| !key.ends_with(".metadata.json");
+    let imported = BTreeSet::from_iter(writer.needed(TABLE).iter().filter(is_needed).cloned());
+    for is_current in [false, true] {
+        replicate(&primary, &standby);
+        root(&standby).expect("POST", "import", &Value::Null);
+        replicate(&standby, &primary);
+        writer.commit(TABLE, Overwrite);
+        let_pass(&primary, DAY_MS);
+        assert_eq!(maintain(&primary, false).0, 200);
+        assert_eq!(imported.is_subset(&files(&primary)), !is_current);
     }
 }
 

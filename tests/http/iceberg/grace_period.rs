@@ -210,23 +210,58 @@ fn a_commit_that_leaves_out_a_branchs_limits_does_not_shorten_them() {
 }
 
 #[test]
-fn commits_leave_no_versions_of_the_export_in_a_versioned_bucket() {
+fn a_history_that_a_rollback_leaves_stays_by_the_limit_of_its_branch() {
+    for (of_main, days) in [(json!({"max-snapshot-age-ms": 30 * DAY_MS}), 30), (json!({}), 5)] {
+        let world = lake();
+        root(&world).create(TABLE, None);
+        let mut writer = Writer::new(&world);
+        (0..4).for_each(|_| drop(writer.commit(TABLE, Append)));
+        set_ref(&world, ("main", "branch"), 4, of_main);
+        set_ref(&world, ("scratch", "branch"), 3, json!({"max-snapshot-age-ms": HOUR_MS}));
+        set_ref(&world, ("main", "branch"), 1, json!({}));
+        maintain_after(&world, (days - 1) * DAY_MS);
+        assert_eq!(snapshot_ids(&world), json!([1, 2, 3, 4]));
+        maintain_after(&world, 2 * DAY_MS);
+        assert_eq!(snapshot_ids(&world), json!([1, 3]));
+    }
+}
+
+#[test]
+fn an_earlier_metadata_file_is_not_registered_once_its_state_has_lost_files() {
+    let world = lake();
+    let mut writer = old_table_with(&world, json!({GRACE_PERIOD: "0"}));
+    let earlier = root(&world).load(TABLE).1["metadata-location"].take();
+    writer.commit(TABLE, Overwrite);
+    maintain_after(&world, DAY_MS);
+    let request = json!({"name": "a", "metadata-location": earlier, "overwrite": true});
+    for _ in 0..2 {
+        let registered = root(&world).call("POST", "namespaces/sales/register", &request);
+        assert_fails(registered, 400, "which does not exist");
+        root(&world).call("DELETE", &table_path(TABLE), &Value::Null);
+    }
+}
+
+#[test]
+fn the_export_keeps_its_versions_and_a_commit_does_not_list_their_markers() {
     let world = lake();
     let versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(root(&world).send("PUT", "/bucket?versioning", versioning).0, 200);
     old_table_with(&world, json!({"write.metadata.delete-after-commit.enabled": "true"}));
-    let history = || {
-        let listing = root(&world).ask("GET", "/bucket?versions&prefix=.iceberg/", &[], b"");
-        (listing.elements("DeleteMarker").len(), listing.elements("Key")[0].to_owned())
+    let history = root(&world).ask("GET", "/bucket?versions&prefix=.iceberg/", &[], b"");
+    assert!(history.elements("DeleteMarker").len() > 3);
+    let (record, _) = history.elements("Key")[0].rsplit_once('-').expect("a number");
+    let scans = || {
+        world.store.test_mailbox().requests.take();
+        set_properties(&world, TABLE, &json!({"a": "b"}));
+        root(&world).expect("POST", "export", &Value::Null);
+        let requests = world.store.test_mailbox().requests.take();
+        requests.values().sum::<usize>()
     };
-    let (markers, key) = history();
-    assert_eq!(markers, 0);
-
-    // Release 0.4.0 has left these.
-    for number in 0..30 {
-        root(&world).send("DELETE", &format!("/bucket/{key}{number}"), b"");
+    let early = [scans(), scans()][1];
+    for number in 0..3000 {
+        root(&world).send("DELETE", &format!("/bucket/{record}-{number:020}.json"), b"");
     }
-    start_workers(&world);
     let_pass(&world, 0);
-    assert_eq!(history().0, 0);
+    let late = [scans(), scans()][1];
+    assert!(late <= early, "{early} requests to drives, and then {late}");
 }

@@ -225,7 +225,6 @@ fn with_a_days_retention_day_30_costs_what_day_2_does() {
     root(&world).create(TABLE, Some("s3://bucket/a"));
     let properties = json!({
         "basalt.maintenance": "on",
-        GRACE_PERIOD: "0",
         "history.expire.max-snapshot-age-ms": DAY_MS.to_string(),
         "write.metadata.previous-versions-max": "5",
     });
@@ -241,8 +240,7 @@ fn with_a_days_retention_day_30_costs_what_day_2_does() {
         (bytes, files(&world).len())
     };
     let days = Vec::from_iter((1..=30).map(|_| day()));
-    let (second, last) = (days[1], days[29]);
-    // Sequence numbers have gained a digit.
-    assert!(last.0 < second.0 + 20 && last.1 == second.1, "{days:?}");
+    // Sequence numbers have gained a digit. Files first go after the retention and the grace period.
+    assert!(days[29].0 < days[1].0 + 20 && days[29].1 == days[5].1, "{days:?}");
     assert!(writer.needed(TABLE).is_subset(&files(&world)));
 }

@@ -11,14 +11,14 @@ use crate::writer::{
 };
 use crate::{assert_fails, keys, lake, root};
 
-fn other_site() -> World {
+pub(crate) fn other_site() -> World {
     let world = World::new(7).at_newest_level();
     assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
     world
 }
 
 /// Copies the objects that the target lacks.
-fn replicate(source: &World, target: &World) {
+pub(crate) fn replicate(source: &World, target: &World) {
     root(source).expect("POST", "export", &Value::Null);
     let present = keys(target);
     for key in keys(source).into_iter().filter(|key| !present.contains(key)) {

@@ -1,5 +1,5 @@
 //! Tables are maintained, by the worker and on request, while clients write, branch, tag and roll
-//! back, restore snapshots, and nodes fail. Some writes take days, and in the end another catalog
+//! back, restore snapshots, and nodes fail. Some writes take days, a standby imports the table, and in the end another catalog
 //! commits. No file that a table needs may ever vanish, nor one that it needed within the grace period,
 //! nor any object of others. In the end nothing else may remain.
 
@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_fixture::iceberg::engine::{Change, Engine, Snapshot, request_path};
-use basalt_fixture::iceberg::table_path;
+use basalt_fixture::iceberg::{identifier, table_path};
 use basalt_store::DAY_MS;
 use basalt_world::node_failure::DETECTION;
 use futures_util::future::{join, join_all};
@@ -56,8 +57,11 @@ pub(in crate::services) async fn run(cluster: &Rc<Cluster>) {
     }
     for round in 1..=ROUNDS {
         writers.begin_slow_writes().await;
+        let (export, imported) = writers.import_at_standby(round as u64).await;
         cluster.skip_days(1 + cluster.below(4) as u64);
         writers.work_during_a_fault().await;
+        assert!(imported.is_subset(&writers.stored("lake/").await), "the standby has lost a file");
+        cluster.request(("DELETE", &export, &[], b"")).await.expect("all nodes run");
         let (status, _) = writers.drop_daily().await;
         assert!([204, 404].contains(&status), "{status}");
         if round < ROUNDS {
@@ -143,13 +147,38 @@ impl Writers<'_> {
         }
     }
 
-    /// It writes a snapshot and the next metadata file. Its files must outlast all periods.
+    /// In some rounds, stores the export that replication brings from a standby after its import. Returns
+    /// the export's path, and the files of the standby's snapshots.
+    async fn import_at_standby(&self, round: u64) -> (String, BTreeSet<String>) {
+        let (cluster, (name, location)) = (self.clients.cluster, TABLES[0]);
+        let path = format!("/bucket/.iceberg/standby/tables/stream-{round:020}.json");
+        if cluster.below(2) == 0 {
+            return (path, BTreeSet::new());
+        }
+        let table = self.load(name).await.expect("all nodes run");
+        let file = table["metadata-location"].as_str().expect("a location");
+        let export = json!({
+            "identifier": identifier(name), "kind": "table", "metadata-location": file,
+            "folders": [format!("{}/", location.replace("s3://bucket/", ""))],
+            "imported": crc64(file.as_bytes()), "adopted": [],
+        });
+        cluster.put(&path, export.to_string().as_bytes()).await;
+        // A run that has not seen the export may still delete.
+        cluster.world.sleep(Duration::from_millis(RUN_MS_MAX)).await;
+        let stored = self.stored("lake/").await;
+        let mut files = &self.engine.borrow().needed(&table) & &stored;
+        files.retain(|it| it == file || !it.ends_with(".metadata.json"));
+        (path, files)
+    }
+
+    /// It writes a snapshot and a metadata file. Its files must outlast all periods.
     async fn commit_in_another_catalog(&self) {
         let (cluster, (name, location)) = (self.clients.cluster, TABLES[0]);
         let (before, table) =
             (self.stored("lake/").await, self.load(name).await.expect("all nodes run"));
         self.write_files(&table, ("elsewhere", None), Change::Append).await.expect("all nodes run");
-        let file = format!("{location}/metadata/99999-other.metadata.json");
+        let number = cluster.below(200);
+        let file = format!("{location}/metadata/{number:05}-other.metadata.json");
         cluster.put(&request_path(&file), table["metadata"].to_string().as_bytes()).await;
         let mut theirs = &self.stored("lake/").await - &before;
         theirs.retain(|it| *it == file || it.ends_with(".avro") || it.ends_with(".parquet"));

@@ -80,7 +80,7 @@ function facts(status: iceberg.TableMaintenance): [string, Children][] {
     all.push(["Orphans", "Kept, because others may have files in this location"]);
   }
   const kept = run?.["files-kept-for-other-tables"];
-  if (kept) all.push(["Files kept for other tables", number(kept)]);
+  if (kept) all.push(["Files kept for other tables or sites", number(kept)]);
   const due = status["next-deletion-ms"];
   all.push(["Pending deletion", freed(status.pending)]);
   if (due) all.push(["Next deletion", exactMoment(due)]);

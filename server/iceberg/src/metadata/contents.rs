@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::json::Fields;
-use super::references::{MAIN, Reference};
+use super::references::{MAIN, Reference, Replacement};
 use super::settings::{self, Mode};
 use super::snapshots::{LogEntry, REPLACED};
 use super::table::{EarlierFile, check_format};
@@ -28,7 +28,7 @@ pub(crate) struct Contents {
     pub(super) refs: BTreeMap<String, Reference>,
     pub(super) snapshot_log: Vec<LogEntry>,
     /// See [`REPLACED`].
-    pub(super) replaced: BTreeMap<i64, i64>,
+    pub(super) replaced: BTreeMap<i64, Replacement>,
 }
 
 #[derive(Deserialize)]

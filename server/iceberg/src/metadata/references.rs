@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::json::Verbatim;
@@ -22,6 +22,16 @@ pub(super) struct Reference {
     pub(super) max_ref_age_ms: Option<i64>,
     pub(super) max_snapshot_age_ms: Option<i64>,
     pub(super) min_snapshots_to_keep: Option<i32>,
+}
+
+/// When a reference last left a snapshot.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Replacement {
+    pub(super) timestamp_ms: i64,
+    /// Set if the reference no longer leads to the snapshot: its limit of age, or 0 for the table's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) age_ms: Option<i64>,
 }
 
 impl Reference {
@@ -77,8 +87,11 @@ pub(super) fn are_shortened(before: &References, after: &References, of_table: L
     })
 }
 
-/// The snapshots that a reference has named before a commit, and no longer does.
-pub(super) fn left<'a>(before: &'a References, after: &'a References) -> impl Iterator<Item = i64> {
-    let heads = before.iter().map(|(name, old)| (old.snapshot_id, after.get(name)));
-    heads.filter(|(old, new)| new.is_none_or(|new| new.snapshot_id != *old)).map(|(old, _)| old)
+/// The references that a commit has moved or removed, each with its new snapshot.
+pub(super) fn left<'a>(
+    before: &'a References,
+    after: &'a References,
+) -> impl Iterator<Item = (&'a Reference, Option<i64>)> {
+    let heads = before.iter().map(|(name, old)| (&**old, after.get(name).map(|it| it.snapshot_id)));
+    heads.filter(|(old, new)| *new != Some(old.snapshot_id))
 }

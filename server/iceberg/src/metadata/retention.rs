@@ -69,6 +69,10 @@ impl Contents {
         let replaced = self.replacement_times();
         let is_older =
             |it: &Snapshot, age_ms: i64| now_ms.saturating_sub(replaced[&it.snapshot_id]) > age_ms;
+        // The limit ends a cycle of parents.
+        let parent = |it: &&Snapshot| by_id.get(&it.parent_snapshot_id?).copied();
+        let ancestors =
+            |id| std::iter::successors(by_id.get(&id).copied(), parent).take(by_id.len());
         let (mut expiry, mut retained, mut referenced) =
             (Expiry::default(), BTreeSet::new(), BTreeSet::new());
         for (name, reference) in &self.refs {
@@ -84,13 +88,22 @@ impl Contents {
             if reference.is_tag() {
                 continue;
             }
-            // The limit ends a cycle of parents.
-            let parent = |it: &&Snapshot| by_id.get(&it.parent_snapshot_id?).copied();
-            let ancestors = std::iter::successors(Some(head), parent).take(by_id.len());
-            for (position, ancestor) in (0..).zip(ancestors) {
+            for (position, ancestor) in (0..).zip(ancestors(head.snapshot_id)) {
                 let is_retained = position < kept || !is_older(ancestor, age);
                 retained.extend(is_retained.then_some(ancestor.snapshot_id));
                 referenced.insert(ancestor.snapshot_id);
+            }
+        }
+        // A history that a reference has left stays by that reference's limit, whichever has it now.
+        let mut longest = BTreeMap::new();
+        for (id, age) in self.replaced.iter().filter_map(|(id, it)| Some((*id, it.age_ms?))) {
+            let age = if age == 0 { of_table[0] } else { age };
+            for ancestor in ancestors(id) {
+                if longest.get(&ancestor.snapshot_id) >= Some(&age) {
+                    break;
+                }
+                longest.insert(ancestor.snapshot_id, age);
+                retained.extend((!is_older(ancestor, age)).then_some(ancestor.snapshot_id));
             }
         }
         let expired = self.snapshots.iter().filter(|it| {
@@ -109,7 +122,7 @@ impl Contents {
         let by_children =
             self.snapshots.iter().filter_map(|it| Some((it.parent_snapshot_id?, it.timestamp_ms)));
         let in_log = self.snapshot_log.windows(2).map(|it| (it[0].snapshot_id, it[1].timestamp_ms));
-        let recorded = self.replaced.iter().map(|(id, ms)| (*id, *ms));
+        let recorded = self.replaced.iter().map(|(id, it)| (*id, it.timestamp_ms));
         for (id, ms) in by_children.chain(in_log).chain(recorded) {
             times.entry(id).and_modify(|latest| *latest = ms.max(*latest));
         }

@@ -7,12 +7,12 @@ use serde_json::json;
 
 use super::expired::ExpiredSnapshots;
 use super::json::{Fields, Verbatim, Writer};
-use super::references::{self, MAIN, Reference, References};
+use super::references::{self, MAIN, Reference, References, Replacement};
 use super::retention::Limits;
 use crate::error::{ErrorKind, Result, invalid};
 use crate::records::Properties;
 
-/// Basalt's own field. It has the time at which a reference has left a snapshot, by the snapshot's ID,
+/// Basalt's own field. It has a [`Replacement`] by the ID of each snapshot that a reference has left,
 /// unless a child of the snapshot has that time.
 pub(super) const REPLACED: &str = "replaced-snapshots";
 /// A new snapshot that is no older than this dates the replacement of its parent.
@@ -25,7 +25,7 @@ pub(super) struct History {
     snapshots: Vec<Verbatim<Snapshot>>,
     refs: References,
     refs_before: References,
-    replaced: BTreeMap<i64, i64>,
+    replaced: BTreeMap<i64, Replacement>,
     log: Vec<Verbatim<LogEntry>>,
     last_sequence_number: i64,
     next_row_id: i64,
@@ -163,6 +163,16 @@ impl History {
     pub(super) fn manifest_lists(&self) -> Result<Vec<String>> {
         let lists = self.snapshots.iter().map(|snapshot| snapshot.fields()?.take("manifest-list"));
         lists.filter_map(Result::transpose).collect()
+    }
+
+    /// The current snapshot, as if it had no parent.
+    pub(super) fn current(&self) -> Result<Option<NewSnapshot>> {
+        let main = self.snapshot_of(MAIN);
+        let Some(snapshot) = self.snapshots.iter().find(|it| Some(it.snapshot_id) == main) else {
+            return Ok(None);
+        };
+        let (id, list) = (snapshot.snapshot_id, snapshot.fields()?.take("manifest-list")?);
+        Ok(list.map(|list| NewSnapshot { id, list, has_parent: false, added_files: None }))
     }
 
     /// Keeps only the snapshots of branches and tags. Clients that load the others later use this log.
@@ -385,14 +395,16 @@ impl History {
         self.apply_removals();
         references::keep_limits(&self.refs_before, &mut self.refs, limits)?;
         self.has_shortened_refs = references::are_shortened(&self.refs_before, &self.refs, limits);
-        let has_prompt_child = |id: &i64| {
-            self.added
-                .values()
-                .any(|(ms, parent)| *parent == Some(*id) && *ms >= now_ms - PROMPT_MS)
-        };
-        let left =
-            references::left(&self.refs_before, &self.refs).filter(|id| !has_prompt_child(id));
-        self.replaced.extend(left.map(|id| (id, now_ms)));
+        for (old, new) in references::left(&self.refs_before, &self.refs) {
+            let child = new.and_then(|new| self.added.get(&new));
+            let child = child.filter(|(_, parent)| *parent == Some(old.snapshot_id));
+            if child.is_none_or(|(ms, _)| *ms < now_ms - PROMPT_MS) {
+                let replacement = self.replaced.entry(old.snapshot_id).or_default();
+                let age_ms = child.is_none().then_some(old.max_snapshot_age_ms.unwrap_or(0));
+                replacement.timestamp_ms = now_ms;
+                replacement.age_ms = replacement.age_ms.max(age_ms);
+            }
+        }
         self.replaced.retain(|id, _| self.ids.contains(id));
         let (last_id, last_ms) =
             self.log.last().map(|it| (it.snapshot_id, it.timestamp_ms)).unzip();

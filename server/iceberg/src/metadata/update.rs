@@ -9,8 +9,8 @@ use super::requirement::Requirement;
 use super::schema::{self, Columns};
 use super::table::{EarlierFile, EncryptionKey, Table, check_format};
 use super::{
-    Base, CommitRequest, Context, CreateRequest, Metadata, Mode, apply_common, flag,
-    history_length, id_or_last_added, layout, retention, settings,
+    Base, CommitRequest, Context, CreateRequest, Metadata, apply_common, flag, history_length,
+    id_or_last_added, layout, retention, settings,
 };
 use crate::error::{Result, invalid};
 use crate::records::Properties;
@@ -78,8 +78,10 @@ pub(super) fn commit(
     if base.is_some() && location != table.location && !table.former_locations.contains(&location) {
         table.former_locations.push(location);
     }
-    let restores_snapshot = request.restored.is_some();
-    builder.finish(base, context).map(|metadata| Metadata { restores_snapshot, ..metadata })
+    let (restores_snapshot, metadata) =
+        (request.restored.is_some(), builder.finish(base, context)?);
+    let frees_space = metadata.frees_space || restores_snapshot;
+    Ok(Metadata { restores_snapshot, frees_space, ..metadata })
 }
 
 /// A new table starts in the format that its commit first names.
@@ -253,8 +255,7 @@ impl Builder {
             metadata.text.len() < base.text.len()
                 || self.count.is_some_and(|before| table.count() < before)
                 || retention::is_shortened(&self.retention, &table.properties)
-                || (metadata.mode == Some(Mode::On)
-                    && settings::mode(&self.settings) != metadata.mode)
+                || changes_settings
         });
         Ok(Metadata {
             new_snapshots: std::mem::take(&mut table.history.new_snapshots),

@@ -44,7 +44,9 @@ impl Entry {
             self.mode(of_warehouse).filter(|mode| *mode != Mode::Off && !self.is_standby())?;
         let is_dry_run = mode == Mode::DryRun;
         let request = Request { is_dry_run, is_scheduled: true, ..Request::default() };
-        let Some(report) = self.report.as_ref().filter(|it| it.is_dry_run == is_dry_run) else {
+        let Some(report) =
+            self.report.as_ref().filter(|it| it.checked_ms > 0 && it.is_dry_run == is_dry_run)
+        else {
             return Some(Request { always_sweeps: true, ..request });
         };
         let is_unfinished =
