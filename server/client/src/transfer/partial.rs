@@ -258,8 +258,9 @@ impl Partial {
     }
 }
 
+/// The file that replaces a link gets the rights of the file that was read under its name.
 fn regular_file(path: &Path) -> Option<fs::Metadata> {
-    fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file)
+    fs::metadata(path).ok().filter(fs::Metadata::is_file)
 }
 
 #[cfg(test)]
