@@ -4,14 +4,15 @@
 //! a store, whose entries are the buckets.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::{fmt, fs, io};
 
 use basalt_bench::s3::Answer;
 
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Listing};
-use crate::remote::Remote;
 use crate::remote::call::Call;
+use crate::remote::{Remote, Setting};
 
 #[derive(Clone)]
 pub(crate) enum Location {
@@ -58,6 +59,16 @@ impl RemotePath {
     /// A request for one of the bucket's subresources, such as `policy`.
     pub(crate) fn bucket_call<'a>(&self, method: &'static str, name: &'static str) -> Call<'a> {
         Call::new(method, self.bucket(), "").query(name, "")
+    }
+
+    /// One of the bucket's subresources, which a command reads only once.
+    pub(crate) fn setting(&self, name: &'static str) -> Setting {
+        let read = || match self.remote.document(&self.bucket_call("GET", name)) {
+            Err(error) if error.status() == Some(403) || error.is_transient() => Err(error),
+            document => Ok(document.ok()),
+        };
+        let mut known = self.remote.settings.lock().expect("not poisoned");
+        known.entry((self.bucket().to_owned(), name)).or_insert_with(read).clone()
     }
 
     /// `None` if there is no such object.
@@ -113,6 +124,11 @@ impl Location {
 
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Local(_))
+    }
+
+    /// Whether its store is known to keep keys in a tree of directories.
+    pub(crate) fn is_in_tree_store(&self) -> bool {
+        matches!(self, Self::Remote(it) if it.remote.has_directories.load(Ordering::Relaxed))
     }
 
     /// Whether it is an alias without a bucket.

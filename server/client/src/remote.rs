@@ -50,7 +50,14 @@ pub(crate) struct Remote {
     pub(crate) verifies_crc: OnceLock<bool>,
     /// A multipart upload has shown that the store does not confirm that checksum for parts.
     pub(crate) lacks_part_crc: AtomicBool,
+    /// A response has shown that the store keeps keys in a tree, where `a` and `a/b` exclude each other.
+    pub(crate) has_directories: AtomicBool,
+    /// By bucket and subresource.
+    pub(crate) settings: Mutex<BTreeMap<(String, &'static str), Setting>>,
 }
+
+/// `None` if the bucket has none, and an error if that is unknown.
+pub(crate) type Setting = Result<Option<Value>>;
 
 /// What a connection is bound to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,6 +107,8 @@ impl Remote {
             has_responded: false.into(),
             verifies_crc: OnceLock::new(),
             lacks_part_crc: false.into(),
+            has_directories: false.into(),
+            settings: Mutex::default(),
         })
     }
 
@@ -227,8 +236,23 @@ impl Remote {
         }
         let answer = outcome.map_err(|lost| failure.unwrap_or_else(|| self.unanswered(lost)))?;
         self.has_responded.store(true, Ordering::Relaxed);
+        if answer.header("server").is_some_and(|it| it.starts_with("SeaweedFS")) {
+            self.has_directories.store(true, Ordering::Relaxed);
+        }
         self.idle.lock().expect("not poisoned").entry(route.clone()).or_default().push(client);
         Ok(Answer { body, ..answer })
+    }
+
+    /// The status and the error code that a request without a signature gets.
+    pub(crate) fn ask_anonymously(&self, call: &Call<'_>) -> Result<(u16, String)> {
+        let (route, mut body) = (self.route(call), Vec::new());
+        let mut client = self.client(&route).anonymous();
+        let outcome = call.send(&mut client, route.is_bucket_in_host, &mut |_, piece| {
+            body.extend(piece.iter().take(ERROR_BYTES_MAX.saturating_sub(body.len())));
+            Ok(())
+        });
+        let status = outcome.map_err(|lost| self.unanswered(lost))?.status;
+        Ok((status, error_of(status, &body).0.code().to_owned()))
     }
 
     /// A client for the bucket of `call`, whether the host names that bucket, and the URL of the host.

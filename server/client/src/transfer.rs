@@ -9,6 +9,7 @@ mod chunk;
 mod download;
 mod encryption;
 pub(crate) mod links;
+mod lock;
 mod moving;
 mod multipart;
 pub(crate) mod outdated;
@@ -238,7 +239,7 @@ impl Transfer<'_> {
                     if error.status() == Some(403)
                         && !self.attributes.preserve
                         && !stored.has_tags => {}
-                Err(error) if error.status() == Some(403) && !is_strict => {
+                Err(error) if error.status() == Some(403) && !(is_strict && stored.has_tags) => {
                     if !self.findings.has_unreadable_tags.swap(true, Ordering::Relaxed) {
                         let what = format!(
                             "the tags of `{from}`, and of any further object, are not read"

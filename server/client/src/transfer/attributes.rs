@@ -12,6 +12,7 @@ use clap::Args;
 use http::HeaderName;
 
 use super::encryption::{self, Encryption};
+use super::lock;
 use super::protection::{Kind, Need, Protection};
 use super::rights::mode_in_group;
 use crate::location::RemotePath;
@@ -22,9 +23,9 @@ pub(super) type Headers = Vec<(String, String)>;
 const USER_PREFIX: &str = "x-amz-meta-";
 /// `mc` keeps a file's mode, owner and times here, as `NAME:VALUE` with slashes between.
 const FILE_HEADER: &str = "x-amz-meta-mc-attrs";
-const LOCK_MODE: &str = "x-amz-object-lock-mode";
-const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub(super) const LOCK_MODE: &str = "x-amz-object-lock-mode";
+pub(super) const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(super) const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 const REDIRECT: &str = "x-amz-website-redirect-location";
 const STANDARD_HEADERS: [&str; 7] = [
     "cache-control",
@@ -76,6 +77,7 @@ pub(super) struct Stored {
     pub(super) tags: String,
     lock: Headers,
     encryption: Headers,
+    is_for_other_store: bool,
 }
 
 /// Whether a response's header is metadata that belongs to the object.
@@ -117,6 +119,7 @@ impl Stored {
 
     /// The name of a key means nothing to another store, which uses its default key.
     pub(super) fn for_other_store(&mut self) {
+        self.is_for_other_store = true;
         self.encryption.truncate(1);
         self.encryption.iter_mut().for_each(|(_, method)| "AES256".clone_into(method));
     }
@@ -158,18 +161,30 @@ impl Attributes {
         let class = self.storage_class.iter().map(|class| class.to_ascii_uppercase());
         headers.extend(class.map(|class| ("x-amz-storage-class".to_owned(), class)));
 
-        let need = |is_required| if is_required { Need::Required } else { Need::Optional };
+        let need = |is_required| match is_required {
+            _ if is_move => Need::Moved,
+            true => Need::Required,
+            false => Need::Optional,
+        };
         let tagging = |tags: &str| {
             Vec::from_iter(
                 (!tags.is_empty()).then(|| ("x-amz-tagging".to_owned(), tags.to_owned())),
             )
         };
-        let is_strict = self.preserve || is_move;
+        // A copy into a plain bucket of the same store is how a locked backup is restored.
+        let needs_lock = (self.preserve || is_mc)
+            && !source.lock.is_empty()
+            && (source.is_for_other_store || lock::is_enabled(target));
         let wanted = [
-            (Kind::Encryption, self.encryption.headers(target), source.encryption, need(is_move)),
-            (Kind::Tags, self.tags.as_deref().map(tagging), tagging(&source.tags), need(is_strict)),
-            (Kind::Lock, None, source.lock, need(is_strict || is_mc)),
-            (Kind::Redirect, None, redirect, need(is_move)),
+            (Kind::Encryption, self.encryption.headers(target), source.encryption, need(false)),
+            (
+                Kind::Tags,
+                self.tags.as_deref().map(tagging),
+                tagging(&source.tags),
+                need(self.preserve),
+            ),
+            (Kind::Lock, None, source.lock, need(needs_lock)),
+            (Kind::Redirect, None, redirect, need(false)),
         ];
         let wanted = wanted.map(|(kind, requested, inherited, need)| match requested {
             // Some stores keep no attributes on a folder's object.

@@ -6,9 +6,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use basalt_bench::s3::Answer;
-use basalt_wire::date;
+use basalt_wire::{date, percent};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 
-use super::attributes::{Attributes, Stored, Strictness, is_metadata, restored_mode};
+use super::attributes::{Attributes, LOCK_MODE, Stored, Strictness, is_metadata, restored_mode};
+use super::lock;
 use super::protection::{Kind, Need, Protection, tags_of};
 use crate::error::{Error, Result};
 use crate::location::{Location, RemotePath};
@@ -40,6 +42,9 @@ fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> R
     if let (Location::Remote(object), true) = (source, stored.has_tags) {
         stored.tags = tags_of(object, None)?;
     }
+    if matches!(source, Location::Remote(it) if it.remote.url() != copy.remote.url()) {
+        stored.for_other_store();
+    }
     let ((headers, wanted), actual) =
         (attributes.of_copy(copy, stored, Strictness::default()), head(copy)?);
     let metadata = BTreeMap::from_iter(headers.into_iter().filter(|(name, _)| is_metadata(name)));
@@ -55,7 +60,12 @@ fn is_kept(protection: &Protection, copy: &RemotePath, head: &Answer) -> Result<
             let actual = pairs(&tags_of(copy, None)?);
             headers.all(|(_, tags)| pairs(tags) == actual)
         }
-        Kind::Lock | Kind::Redirect => headers.all(|(name, value)| shows(head, name, value)),
+        Kind::Lock => {
+            // The copy is in a plain bucket, or the key cannot tell.
+            let is_restore = protection.need == Need::Optional && head.header(LOCK_MODE).is_none();
+            is_restore || lock::is_current(copy, head, &protection.headers)
+        }
+        Kind::Redirect => headers.all(|(name, value)| shows(head, name, value)),
         Kind::Encryption => {
             protection.need != Need::Requested
                 || headers.all(|(name, _)| head.header(name).is_some())
@@ -74,5 +84,48 @@ fn shows(head: &Answer, name: &str, value: &str) -> bool {
             words.map(str::to_owned).collect()
         }
     };
-    words(head.header(name).unwrap_or_default()) == words(value)
+    words(&decoded(head.header(name).unwrap_or_default())) == words(&decoded(value))
+}
+
+/// Some stores send text that is not ASCII as it is, and others as the encoded words of RFC 2047.
+fn decoded(mut text: &str) -> String {
+    let mut bytes = Vec::new();
+    while let Some(next) = text.chars().next() {
+        text = match encoded_word(text) {
+            Some((word, rest)) => {
+                bytes.extend(word);
+                // Blanks between two words mean nothing.
+                if encoded_word(rest.trim_start()).is_some() { rest.trim_start() } else { rest }
+            }
+            None => {
+                bytes.extend(text[..next.len_utf8()].bytes());
+                &text[next.len_utf8()..]
+            }
+        };
+    }
+    // Bytes that are not UTF-8 are taken for Latin-1, the other character set in use.
+    String::from_utf8(bytes)
+        .unwrap_or_else(|it| it.as_bytes().iter().map(|it| char::from(*it)).collect())
+}
+
+/// The bytes of the `=?CHARSET?ENCODING?TEXT?=` that `text` begins with, and what follows it.
+fn encoded_word(text: &str) -> Option<(Vec<u8>, &str)> {
+    let (encoding, rest) = text.strip_prefix("=?")?.split_once('?')?.1.split_once('?')?;
+    let (word, rest) = rest.split_once("?=")?;
+    let bytes = match encoding {
+        "B" | "b" => BASE64_STANDARD_NO_PAD.decode(word.trim_end_matches('=')).ok()?,
+        "Q" | "q" => {
+            let word = word.replace('_', " ");
+            let mut pieces = word.split('=').map(str::as_bytes);
+            let mut bytes = pieces.next()?.to_vec();
+            for piece in pieces {
+                let ([high, low], plain) = piece.split_first_chunk()?;
+                bytes.push(percent::hex_digit(*high)? << 4 | percent::hex_digit(*low)?);
+                bytes.extend(plain);
+            }
+            bytes
+        }
+        _ => return None,
+    };
+    Some((bytes, rest))
 }

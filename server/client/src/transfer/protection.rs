@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use super::attributes::Headers;
-use super::encryption;
+use super::{encryption, lock};
 use crate::error::{Error, Result};
 use crate::location::RemotePath;
 use crate::output::Field;
@@ -47,10 +47,13 @@ pub(super) enum Need {
     Requested,
     /// The source has it, and the copy fails without it.
     Required,
+    /// The source has it, and is deleted.
+    Moved,
     /// The source has it.
     Optional,
 }
 
+#[derive(Clone)]
 pub(super) struct Protection {
     pub(super) kind: Kind,
     pub(super) need: Need,
@@ -64,21 +67,93 @@ pub(super) struct Buckets {
     keeps: Mutex<BTreeMap<(String, Kind), bool>>,
     /// The bucket has accepted a needed kind without keeping it.
     ignores: Mutex<BTreeSet<(String, Kind)>>,
+    /// What a copy has shown of a bucket whose setting the key cannot read.
     encrypts_by_default: Mutex<BTreeMap<String, bool>>,
+    /// The run has warned that the bucket's default retention replaces a source's.
+    replaces_retention: Mutex<BTreeSet<String>>,
 }
 
 impl Buckets {
     /// Calls `write` with `headers` and those of `wanted`, and again with fewer if the store refuses them.
     /// An object that `is_trusted_later` does not stay without what it needs.
+    ///
+    /// A bucket's default encryption takes the place of the source's. If the key cannot read that
+    /// setting, the first copy shows it, and the others wait.
     pub(super) fn write(
         &self,
         target: &RemotePath,
-        (headers, mut wanted): (Headers, Vec<Protection>),
+        (headers, wanted): (Headers, Vec<Protection>),
         is_trusted_later: bool,
         warn: &dyn Fn(&Error),
         mut write: impl FnMut(&Headers) -> Result<()>,
     ) -> Result<()> {
-        wanted.retain(|it| !self.is_needless(target, it));
+        let is_inherited =
+            |it: &Protection| it.kind == Kind::Encryption && it.need != Need::Requested;
+        let mut send = |inherits: bool| {
+            let wanted =
+                wanted.iter().filter(|it| inherits || !is_inherited(it)).cloned().collect();
+            self.send(target, (&headers, wanted), is_trusted_later, warn, &mut write)
+        };
+        let Some(inherited) = wanted.iter().find(|it| is_inherited(it)) else { return send(false) };
+        if let Ok(setting) = target.setting("encryption") {
+            return send(setting.is_none_or(|it| it.get("Rule").is_none()));
+        }
+        let mut shown = self.encrypts_by_default.lock().expect("not poisoned");
+        if let Some(has_default) = shown.get(target.bucket()).copied() {
+            drop(shown);
+            return send(!has_default);
+        }
+        match send(false) {
+            // A policy may demand the header.
+            Err(error) if error.status() == Some(403) => {
+                drop(shown);
+                return send(true);
+            }
+            sent => sent?,
+        }
+        let remedy = "use a key with s3:GetEncryptionConfiguration, or add --enc-s3 or --enc-kms";
+        let head = match target.head(None) {
+            Err(error) if error.status() == Some(403) => {
+                let cause = "the key may read neither it nor the default encryption of its bucket";
+                let what = format!("`{target}` may be unencrypted, and further copies may be too");
+                let error = Error { what, ..Error::new(cause, remedy) };
+                if inherited.need == Need::Moved {
+                    return Err(error);
+                }
+                warn(&error);
+                None
+            }
+            head => head?,
+        };
+        let plain = head.filter(|it| it.header(encryption::HEADER).is_none());
+        // A folder's object says nothing about the others.
+        if !target.key().ends_with('/') {
+            shown.insert(target.bucket().to_owned(), plain.is_none());
+        }
+        drop(shown);
+        let Some(plain) = plain else { return Ok(()) };
+        if let Some(id) = plain.header("x-amz-version-id").filter(|id| *id != "null") {
+            let what = format!("the version {id} of `{target}` is unencrypted, and can be removed");
+            let cause = "only that copy could show that the bucket has no default encryption";
+            warn(&Error { what, ..Error::new(cause, remedy) });
+        }
+        send(true)
+    }
+
+    fn send(
+        &self,
+        target: &RemotePath,
+        (headers, mut wanted): (&Headers, Vec<Protection>),
+        is_trusted_later: bool,
+        warn: &dyn Fn(&Error),
+        write: &mut dyn FnMut(&Headers) -> Result<()>,
+    ) -> Result<()> {
+        for it in wanted.iter_mut().filter(|it| it.kind == Kind::Lock) {
+            if !lock::yield_to_default(target, &mut it.headers) {
+                self.report_replaced_retention(target, it.need, warn)?;
+            }
+        }
+        wanted.retain(|it| !it.headers.is_empty() && !self.is_needless(target, it));
         let ignores = || self.ignores.lock().expect("not poisoned");
         let is_futile = |it: &Protection| {
             it.need != Need::Optional && ignores().contains(&key(target, it.kind))
@@ -87,6 +162,12 @@ impl Buckets {
             let error = Error::new("the store has not kept that for another object", "");
             return Err(with_remedy(error, std::slice::from_ref(futile)));
         }
+        let is_late = |it: &Protection| it.kind == Kind::Lock && lock::is_default_unknown(target);
+        let (late, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_late);
+        // A lock that is refused after the write must not cost the target the copy that it had.
+        let is_replacement = is_trusted_later
+            && late.iter().any(|it| it.need != Need::Optional)
+            && !matches!(target.head(None), Ok(None));
         let mut write_without = |left_out: u32| {
             let sent = wanted.iter().enumerate().filter(|(at, _)| left_out & (1 << at) == 0);
             let sent = sent.flat_map(|(_, it)| it.headers.iter().cloned());
@@ -104,11 +185,16 @@ impl Buckets {
                 }
             }
         };
-        for (at, protection) in wanted.iter().enumerate() {
-            let cause = match left_out & (1 << at) != 0 {
-                true => format!("the store refused: {refusal}"),
-                false if self.has_kept(target, protection)? => continue,
-                false => "the store accepted the object, but does not show that".to_owned(),
+        let added =
+            late.iter().map(|it| (it, lock::add(target, &it.headers).err().map(|it| it.cause)));
+        let sent = wanted.iter().enumerate();
+        let sent = sent.map(|(at, it)| (it, (left_out & (1 << at) != 0).then(|| refusal.clone())));
+        for (protection, refusal) in added.chain(sent) {
+            let is_refused_late = refusal.is_some() && is_late(protection);
+            let cause = match refusal {
+                Some(refusal) => format!("the store refused: {refusal}"),
+                None if self.has_kept(target, protection)? => continue,
+                None => "the store accepted the object, but does not show that".to_owned(),
             };
             let kind = protection.kind;
             let error = Error::new(cause, kind.remedy());
@@ -116,17 +202,26 @@ impl Buckets {
                 let mut what = format!("`{target}` is stored without its {}", kind.name());
                 if is_trusted_later {
                     ignores().extend((!target.key().ends_with('/')).then(|| key(target, kind)));
-                    what += match target.remote.send(&target.call("DELETE")) {
-                        Ok(_) => ", and therefore removed again",
-                        Err(_) => ". Remove it, or the next run takes it for complete",
+                    what += match !is_replacement
+                        && target.remote.send(&target.call("DELETE")).is_ok()
+                    {
+                        true => ", and therefore removed again",
+                        false => ". Remove it, or the next run takes it for complete",
                     };
                 }
                 return Err(Error { what, ..error });
             }
             // A folder's object says nothing about the others.
             let mut keeps = self.keeps.lock().expect("not poisoned");
-            if target.key().ends_with('/') || keeps.insert(key(target, kind), false) != Some(false)
-            {
+            let is_first = match is_refused_late {
+                // Another retention may be stronger than the default.
+                true => self.is_first_replacement(target),
+                false => {
+                    target.key().ends_with('/')
+                        || keeps.insert(key(target, kind), false) != Some(false)
+                }
+            };
+            if is_first {
                 let name = kind.name();
                 let what = format!("`{target}` lacks its {name}, and further copies may too");
                 warn(&Error { what, ..error });
@@ -135,23 +230,41 @@ impl Buckets {
         Ok(())
     }
 
-    /// A bucket's default encryption takes the place of the source's. Tags may be refused one by one.
+    fn is_first_replacement(&self, target: &RemotePath) -> bool {
+        self.replaces_retention.lock().expect("not poisoned").insert(target.bucket().to_owned())
+    }
+
+    fn report_replaced_retention(
+        &self,
+        target: &RemotePath,
+        need: Need,
+        warn: &dyn Fn(&Error),
+    ) -> Result<()> {
+        let cause = "of the source's retention and the bucket's default, one is stricter and the other lasts longer";
+        let error = Error::new(
+            cause,
+            "copy with `cp --attr` and the x-amz-object-lock headers that you want",
+        );
+        if need == Need::Moved {
+            return Err(error);
+        }
+        if self.is_first_replacement(target) {
+            let what = format!(
+                "`{target}` gets the default retention of its bucket, and further copies may too"
+            );
+            warn(&Error { what, ..error });
+        }
+        Ok(())
+    }
+
+    /// Tags may be refused one by one.
     fn is_needless(&self, target: &RemotePath, protection: &Protection) -> bool {
         let Protection { kind, need, .. } = *protection;
-        let is_lacking = self.known(target, kind) == Some(false);
-        (need == Need::Optional && kind != Kind::Tags && is_lacking)
-            || (need != Need::Requested && kind == Kind::Encryption && self.has_default(target))
+        need == Need::Optional && kind != Kind::Tags && self.known(target, kind) == Some(false)
     }
 
     fn known(&self, target: &RemotePath, kind: Kind) -> Option<bool> {
         self.keeps.lock().expect("not poisoned").get(&key(target, kind)).copied()
-    }
-
-    fn has_default(&self, target: &RemotePath) -> bool {
-        let ask = || target.remote.document(&target.bucket_call("GET", "encryption"));
-        let mut known = self.encrypts_by_default.lock().expect("not poisoned");
-        let bucket = known.entry(target.bucket().to_owned());
-        *bucket.or_insert_with(|| ask().is_ok_and(|document| document.get("Rule").is_some()))
     }
 
     /// Reads objects back until one shows that the bucket keeps this kind. A key that may only write
