@@ -165,7 +165,12 @@ impl Planner<'_> {
             Location::Remote(path)
                 if is_folder && !source.name().is_empty() && !path.key().is_empty() =>
             {
-                path.listed()?
+                // A key may be limited to what is in the folder.
+                let is_denied = |error: &Error| error.status() == Some(403);
+                let found = path.listed();
+                let found =
+                    found.or_else(|it| if is_denied(&it) { source.file(None) } else { Err(it) });
+                found.or_else(|it| if is_denied(&it) { Ok(None) } else { Err(it) })?
             }
             _ if is_folder => None,
             _ => source.file(self.cp.version_id.as_deref())?,
