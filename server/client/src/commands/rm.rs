@@ -141,9 +141,19 @@ impl Rm {
         if listing.subject != Subject::Objects {
             let is_of_key =
                 move |entry: &Result<Entry>| entry.as_ref().map_or(true, |it| it.name == name);
-            return Ok(Box::new(
-                Listing { is_recursive: false, ..listing }.of(target).filter(is_of_key),
-            ));
+            let mut entries =
+                Listing { is_recursive: false, ..listing }.of(target).filter(is_of_key).peekable();
+            // A name without incomplete uploads is normal, unless it was meant as a prefix.
+            if entries.peek().is_none()
+                && session.program == Program::Basalt
+                && (self.versions || self.recursive && listing.has_entries(target)?)
+            {
+                return Err(match target.is_folder(listing)? {
+                    true => Error::new("it is a folder", "add --recursive --force"),
+                    false => Error::not_found(),
+                });
+            }
+            return Ok(Box::new(entries));
         }
         // HEAD fails for a delete marker, and for a key that may only delete.
         let unknown = Entry { name, version: self.version_id.clone(), ..Entry::default() };
