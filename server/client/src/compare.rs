@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread;
 
-use crate::error::Result;
+use crate::error::{Context, Result};
 use crate::listing::{Entry, Listing};
 use crate::location::Location;
 use crate::transfer::attributes::Attributes;
@@ -29,17 +29,26 @@ pub(crate) enum Difference {
 /// A folder, and how it is listed.
 pub(crate) type Side<'a> = (&'a Location, Listing);
 
+/// What the caller does about a difference.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Purpose<'a> {
+    /// It replaces the target.
+    pub(crate) overwrites: bool,
+    /// `None` if attributes do not count.
+    pub(crate) attributes: Option<&'a Attributes>,
+}
+
 /// A difference, or the source's entry and the target's if only their contents can tell.
 type Candidate = (Result<Difference>, Option<Entry>);
 
 /// Calls `found` with each difference and each listing error, until it returns false. After an
 /// error, an entry that seems to be in only one folder may be in both. Contents are compared only
-/// for the source's entries that `is_wanted`, and attributes only if a copy would preserve `attributes`.
+/// for the source's entries that `is_wanted`.
 pub(crate) fn compare(
     (source, source_listing): Side<'_>,
     (target, target_listing): Side<'_>,
     is_wanted: impl Fn(&Entry) -> bool,
-    attributes: Option<&Attributes>,
+    purpose: Purpose<'_>,
     mut found: impl FnMut(Result<Difference>) -> bool,
 ) {
     // A local listing has no entry that corresponds to a folder's empty object.
@@ -56,7 +65,7 @@ pub(crate) fn compare(
     let is_absent = target.is_local() && !std::path::Path::new(target.path()).exists();
     let mut targets =
         list(target_listing, target).take(if is_absent { 0 } else { usize::MAX }).peekable();
-    let mut batch = Vec::new();
+    let (mut batch, mut objects) = (Vec::new(), Parents::default());
     loop {
         let order = match (sources.peek(), targets.peek()) {
             (None, None) => break,
@@ -64,8 +73,22 @@ pub(crate) fn compare(
             (_, Some(Err(_))) | (None, Some(Ok(_))) => Ordering::Greater,
             (Some(Ok(one)), Some(Ok(other))) => one.name.cmp(&other.name),
         };
-        let from = order.is_le().then(|| sources.next()).flatten();
+        let mut from = order.is_le().then(|| sources.next()).flatten();
         let to = order.is_ge().then(|| targets.next()).flatten();
+        match (&from, &to) {
+            (Some(Ok(from)), _) if !source.is_local() => objects.note(&from.name),
+            // MinIO does not list `a/b` while the object `a` exists.
+            (None, Some(Ok(to))) if objects.has_one_of(&to.name) => {
+                let object = source.join(&to.name);
+                // A store may refuse a key that it cannot have.
+                let found = object
+                    .file(None)
+                    .or_else(|it| if it.status() == Some(400) { Ok(None) } else { Err(it) });
+                let found = found.context(|| format!("cannot read `{object}`"));
+                from = found.transpose().map(|it| Ok(Entry { name: to.name.clone(), ..it? }));
+            }
+            _ => {}
+        }
         // Without the rest of a store's listing, all further files would seem to be missing there.
         let is_target_lost = !target.is_local() && matches!(to, Some(Err(_)));
         batch.push(match (from, to) {
@@ -77,7 +100,7 @@ pub(crate) fn compare(
             }
             (Some(Ok(from)), Some(Ok(to)))
                 if is_wanted(&from)
-                    && Pair::new((source, &from), (target, &to), attributes).is_in_doubt() =>
+                    && Pair::new((source, &from), (target, &to), purpose).is_in_doubt() =>
             {
                 (Ok(Difference::Content(from)), Some(to))
             }
@@ -89,18 +112,37 @@ pub(crate) fn compare(
         // A difference waits only behind contents that have yet to be compared.
         let is_due = batch.len() == BATCH_ENTRIES || batch[0].1.is_none();
         if is_due
-            && !confirmed((source, target), attributes, std::mem::take(&mut batch)).all(&mut found)
+            && !confirmed((source, target), purpose, std::mem::take(&mut batch)).all(&mut found)
         {
             return;
         }
     }
-    confirmed((source, target), attributes, batch).all(found);
+    confirmed((source, target), purpose, batch).all(found);
+}
+
+/// Those names of a sorted listing that later ones may be below.
+#[derive(Default)]
+pub(crate) struct Parents(Vec<String>);
+
+impl Parents {
+    pub(crate) fn note(&mut self, name: &str) {
+        self.0.retain(|it| name.starts_with(it.as_str()));
+        self.0.extend((!name.is_empty() && !name.ends_with('/')).then(|| name.to_owned()));
+    }
+
+    pub(crate) fn has_one_of(&self, name: &str) -> bool {
+        self.0.iter().any(|it| is_below(name, it))
+    }
+}
+
+pub(crate) fn is_below(name: &str, parent: &str) -> bool {
+    name.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/'))
 }
 
 /// Leaves out the candidates whose contents are equal.
 fn confirmed(
     (source, target): (&Location, &Location),
-    attributes: Option<&Attributes>,
+    purpose: Purpose<'_>,
     batch: Vec<Candidate>,
 ) -> impl Iterator<Item = Result<Difference>> {
     let are_equal = Vec::from_iter(batch.iter().map(|_| AtomicBool::new(false)));
@@ -111,7 +153,7 @@ fn confirmed(
         {
             if let (Ok(Difference::Content(from)), Some(to)) = candidate {
                 are_equal[at]
-                    .store(!Pair::new((source, from), (target, to), attributes).differs(), Relaxed);
+                    .store(!Pair::new((source, from), (target, to), purpose).differs(), Relaxed);
             }
         }
     };

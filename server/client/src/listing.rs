@@ -39,6 +39,7 @@ pub(crate) struct Entry {
     pub(crate) is_delete_marker: bool,
     /// These are zero for an object.
     pub(crate) inode: u64,
+    /// When the inode changed, or a link or a renamed directory put the file at its path.
     pub(crate) changed_ms: u64,
     /// The microseconds after `modified_ms`.
     pub(crate) modified_micros: u16,
@@ -48,8 +49,7 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn of_file(name: String, metadata: &Metadata) -> Self {
         let modified_ms = metadata.modified().map_or(0, epoch_ms);
-        let changed_ms =
-            (metadata.ctime() * 1000 + metadata.ctime_nsec() / 1_000_000).max(0) as u64;
+        let changed_ms = local::changed_ms(metadata);
         let (size, inode, is_regular_file) = (metadata.len(), metadata.ino(), metadata.is_file());
         let modified_micros = (metadata.mtime_nsec() / 1000 % 1000) as u16;
         let file = Self { inode, changed_ms, modified_micros, is_regular_file, ..Self::default() };

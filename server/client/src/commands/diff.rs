@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::compare::{Difference, compare};
+use crate::compare::{Difference, Purpose, compare};
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Listing};
 use crate::location::Location;
@@ -34,7 +34,7 @@ impl Diff {
             (&source, listing),
             (&target, listing),
             |_| true,
-            None,
+            Purpose::default(),
             |difference| {
                 // The numbers are `mc`'s.
                 let (mark, number, first, second) = match session.output.check(difference) {

@@ -12,7 +12,7 @@ use serde_json::json;
 use wildmatch::WildMatch;
 
 use super::{bucket, cp};
-use crate::compare::{Difference, compare};
+use crate::compare::{Difference, Purpose, compare};
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Links, Listing, Subject};
 use crate::location::Location;
@@ -151,12 +151,14 @@ impl Mirror {
         // Otherwise the next run does not compare the attributes of an unchanged source.
         let is_trusted_later = attributes.is_none() || source.is_local();
         let mut blocked = Blocked::default();
-        compare(sides.0, sides.1, is_wanted, attributes, |difference| {
+        let purpose = Purpose { overwrites: self.overwrite, attributes };
+        compare(sides.0, sides.1, is_wanted, purpose, |difference| {
             if let (Ok(Difference::OnlyInSource(entry)), Some(extra)) = (&difference, &mut extra) {
                 extra.keep_other_spellings(target, &entry.name);
             }
             let entry = match difference {
                 Ok(Difference::OnlyInTarget(entry)) if is_included(&entry) => {
+                    blocked.note_extra(&entry.name);
                     if let Some(Err(error)) = extra.as_mut().map(|extra| extra.add(&entry)) {
                         queue.report(&error);
                         extra = None;
@@ -204,9 +206,12 @@ impl Mirror {
                 return true;
             }
             extra.iter_mut().for_each(Extra::note_copy);
-            let job = if self.overwrite && self.remove { blocked.hold(job) } else { Some(job) };
-            job.is_none_or(|job| queue.push(job))
+            match self.overwrite && self.remove {
+                true => blocked.hold(job).into_iter().all(|job| queue.push(job)),
+                false => queue.push(job),
+            }
         });
+        blocked.take_free().into_iter().all(|job| queue.push(job));
         if !blocked.is_empty() && queue.wait() && !session.output.has_failed() {
             extra = extra.and_then(|extra| {
                 let rest = extra.split(|name| blocked.waits_for(name)).and_then(|[first, rest]| {

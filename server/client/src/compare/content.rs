@@ -5,6 +5,7 @@
 
 use std::fs::File;
 
+use super::Purpose;
 use crate::listing::Entry;
 use crate::location::Location;
 use crate::transfer::attributes::Attributes;
@@ -22,15 +23,21 @@ pub(super) struct Pair<'a> {
     target: Item<'a>,
     /// `None` if attributes do not count.
     attributes: Option<&'a Attributes>,
+    overwrites: bool,
 }
 
 impl<'a> Pair<'a> {
     pub(super) fn new(
         source: Item<'a>,
         target: Item<'a>,
-        attributes: Option<&'a Attributes>,
+        Purpose { overwrites, attributes }: Purpose<'a>,
     ) -> Self {
-        Self { source, target, attributes: attributes.filter(|_| !source.1.is_folder()) }
+        Self {
+            source,
+            target,
+            attributes: attributes.filter(|_| !source.1.is_folder()),
+            overwrites,
+        }
     }
 
     /// Whether the listings are not enough to call them equal. A change of a file's attributes changes
@@ -91,7 +98,24 @@ impl<'a> Pair<'a> {
         if is_md5(etag) && has(file, Expected::Md5(etag.clone()))? {
             return Some(true);
         }
-        has(file, stored_checksums(object).into_iter().next()?)
+        match stored_checksums(object).into_iter().next() {
+            Some(checksum) => has(file, checksum),
+            None if !self.is_download_touched() => None,
+            // A new download costs as much as a comparison, and its time spares the next run both.
+            None if self.overwrites && self.attributes.is_none() => Some(false),
+            None => {
+                let checksum = Expected::of_file(open(file)?).ok()?;
+                checksum.matches_object(&object.0.join(&object.1.name)).ok()
+            }
+        }
+    }
+
+    /// A download has the time of its object, or an earlier one. Some file systems round it up to two seconds.
+    fn is_download_touched(&self) -> bool {
+        let (from, to) = (self.source.1, self.target.1);
+        let is_rounded = to.modified_micros == 0 && to.modified_ms.is_multiple_of(1000);
+        self.target.0.is_local()
+            && to.modified_ms > from.modified_ms + if is_rounded { 2000 } else { 0 }
     }
 }
 

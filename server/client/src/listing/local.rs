@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::{Entries, Entry, Links, Listing};
 use crate::error::{Context, Error, Result};
+use crate::units::epoch_ms;
 
 pub(crate) const PARTIAL_SUFFIX: &str = ".basalt-part";
 /// A larger directory is read once for each batch of names.
@@ -48,6 +49,24 @@ struct Directory {
     /// The last name of the batches so far.
     last: Option<String>,
     is_read: bool,
+    /// The latest [`placed_ms`] of the directory and those above it.
+    placed_ms: u64,
+}
+
+pub(super) fn changed_ms(metadata: &Metadata) -> u64 {
+    (metadata.ctime() * 1000 + metadata.ctime_nsec() / 1_000_000).max(0) as u64
+}
+
+/// When a link or a renamed directory came to `path`, or else zero. A rename changes the inode of a
+/// directory without its entries, and the entries of its parent.
+fn placed_ms(path: &Path) -> u64 {
+    const TICK_MS: u64 = 20;
+    let modified_ms = |it: &Metadata| it.modified().map_or(0, epoch_ms);
+    let Ok(own) = fs::symlink_metadata(path.components().as_path()) else { return 0 };
+    let changed = changed_ms(&own);
+    let is_parent_later =
+        || fs::metadata(path.join("..")).is_ok_and(|it| modified_ms(&it) + TICK_MS >= changed);
+    if own.is_symlink() || changed > modified_ms(&own) && is_parent_later() { changed } else { 0 }
 }
 
 fn id_of(path: &str) -> Option<(u64, u64)> {
@@ -60,7 +79,10 @@ fn unlisted(name: &str, error: Error) -> Error {
 
 impl Walk {
     fn new(root: &str, listing: Listing, batch_names: usize) -> Self {
-        let open = vec![Directory { id: id_of(root), ..Directory::default() }];
+        let paths = [std::path::absolute(root), fs::canonicalize(root)];
+        let above = paths.iter().flatten().flat_map(|it| it.ancestors());
+        let placed_ms = above.map(placed_ms).max().unwrap_or(0);
+        let open = vec![Directory { id: id_of(root), placed_ms, ..Directory::default() }];
         Self { root: root.to_owned(), listing, batch_names, open, errors: Vec::new() }
     }
 
@@ -122,7 +144,15 @@ impl Walk {
     /// Returns the entry for `name`, or enters or skips it.
     fn visit(&mut self, name: String) -> Result<Option<Entry>> {
         let path = format!("{}{name}", self.root);
-        let metadata = match self.metadata(Path::new(&path)) {
+        let mut placed = self.open.last().map_or(0, |it| it.placed_ms);
+        let found = fs::symlink_metadata(&path).and_then(|own| {
+            if !own.is_symlink() {
+                return Ok(own);
+            }
+            placed = placed.max(changed_ms(&own));
+            self.metadata(Path::new(&path))
+        });
+        let metadata = match found {
             // It was deleted meanwhile. A broken link may instead lead to a missing mount.
             Err(error)
                 if error.kind() == io::ErrorKind::NotFound && !Path::new(&path).is_symlink() =>
@@ -138,7 +168,10 @@ impl Walk {
         };
         if !(metadata.is_dir() && self.listing.is_recursive) {
             let is_special = !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink());
-            return Ok((!is_special).then(|| Entry::of_file(name, &metadata)));
+            let entry = Entry::of_file(name, &metadata);
+            return Ok(
+                (!is_special).then(|| Entry { changed_ms: entry.changed_ms.max(placed), ..entry })
+            );
         }
         let id = Some((metadata.dev(), metadata.ino()));
         if self.open.iter().any(|directory| directory.id == id) {
@@ -149,7 +182,8 @@ impl Walk {
             let cause = format!("`{path}` became a directory while it was listed");
             return Err(unlisted(&name, Error::new(cause, "run the command again")));
         }
-        self.open.push(Directory { path: name, id, ..Directory::default() });
+        let placed_ms = placed.max(placed_ms(Path::new(&path)));
+        self.open.push(Directory { path: name, id, placed_ms, ..Directory::default() });
         Ok(None)
     }
 }

@@ -84,7 +84,17 @@ impl Extra {
                 || links_to_no_file(&target.join(&entry.name))
                 || self.kept_inodes.contains(&entry.inode)
                 || self.kept_folders.iter().any(|folder| entry.name.starts_with(folder));
-            let is_unchanged = now.as_mut().map_or(Ok(true), |now| is_listed(now, &entry))?;
+            let is_unchanged = match now.as_mut().map(|now| listed(now, &entry.name)).transpose()? {
+                None => true,
+                Some(Some(now)) => now == entry,
+                // MinIO no longer lists `a/b` once the object `a` is written.
+                Some(None) => {
+                    (target.join(&entry.name).file(None).ok().flatten()).is_some_and(|now| {
+                        (&now.etag, now.modified_ms / 1000)
+                            == (&entry.etag, entry.modified_ms / 1000)
+                    })
+                }
+            };
             if !is_kept && is_unchanged && is_absent(&source.join(&entry.name)) {
                 remove(&entry.name);
             }
@@ -99,17 +109,18 @@ fn links_to_no_file(file: &Location) -> bool {
     file.is_local() && path.is_symlink() && !path.is_file()
 }
 
-/// Advances a sorted listing to `entry`.
-fn is_listed(listing: &mut std::iter::Peekable<Entries>, entry: &Entry) -> Result<bool> {
-    while let Some(next) = listing.next_if(|it| !it.as_ref().is_ok_and(|it| it.name > entry.name)) {
-        if next? == *entry {
-            return Ok(true);
+/// Advances a sorted listing to `name`.
+fn listed(listing: &mut std::iter::Peekable<Entries>, name: &str) -> Result<Option<Entry>> {
+    while let Some(next) = listing.next_if(|it| !it.as_ref().is_ok_and(|it| *it.name > *name)) {
+        let next = next?;
+        if next.name == name {
+            return Ok(Some(next));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
-/// A store's complete listing has shown that already.
+/// For a store, the comparison has shown that already.
 fn is_absent(file: &Location) -> bool {
     let Location::Local(path) = file else { return true };
     match fs::metadata(path) {
