@@ -125,6 +125,15 @@ impl Target {
                 return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
             }
             session.output.warn(&remains);
+        } else if exposure.is_open_otherwise {
+            let remains = Error::new(
+                "the store lets anonymous clients read or list without a bucket policy",
+                "withdraw that in the store's identities or ACLs",
+            );
+            if session.program == Program::Basalt {
+                return Err(remains).context(|| format!("`{target}` is not {}", access.name()));
+            }
+            session.output.warn(&remains);
         } else if access != Access::default() && exposure.permission != access.name() {
             session.output.warn(&match exposure.is_blocked {
                 true => Error::new(
@@ -256,5 +265,7 @@ fn write(path: &RemotePath, policy: &Policy) -> Result<()> {
         Some(document) => path.bucket_call("PUT", "policy").document(document.to_string()),
         None => path.bucket_call("DELETE", "policy"),
     };
-    path.remote.send(&call).map(drop).context(|| format!("cannot change the policy of `{path}`"))
+    unless("NoSuchBucketPolicy", path.remote.send(&call))
+        .map(drop)
+        .context(|| format!("cannot change the policy of `{path}`"))
 }

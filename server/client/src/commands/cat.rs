@@ -64,10 +64,20 @@ impl Cat {
             }
             range = Range::Of(start..size);
         }
+        let mut is_empty = true;
         transfer::read(source, version, range, &mut |piece| {
+            is_empty &= piece.is_empty();
             write_bytes(piece);
             Ok(())
-        })
+        })?;
+        // Such a store answers a GET of a directory with an empty body.
+        if is_empty
+            && source.is_in_tree_store()
+            && (source.name().is_empty() || source.file(version)?.is_none())
+        {
+            return Err(Error::new("it is a folder", "name an object in it"));
+        }
+        Ok(())
     }
 }
 

@@ -1,7 +1,8 @@
 //! What is open to anonymous requests below a prefix.
 //!
 //! Basalt's policy evaluator answers that. For a store that cannot, the client reads the policy, and
-//! errs towards "open": it ignores denials, and calls nothing private that has a policy.
+//! errs towards "open": it ignores denials, and calls nothing private that has a policy, or that
+//! answers a read without a signature.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,6 +12,7 @@ use super::policy::{ARN_PREFIX, Access, LIST_UPLOADS, LOCATE, Policy, READ, WRIT
 use crate::error::{Context, Error, Result};
 use crate::location::RemotePath;
 use crate::output::Field;
+use crate::remote::call::Call;
 
 /// Other stores ignore this parameter, or refuse it.
 const QUESTION: &str = "x-basalt-anonymous-access";
@@ -25,6 +27,9 @@ pub(super) struct Exposure {
     /// Whether the object whose key is the prefix is public. `None` unless the server has answered.
     pub(super) is_key_readable: Option<bool>,
     pub(super) grants: Vec<Grant>,
+    /// Something other than the bucket policy lets anonymous clients read or list.
+    #[serde(skip)]
+    pub(super) is_open_otherwise: bool,
 }
 
 /// What one resource of one statement may allow.
@@ -78,7 +83,15 @@ impl Exposure {
             };
         match answer {
             Some(answer) => serde_json::from_value(answer).map_err(Error::unexpected),
-            None => Ok(Self::at_most(&super::read(path)?, path.bucket(), prefix)),
+            None => {
+                let exposure = Self::at_most(&super::read(path)?, path.bucket(), prefix);
+                Ok(match exposure.permission == "private" && admits_readers(path, prefix)? {
+                    true => {
+                        Self { permission: "custom".into(), is_open_otherwise: true, ..exposure }
+                    }
+                    false => exposure,
+                })
+            }
         }
     }
 
@@ -92,8 +105,22 @@ impl Exposure {
             true => access.name(),
             false => "custom",
         };
-        Self { permission: permission.to_owned(), is_blocked: false, is_key_readable: None, grants }
+        Self {
+            permission: permission.to_owned(),
+            is_blocked: false,
+            is_key_readable: None,
+            grants,
+            is_open_otherwise: false,
+        }
     }
+}
+
+/// A store may have an anonymous identity, or ACLs. Only a reader learns that a key does not exist.
+fn admits_readers(path: &RemotePath, prefix: &str) -> Result<bool> {
+    let read = Call::new("GET", path.bucket(), &format!("{prefix}{:016x}", fastrand::u64(..)));
+    let list = Call::new("GET", path.bucket(), "").query("list-type", 2).query("max-keys", 1);
+    Ok(path.remote.ask_anonymously(&read)?.1 == "NoSuchKey"
+        || path.remote.ask_anonymously(&list.query("prefix", prefix))?.0 == 200)
 }
 
 fn may_allow_anonymous(statement: &Value) -> bool {
