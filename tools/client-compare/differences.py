@@ -175,7 +175,7 @@ def adds_no_metadata(difference: Difference) -> bool:
 
 def keeps_modes(difference: Difference) -> bool:
     """A file that replaces another keeps its mode, and a copy of a local file has the mode and time of its source."""
-    transfer, replaced = difference.transfer(), difference.basalt.before.get(difference.path)
+    transfer, replaced = difference.transfer(), follow(difference.basalt.before, difference.path)
     if difference.name == "mtime" and transfer and difference.expected is None:
         return difference.found == transfer.entry.attributes.get("mtime")
     if difference.name != "mode" or not transfer or difference.expected != "644":

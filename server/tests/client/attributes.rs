@@ -3,6 +3,7 @@
 use basalt_harness::text;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
+use crate::mirroring::limit;
 use crate::shell::Shell;
 
 const KEY: (&str, &str) =
@@ -164,4 +165,88 @@ fn an_unknown_word_does_not_turn_off_the_check_of_certificates() {
     let shell = Shell::new(None);
     shell.fails("MC_INSECURE=never basalt ls .", 2, "MC_INSECURE");
     shell.ok("for word in '' 0 False on; do MC_INSECURE=$word basalt ls .; done");
+}
+
+fn header(shell: &Shell, path: &str, name: &str) -> String {
+    let head = shell.cluster.client(0).exchange("HEAD", path, &[], b"");
+    head.header(&format!("x-amz-{name}")).unwrap_or_default().to_owned()
+}
+
+#[test]
+fn a_retention_replaces_only_a_weaker_default() {
+    let shell = Shell::with_server();
+    shell.ok("echo 1 > file; basalt mb --with-lock s/one s/one-vault s/one-open");
+    let setting = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+        <DefaultRetention><Mode>COMPLIANCE</Mode><Days>365</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    shell.cluster.client(0).put("/one-vault?object-lock=", setting.as_bytes());
+    shell.ok(&format!(
+        r#"lock() {{ basalt cp --attr "x-amz-object-lock-mode=$2;x-amz-object-lock-retain-until-date=$3" file s/one/$1; }}
+        lock weak GOVERNANCE $(date -ud tomorrow +%FT%TZ); lock strong COMPLIANCE 2099-01-01T00:00:00Z
+        basalt cp --attr '{LOCK}' file s/one/mixed"#
+    ));
+    limit(&shell, "s3:GetBucketObjectLockConfiguration", &["one*"]);
+    for alias in ["s", "l"] {
+        let mirror = format!("basalt mirror -a --overwrite {alias}/one {alias}/one-vault/{alias}");
+        shell.fails(&mirror, 0, &format!("{alias}/mixed`"));
+        shell.ok(&format!("{mirror} | grep 'Copied 0 files'"));
+        for name in ["weak", "strong", "mixed"] {
+            let lock = |it| header(&shell, &format!("/one-vault/{alias}/{name}"), it);
+            assert_eq!(lock("object-lock-mode"), "COMPLIANCE", "{alias} {name}");
+            assert_eq!(lock("object-lock-retain-until-date").starts_with("2099"), name == "strong");
+            assert_eq!(lock("object-lock-legal-hold") == "ON", name == "mixed");
+        }
+        shell.fails(&format!("basalt mv {alias}/one/mixed {alias}/one-vault/"), 1, "retention");
+    }
+    shell.ok("basalt cp l/one/weak l/one-open");
+    assert_eq!(header(&shell, "/one-open/weak", "object-lock-mode"), "GOVERNANCE");
+}
+
+#[test]
+fn a_locked_object_is_restored_into_a_plain_bucket_of_its_store() {
+    let shell = with_protected_objects();
+    shell.ok("basalt mb s/plain");
+    for copy in ["mc cp -r s/from/ s/plain/a", "basalt mirror -a s/from s/plain/b"] {
+        shell.fails(copy, 0, "lacks its retention");
+    }
+    shell.ok("basalt mirror -a --overwrite s/from s/plain/b | grep 'Copied 0 files'");
+    shell.fails("basalt mv -r s/from/ s/plain/c", 1, "--with-lock");
+    assert_eq!((shell.keys("s/from").len(), shell.keys("s/plain").len()), (2, 4));
+}
+
+#[test]
+fn a_default_encryption_applies_also_if_the_key_cannot_read_it() {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell
+        .ok("touch a b; basalt mb s/one s/one-kms s/one-plain; basalt cp --enc-s3 s/one a b s/one");
+    let setting = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+        <SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>main</KMSMasterKeyID>\
+        </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+    shell.cluster.client(0).put("/one-kms?encryption=", setting.as_bytes());
+    limit(&shell, "s3:GetEncryptionConfiguration", &["one*"]);
+    for (bucket, method) in [("one-kms", "aws:kms"), ("one-plain", "AES256")] {
+        shell.ok(&format!("basalt mirror l/one l/{bucket}"));
+        for name in ["a", "b"] {
+            assert_eq!(
+                header(&shell, &format!("/{bucket}/{name}"), "server-side-encryption"),
+                method
+            );
+        }
+    }
+}
+
+#[test]
+fn an_object_without_tags_is_preserved_by_a_key_that_cannot_read_tags() {
+    let shell = Shell::with_server();
+    shell.ok("touch file; basalt mb s/one; basalt cp file s/one");
+    limit(&shell, "s3:GetObjectTagging", &["one/*"]);
+    shell.fails("basalt cp -a l/one/file l/one/copy", 0, "are not read");
+}
+
+#[test]
+fn the_file_that_replaces_a_link_to_a_private_file_is_private() {
+    let mode = Shell::with_server().ok("
+        umask 022; mkdir out; touch key secret; chmod 600 secret; ln -s ../secret out/key
+        { basalt mb s/bucket; basalt cp key s/bucket; basalt cp s/bucket/key out/; } >&2
+        stat -Lc %a out/key");
+    assert_eq!(mode, "600\n");
 }

@@ -418,3 +418,98 @@ fn neither_an_expiry_date_nor_a_redirect_is_dropped_in_silence() {
     assert!(requests(&heads, "PUT")[0].contains("x-amz-metadata-directive: REPLACE"));
     shell.fails("basalt mv m/bucket/source m/bucket/copy", 1, "without its website redirect");
 }
+
+fn path_of(head: &str) -> &str {
+    head.split([' ', '?']).nth(1).unwrap()
+}
+
+#[test]
+fn an_object_that_another_hides_from_the_listing_is_not_taken_for_absent() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match path_of(head) {
+        "/source" => page(&["a", "a.b"], ""),
+        "/backup" => page(&["a", "a.b", "a/gone", "a/live"], ""),
+        "/source/a/gone" => (404, String::new()),
+        _ => (200, "x".to_owned()),
+    });
+    shell.ok("basalt mirror --remove m/source m/backup");
+    assert!(requests(&heads, "POST").is_empty());
+    assert_eq!(
+        Vec::from_iter(requests(&heads, "DELETE").iter().map(|it| path_of(it))),
+        ["/backup/a/gone"]
+    );
+}
+
+#[test]
+fn a_changed_download_of_an_object_without_a_checksum_is_restored() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match path_of(head) {
+        "/bucket" => page(&["k"], ""),
+        _ => (200, "x".to_owned()),
+    });
+    shell.ok("
+        basalt mirror m/bucket out; touch out/k; [ -z \"$(basalt diff m/bucket out)\" ]
+        printf y > out/k; basalt diff m/bucket out | grep '^!'
+        for files in 1 0; do basalt mirror --overwrite m/bucket out | grep \"Copied $files file\"; done
+        grep x out/k");
+}
+
+#[test]
+fn metadata_is_compared_without_its_encoding() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        let titled =
+            |title: &str| (200, format!("content-type: a/b\r\nx-amz-meta-title: {title}\r\n\r\nx"));
+        match path_of(head) {
+            "/raw/k" => titled("héllo"),
+            "/base64/k" => titled("=?UTF-8?B?aMOp?= =?UTF-8?B?bGxv?="),
+            "/quoted/k" => titled("=?utf-8?q?h=C3=A9llo?="),
+            "/other/k" => titled("=?utf-8?q?h=C3=A8llo?="),
+            _ => page(&["k"], ""),
+        }
+    });
+    for (target, differs) in [("base64", false), ("quoted", false), ("other", true)] {
+        let said = shell.ok(&format!("basalt mirror -a --overwrite --dry-run m/raw m/{target}"));
+        assert_eq!(said.contains("->"), differs, "{target}");
+    }
+}
+
+#[test]
+fn a_store_with_an_anonymous_identity_is_not_called_private() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        let error = |status, code: &str| (status, format!("<Error><Code>{code}</Code></Error>"));
+        match path_of(head) {
+            _ if head.starts_with("DELETE") => (200, String::new()),
+            _ if head.contains("?policy") => error(404, "NoSuchBucketPolicy"),
+            path if path.starts_with("/open/") => error(404, "NoSuchKey"),
+            _ => error(403, "AccessDenied"),
+        }
+    });
+    shell.ok(
+        "basalt anonymous get m/open | grep custom; basalt anonymous get m/shut | grep private",
+    );
+    shell.fails("basalt anonymous set private m/open", 1, "identities");
+}
+
+#[test]
+fn a_directory_of_a_store_is_no_object_and_makes_way_for_one() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        let (status, body) = match path_of(head) {
+            "/bucket" if head.contains("delimiter") => page(&[], ""),
+            "/bucket" => page(&["q/old"], ""),
+            "/bucket/q" if head.starts_with("HEAD") => (404, String::new()),
+            _ => (200, String::new()),
+        };
+        (status, format!("server: SeaweedFS\r\n\r\n{body}"))
+    });
+    shell.fails("basalt cat m/bucket/q", 1, "is a folder");
+    shell.ok("mkdir in; touch in/{q,q.txt}; basalt mirror --overwrite --remove in m/bucket");
+    let changes = requests(&heads, "");
+    let changes = changes.iter().filter(|it| it.starts_with(['P', 'D'])).map(|it| path_of(it));
+    assert_eq!(
+        Vec::from_iter(changes),
+        ["/bucket/q.txt", "/bucket/q/old", "/bucket/q/", "/bucket/q"]
+    );
+}

@@ -93,7 +93,7 @@ fn a_download_creates_empty_folders_and_removes_no_link_to_a_directory() {
 }
 
 /// Sets the alias `l` to a user of `s` who may do everything but `action` on `resources`.
-fn limit(shell: &Shell, action: &str, resources: &[&str]) {
+pub(crate) fn limit(shell: &Shell, action: &str, resources: &[&str]) {
     let resources = Vec::from_iter(resources.iter().map(|it| format!("arn:aws:s3:::{it}")));
     let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
         { "Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::one*" },
@@ -158,4 +158,41 @@ fn a_file_and_a_directory_take_the_place_of_each_other() {
     shell.ok("rm out/d; mkdir out/d; touch out/d/kept out/stale");
     shell.fails("basalt mirror --overwrite --remove --exclude '*kept' in out", 1, "cannot copy");
     shell.ok("[ -f out/d/kept -a -f out/stale ]");
+}
+
+#[test]
+fn a_renamed_directory_or_a_switched_link_brings_its_older_files() {
+    Shell::with_server().ok("
+        mkdir -p {1,2,3,4}/sub; for it in 1 2 3 4; do head -c 100000 /dev/urandom > $it/sub/x; done
+        ln -s 1 site; basalt mb s/bucket; sleep 0.1; basalt mirror site s/bucket
+        for switch in 'ln -sfn 2 site' 'mv 2 bad; mv 3 2' 'mv 2/sub worse; mv 4/sub 2' 'ln -sf ../../1/sub/x 2/sub/x'; do
+            sleep 1.1; eval $switch; basalt mirror --overwrite site s/bucket
+            basalt cat s/bucket/sub/x | cmp - site/sub/x
+        done");
+}
+
+#[test]
+fn a_key_that_may_list_only_a_folder_copies_and_moves_it() {
+    let shell = Shell::with_server();
+    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [
+        { "Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::one/home/*" },
+        { "Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::one",
+          "Condition": { "StringLike": { "s3:prefix": "home/*" } } },
+    ] });
+    limit(&shell, "s3:*", &["two"]);
+    shell.ok(&format!(
+        "echo '{policy}' | basalt admin policy create s limited -
+         touch file; basalt mb s/one; basalt cp file s/one/home/
+         basalt cp -r l/one/home ./a; basalt mv -r l/one/home ./b; ls {{a,b}}/home/file"
+    ));
+}
+
+#[test]
+fn the_removal_of_versions_fails_for_a_name_that_has_none() {
+    let shell = Shell::with_server();
+    shell.ok("touch dump-1; basalt mb --with-versioning s/bucket; basalt cp dump-1 s/bucket");
+    for flags in ["-r --versions", "--versions"] {
+        shell.fails(&format!("basalt rm --force {flags} s/bucket/dump-"), 1, "no such");
+    }
+    assert_eq!(shell.keys("s/bucket"), ["dump-1"]);
 }
