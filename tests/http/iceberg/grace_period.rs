@@ -2,6 +2,7 @@
 
 use basalt_fixture::iceberg::engine::Change::{Adopt, Append, Overwrite};
 use basalt_fixture::iceberg::table_path;
+use basalt_fixture::requests::content_md5;
 use basalt_fixture::world::World;
 use basalt_store::DAY_MS;
 use serde_json::{Value, json};
@@ -250,18 +251,24 @@ fn the_export_keeps_its_versions_and_a_commit_does_not_list_their_markers() {
     let history = root(&world).ask("GET", "/bucket?versions&prefix=.iceberg/", &[], b"");
     assert!(history.elements("DeleteMarker").len() > 3);
     let (record, _) = history.elements("Key")[0].rsplit_once('-').expect("a number");
-    let scans = || {
+    let requests = || {
+        let_pass(&world, 0);
         world.store.test_mailbox().requests.take();
         set_properties(&world, TABLE, &json!({"a": "b"}));
         root(&world).expect("POST", "export", &Value::Null);
-        let requests = world.store.test_mailbox().requests.take();
-        requests.values().sum::<usize>()
+        world.store.test_mailbox().requests.take().values().sum::<usize>()
     };
-    let early = [scans(), scans()][1];
-    for number in 0..3000 {
-        root(&world).send("DELETE", &format!("/bucket/{record}-{number:020}.json"), b"");
+    let early = [requests(), requests()][1];
+    for page in 0..10 {
+        let key =
+            |number| format!("<Object><Key>{record}-{page:010}{number:010}.json</Key></Object>");
+        let body = format!("<Delete>{}</Delete>", String::from_iter((0..1000).map(key)));
+        let headers = [("content-md5", &content_md5(body.as_bytes())[..])];
+        assert_eq!(
+            root(&world).ask("POST", "/bucket?delete", &headers, body.as_bytes()).status,
+            200
+        );
     }
-    let_pass(&world, 0);
-    let late = [scans(), scans()][1];
-    assert!(late <= early, "{early} requests to drives, and then {late}");
+    let late = [requests(), requests()][1];
+    assert_eq!(late, early, "requests to drives");
 }
