@@ -387,8 +387,8 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
         }
         story.pass(100 * SECOND).await;
         // The map, the record membership, the bucket, the assignment, both rebalance totals and the
-        // list of receipts. The added set also has the receipt of the move.
-        assert_eq!(counts(story).await, [[(7, 0, 0); 4], [(8, 0, 0); 4]].concat());
+        // list of receipts. The added set also has the receipts of the move's start and end.
+        assert_eq!(counts(story).await, [[(7, 0, 0); 4], [(9, 0, 0); 4]].concat());
     });
 }
 

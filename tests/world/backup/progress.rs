@@ -68,13 +68,14 @@ impl Move {
         Ok(archive.iter().zip(awaits).filter(|(_, due)| *due).map(|(it, _)| it.clone()).collect())
     }
 
-    /// Whether keys have begun to move between pools.
+    /// Whether keys have begun to move between pools. A move that is not open yet may be taken back.
     pub(super) async fn moves_keys(self, store: &SimStore) -> Result<bool> {
         let assignment = store.registers().current_assignment().await?;
-        let (counts, is_moving) = (assignment.counts(), !assignment.moves().is_empty());
+        let (counts, moves) = (assignment.counts(), assignment.moves());
         Ok(match self {
-            Self::Rebalance => is_moving || counts.get(1).is_some_and(|count| *count > 0),
-            _ => is_moving || counts[usize::from(SOURCE.0)] == 0,
+            _ if !moves.is_empty() => moves.iter().any(|one| one.is_open),
+            Self::Rebalance => counts.get(1).is_some_and(|count| *count > 0),
+            _ => counts[usize::from(SOURCE.0)] == 0,
         })
     }
 
