@@ -88,4 +88,10 @@ fn the_first_site_deletes_nothing_while_the_standby_is_silent_or_has_taken_over(
     succeed(&cluster, STANDBY, "export", json!({}));
     let (has_deleted, answer) = maintain(&cluster);
     assert!(!has_deleted && answer.contains("belongs to the catalog"), "{answer}");
+
+    let (before, path) =
+        (keys(&cluster, FIRST, "db"), format!("/_iceberg/v1/lake/{TABLE}?purgeRequested=true"));
+    assert_eq!(cluster.client(FIRST).ask("DELETE", &path, &[], b"").status, 204);
+    cluster.await_line(FIRST, &["the purge of an Iceberg table leaves files"]);
+    assert_eq!(keys(&cluster, FIRST, "db"), before);
 }

@@ -3,8 +3,10 @@
 //! An entry's prefixes only select the tables to look at. Their manifests then name the files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
+use crate::export::ExportedTable;
 use crate::in_use::Adopter;
 use crate::location::{bucket_and_key, is_inside, literal_key};
 use crate::manifests::Status;
@@ -95,11 +97,23 @@ impl<'a> Adopters<'a> {
         Ok(())
     }
 
-    /// Adds what remains of the states of the table that other sites have, given as metadata locations.
-    pub(crate) async fn add_states(&mut self, entry: &Entry, states: &[String]) -> Result<()> {
+    /// Adds the files that the tables of other sites have adopted.
+    pub(crate) fn add_adopted_elsewhere(&mut self, exports: &[Rc<ExportedTable>]) {
+        let adopted = exports.iter().flat_map(|table| &table.adopted).flat_map(|it| it.as_slice());
+        let adopted =
+            adopted.filter(|it| self.found.folders.iter().any(|folder| overlap(folder, it)));
+        self.prefixes = outermost(self.prefixes.drain(..).chain(adopted.cloned()));
+    }
+
+    /// Adds what remains of the states of the table that other sites have.
+    pub(crate) async fn add_states(
+        &mut self,
+        entry: &Entry,
+        exports: &[Rc<ExportedTable>],
+    ) -> Result<()> {
         let (warehouse, found) = (self.warehouse, self.found.none());
         let mut walk = Walk::new(warehouse, &entry.folders, found, OnDamage::SkipMissing);
-        for file in states {
+        for file in exports.iter().map(|table| &table.metadata_location) {
             let key =
                 literal_key(warehouse.name(), file).filter(|it| is_inside(&entry.folders, it));
             let Some(key) = key else { continue };

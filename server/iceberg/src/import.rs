@@ -200,6 +200,7 @@ impl Warehouse<'_> {
                 Standing::Diverged => Ok(Outcome::Diverged(name.to_string())),
                 Standing::Behind => {
                     require(caller, Action::UpdateTable, &name.path())?;
+                    Box::pin(self.mark_metadata_file(entry)).await?;
                     register(Overwrite::Unchanged(&entry.metadata_location)).await?;
                     Ok(Outcome::Advanced(name.to_string()))
                 }

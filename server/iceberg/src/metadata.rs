@@ -108,11 +108,13 @@ pub(crate) struct Metadata {
     /// Earlier metadata files that the table wants deleted, and the locations that it has had.
     pub(crate) obsolete_files: Vec<String>,
     pub(crate) own_locations: Vec<String>,
-    /// Of a file that was written elsewhere, the current snapshot.
+    /// Of a file that was written elsewhere, the snapshots of branches and tags.
     pub(crate) new_snapshots: Vec<NewSnapshot>,
     pub(crate) restores_snapshot: bool,
     pub(crate) has_removed_snapshots: bool,
     pub(crate) mode: Option<Mode>,
+    /// How long the table retains a replaced snapshot.
+    pub(crate) retention_ms: u64,
     /// See [`settings::skips_unreadable`].
     pub(crate) skips_unreadable: bool,
     /// Whether it changes the properties of table maintenance.
@@ -168,6 +170,7 @@ impl Metadata {
             uuid: uuid.into(),
             location: location.into(),
             mode: settings::mode(properties),
+            retention_ms: retention::limits_or_defaults(properties)[0].cast_unsigned(),
             skips_unreadable: settings::skips_unreadable(properties),
             text,
             directory,
@@ -224,7 +227,7 @@ pub(crate) fn inspect(kind: Kind, text: Bytes) -> Result<Metadata> {
     let table = Table::parse(&text)?;
     let mut metadata = Metadata::new(text, (&table.uuid, &table.location), &table.properties);
     metadata.changes_settings = !settings::of(&table.properties).is_empty();
-    metadata.new_snapshots.extend(table.history.current()?);
+    metadata.new_snapshots = table.history.heads()?;
     metadata.former_locations = table.former_locations;
     // Another catalog may have moved the table, which then shows only in its snapshots.
     for file in table.history.manifest_lists()? {

@@ -2,14 +2,14 @@
 //!
 //! The newer files of another site look like orphans here, and replication carries a deletion to that
 //! site. So only the site that has all commits deletes files, and it asks its replication targets first.
-//! It keeps the state that each other site has, which the checks return as metadata locations.
+//! The checks return the exports, so that the files which other sites have are kept.
 
 use std::rc::Rc;
 
 use basalt_iam::identity::RemoteTarget;
 use basalt_store::catalog::EXPORT_FOLDER;
 
-use crate::error::{Result, invalid};
+use crate::error::{ErrorKind, Result, invalid};
 use crate::export::{ExportedTable, TABLE_FILES, newest};
 use crate::in_use::ForeignTables;
 use crate::metadata::{Contents, parse};
@@ -23,7 +23,7 @@ impl Warehouse<'_> {
         &self,
         entry: &Entry,
         contents: &Contents,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<Rc<ExportedTable>>> {
         check_exports(&*self.foreign_tables().await?, entry, contents, "")
     }
 
@@ -33,9 +33,9 @@ impl Warehouse<'_> {
         &self,
         entry: &Entry,
         contents: &Contents,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<Rc<ExportedTable>>> {
         let rules = self.store().replication_queue().rules(&self.bucket).await?.unwrap_or_default();
-        let mut states = Vec::new();
+        let mut exports = Vec::new();
         for id in rules.targets() {
             let gets_markers = rules.0.iter().any(|rule| {
                 let covers = entry.folders.iter().any(|folder| overlap(folder, &rule.prefix));
@@ -48,12 +48,11 @@ impl Warehouse<'_> {
             // Iceberg's files contain the bucket's name, so no other bucket can serve the table.
             if target.bucket == self.name() {
                 let tables = self.tables_at(&target).await.map_err(|cause| {
-                    invalid(format!(
-                        "The replication target {} may have taken over the table, and cannot be asked: {cause}. Bring it back, let its user list and get {EXPORT_FOLDER}, or disable the rule.",
+                    ErrorKind::Unavailable.with(format!("The replication target {} may have taken over the table, and cannot be asked: {cause}. Bring it back, let its user list and get {EXPORT_FOLDER}, or disable the rule.",
                         target.endpoint
                     ))
                 })?;
-                states.extend(check_exports(
+                exports.extend(check_exports(
                     &tables,
                     entry,
                     contents,
@@ -61,7 +60,7 @@ impl Warehouse<'_> {
                 )?);
             }
         }
-        Ok(states)
+        Ok(exports)
     }
 
     async fn tables_at(
@@ -98,11 +97,9 @@ fn check_exports(
     entry: &Entry,
     contents: &Contents,
     place: &str,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Rc<ExportedTable>>> {
     let shares = |theirs: &String| entry.folders.iter().any(|ours| overlap(ours, theirs));
-    let mut states = Vec::new();
     for (key, table) in tables.iter().filter(|(_, table)| table.folders.iter().any(shares)) {
-        states.push(table.metadata_location.clone());
         if entry.is_standby() || !has_commits(entry, contents, table) {
             let export = key.split_inclusive('/').take(2).collect::<String>();
             return Err(invalid(format!(
@@ -110,7 +107,7 @@ fn check_exports(
             )));
         }
     }
-    Ok(states)
+    Ok(tables.values().cloned().collect())
 }
 
 /// Whether the entry has all that clients have committed to the exported table.

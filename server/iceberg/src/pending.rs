@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{ErrorKind, Result};
 use crate::files::{COPIES_TO_PARSE, Quota};
+use crate::location::key_of;
 use crate::metadata::{ExpiredSnapshots, parse};
 use crate::records::{Entry, Properties, Read, UNREFERENCED, Value, encode, location_key};
 use crate::walk::path_digest;
@@ -29,6 +30,8 @@ const MARK_BYTES: usize = 12;
 /// What the map of marks takes for each.
 const MARK_MEMORY_BYTES: u64 = 36;
 const PAGE_BATCHES: u32 = 100;
+/// How many batches a table keeps while it is only imported.
+const STANDBY_BATCHES: usize = 16;
 const EXPIRED_PREFIX: &str = "expired-";
 /// A batch is stored as the only property of a namespace, which release 0.4.0 can read.
 const PROPERTY: &str = "batch";
@@ -203,6 +206,22 @@ impl Warehouse<'_> {
         };
         let Some(text) = file.map(|file| file.text) else { return Ok(None) };
         self.catalog.compute(text.len(), move || parse(&text, "The expired snapshots")).await
+    }
+
+    /// Marks the current metadata file before an import replaces it. The other site has kept that file,
+    /// but perhaps none of those that lead to it.
+    pub(crate) async fn mark_metadata_file(&self, entry: &Entry) -> Result<()> {
+        let key = key_of(self.name(), &entry.metadata_location)?;
+        let mut marker = Marker::new(self, entry);
+        // No run removes the marks of a standby. The other site has deleted the files of earlier ones.
+        let batches = self.pending(&entry.id).await?.batches;
+        if entry.is_standby() && batches.iter().all(|batch| batch.expired.is_none()) {
+            self.remove_batches(&batches[..batches.len().saturating_sub(STANDBY_BATCHES)]).await?;
+        }
+        for file in self.list_some_files(key, None, 1).await?.0.iter().filter(|it| it.key == key) {
+            marker.add(file).await?;
+        }
+        marker.flush().await
     }
 
     /// Deletes batches with their files of expired snapshots.

@@ -144,7 +144,12 @@ impl Warehouse<'_> {
                     Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
                 }
                 Origin::Registered => {
-                    if is_signed(&entry.metadata_location, &self.export_id(), &metadata.uuid) {
+                    let until_ms = self.now_ms().saturating_add(metadata.retention_ms);
+                    let until_ms = before.entry().map(|_| until_ms);
+                    entry.keeps_orphans_until_ms = entry.keeps_orphans_until_ms.max(until_ms);
+                    if is_signed(&entry.metadata_location, &self.export_id(), &metadata.uuid)
+                        || self.mode_of(metadata.mode).await? == Mode::On
+                    {
                         entry.report.get_or_insert_default().has_deleted = true;
                     }
                     if entry.has_deleted() {

@@ -72,6 +72,9 @@ pub(crate) struct Entry {
     /// The base that the last import has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_base: Option<u64>,
+    /// A registration has replaced a state, whose files look like orphans.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keeps_orphans_until_ms: Option<u64>,
     /// Covers, as `BUCKET/KEY`, the files that its snapshots have outside its folders.
     #[serde(default, skip_serializing_if = "Prefixes::is_empty")]
     pub(crate) adopted: Prefixes,
@@ -459,6 +462,7 @@ mod tests {
             exclusive: vec![u64::MAX; 8],
             imported: Some(u64::MAX),
             base: Some(u64::MAX),
+            keeps_orphans_until_ms: Some(u64::MAX),
             imported_base: Some(u64::MAX),
             summary: Some(Summary { metadata_bytes: 1 << 26, mode: Some(Mode::DryRun) }),
             report: Some(report),

@@ -221,7 +221,9 @@ impl Purge<'_> {
         let mut sweep = Sweep::new(warehouse, (entry, contents), &pending);
         self.spared.into_iter().for_each(|current| sweep.add_metadata_file(current));
         let is_ours = async {
-            warehouse.check_other_sites(entry, contents).await?;
+            let mut exports = warehouse.check_other_sites(entry, contents).await?;
+            exports.extend(warehouse.check_replication_targets(entry, contents).await?);
+            self.adopters.add_adopted_elsewhere(&exports);
             refuse_foreign_commits(&sweep.foreign_commits().await?, "Purge it there.")
         };
         match Box::pin(is_ours).await {

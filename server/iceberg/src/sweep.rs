@@ -18,8 +18,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use crate::authorship::is_signed;
 use crate::error::{Error, Result, invalid};
 use crate::location::{
-    bucket_and_key, folder_of, has_table_extension, is_hidden, is_inside, is_metadata_file,
-    literal_key,
+    bucket_and_key, file_number, folder_of, has_table_extension, is_hidden, is_inside,
+    is_metadata_file, literal_key,
 };
 use crate::manifests::Status;
 use crate::metadata::Contents;
@@ -150,20 +150,38 @@ impl<'a> Sweep<'a> {
             }
             Ok(())
         };
-        self.list(&self.metadata_folders, collect).await?;
-        Box::pin(self.remove_ancestors(&mut unknown)).await?;
+        self.list(&self.folders, collect).await?;
+        let oldest = Box::pin(self.remove_ancestors(&mut unknown)).await?;
         let mut found = Vec::new();
         for (key, object) in unknown {
-            found.extend(self.has_own_uuid(&key).await?.then_some(object));
+            if self.has_own_uuid(&key).await? && !Box::pin(self.precedes_gap(&key, oldest)).await? {
+                found.push(object);
+            }
         }
         Ok(found)
     }
 
+    /// Whether a file is from before the `oldest` that the logs lead to, and has a state that the table
+    /// has had. Deleted metadata files leave such a gap.
+    async fn precedes_gap(&self, key: &str, oldest: Option<u64>) -> Result<bool> {
+        if file_number(key).zip(oldest).is_none_or(|(number, oldest)| number >= oldest) {
+            return Ok(false);
+        }
+        let earlier = self.warehouse.contents_in(key).await?;
+        Ok(earlier.is_none_or(|earlier| earlier.may_precede(self.contents)))
+    }
+
     /// Follows the metadata log back through the oldest file that each names, for as long as one exists.
-    async fn remove_ancestors(&self, files: &mut BTreeMap<String, ListedObject>) -> Result<()> {
+    /// Returns the number of the oldest file that it finds named.
+    async fn remove_ancestors(
+        &self,
+        files: &mut BTreeMap<String, ListedObject>,
+    ) -> Result<Option<u64>> {
         let (warehouse, mut visited) = (self.warehouse, BTreeSet::new());
         let mut log = VecDeque::from(self.contents.log.clone());
+        let mut oldest = None;
         while let Some(file) = log.pop_front().filter(|_| !files.is_empty()) {
+            oldest = oldest.into_iter().chain(file_number(&file)).min();
             let key = literal_key(warehouse.name(), &file);
             let key = key.filter(|key| is_inside(&self.entry.folders, key));
             let Some(key) = key.filter(|key| visited.insert(digest(key))) else { continue };
@@ -178,7 +196,7 @@ impl<'a> Sweep<'a> {
                 log = earlier.log.into();
             }
         }
-        Ok(())
+        Ok(oldest)
     }
 
     /// Must precede [`Self::visit_files`], because it finds out whether another table shares the location.

@@ -15,7 +15,7 @@ mod worker;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, OptionFuture};
 
 use crate::adopters::Adopters;
 use crate::error::{ErrorKind, Result, invalid};
@@ -36,8 +36,10 @@ use marking::Marking;
 
 pub(crate) use worker::TableWorker;
 
-const TAKE_OVER: &str = "Drop the table here without a purge, or register that file with overwrite. \
-    To discard those commits instead, run table maintenance with take-over.";
+/// How often in a grace period the mark of a file is renewed while others keep that file.
+const RENEWALS: u64 = 8;
+const TAKE_OVER: &str = "If that catalog still uses the table, drop it here without a purge. \
+    To keep the state here and discard those commits, run table maintenance with take-over.";
 
 /// How much a run does.
 #[derive(Clone, Copy, Default)]
@@ -120,7 +122,7 @@ impl Warehouse<'_> {
             ));
         }
         self.check_allowed(request, entry, contents.mode()).await?;
-        let mut states = self.check_other_sites(entry, contents).await?;
+        let mut exports = self.check_other_sites(entry, contents).await?;
         let (grace_ms, pending) = (contents.grace_period_ms()?, self.pending(&entry.id).await?);
         let is_due = !request.is_dry_run && found.due_ms(&pending, grace_ms).is_some();
         if expiry.is_empty() && !request.always_sweeps && !is_due {
@@ -132,9 +134,10 @@ impl Warehouse<'_> {
         let mut adopters = Adopters::new(self, entry);
         let find_others = async {
             if is_due || grace_ms == 0 {
-                states.extend(self.check_replication_targets(entry, contents).await?);
+                exports.extend(self.check_replication_targets(entry, contents).await?);
             }
-            adopters.add_states(entry, &states).await?;
+            adopters.add_adopted_elsewhere(&exports);
+            adopters.add_states(entry, &exports).await?;
             adopters.refresh().await
         };
         // Marks and expiry destroy nothing, so a doubt about others stops only the deletion.
@@ -204,10 +207,25 @@ impl Warehouse<'_> {
             let beside = &file[..file.rfind('/').map_or(0, |slash| slash + 1)];
             marker.keep_snapshots(beside, &expired.await?).await?;
         }
-        let orphaned_before_ms = now_ms.saturating_sub(contents.orphan_age_ms()?);
+        for file in given_up {
+            OptionFuture::from(marker.as_mut().map(|marker| marker.add(file))).await.transpose()?;
+        }
+        let orphaned_before_ms = match entry.keeps_orphans_until_ms > Some(*now_ms) {
+            true => 0,
+            false => now_ms.saturating_sub(contents.orphan_age_ms()?),
+        };
+        let renewed_before_ms = now_ms.saturating_sub(contents.grace_period_ms()? / RENEWALS);
         let (unreferenced, adopted) = Default::default();
-        let mut marking =
-            Marking { live, adopters, marker, orphaned_before_ms, given_up, unreferenced, adopted };
+        let mut marking = Marking {
+            live,
+            adopters,
+            marker,
+            orphaned_before_ms,
+            pending,
+            renewed_before_ms,
+            unreferenced,
+            adopted,
+        };
         sweep.visit_metadata(&mut marking).await?;
         sweep.visit_files(&mut marking, &expiring.collector).await?;
         if let Some(marker) = &mut marking.marker {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use basalt_fixture::iceberg::engine::Change::{Adopt, Append, Overwrite};
+use basalt_fixture::iceberg::engine::request_path;
 use basalt_fixture::iceberg::table_path;
 use basalt_fixture::world::World;
 use basalt_store::DAY_MS;
@@ -83,6 +84,39 @@ fn the_state_that_a_standby_has_stays_until_it_imports_again() {
         assert_eq!(maintain(&primary, false).0, 200);
         assert_eq!(imported.is_subset(&files(&primary)), !is_current);
     }
+}
+
+#[test]
+fn a_failover_long_after_an_earlier_import_finds_no_other_catalog() {
+    let (primary, standby) = (lake(), other_site());
+    let mut writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));
+    for _ in 0..2 {
+        replicate(&primary, &standby);
+        for key in files(&standby).difference(&files(&primary)) {
+            root(&standby).send("DELETE", &request_path(&format!("s3://bucket/{key}")), b"");
+        }
+        root(&standby).expect("POST", "import", &Value::Null);
+        replicate(&standby, &primary);
+        (0..4).for_each(|_| drop(writer.commit(TABLE, Overwrite)));
+        let_pass(&primary, DAY_MS);
+        assert_eq!(maintain(&primary, false).0, 200);
+    }
+    set_properties(&standby, TABLE, &json!({"failed-over": "true"}));
+    assert_eq!(maintain(&standby, false).1["warning"], Value::Null);
+    assert_eq!(maintain(&standby, false).0, 200);
+}
+
+#[test]
+fn a_file_that_a_table_of_another_site_has_adopted_stays() {
+    let (primary, standby) = (lake(), other_site());
+    let writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));
+    replicate(&primary, &standby);
+    root(&standby).expect("POST", "namespaces", &json!({"namespace": ["hr"]}));
+    root(&standby).create("hr.b", None);
+    writer.at(&standby).commit("hr.b", Adopt(&format!("s3://bucket/{FIRST_FILE}")));
+    replicate(&standby, &primary);
+    assert_eq!(maintain(&primary, false).1["last-run"]["files-kept-for-other-tables"], 1);
+    assert!(root(&primary).purge(TABLE).0 == 204 && files(&primary).contains(FIRST_FILE));
 }
 
 #[test]

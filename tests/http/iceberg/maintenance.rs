@@ -139,7 +139,8 @@ fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
     set_properties(&world, TABLE, &json!({"lost": "true"}));
     let request = json!({"name": "a", "metadata-location": first, "overwrite": true});
     root(&world).expect("POST", "namespaces/sales/register", &request);
-    let remaining = [0, 4 * DAY_MS, 4 * DAY_MS].map(|ms| {
+    // The replaced state is retained for five days, and the grace period follows.
+    let remaining = [4 * DAY_MS, 4 * DAY_MS, 4 * DAY_MS].map(|ms| {
         let_pass(&world, ms);
         (maintain(&world, false).0, files(&world).len())
     });

@@ -26,6 +26,9 @@ pub(crate) struct Contents {
     pub(crate) partition_fields: Vec<String>,
     pub(super) properties: Properties,
     pub(super) refs: BTreeMap<String, Reference>,
+    last_updated_ms: i64,
+    /// The time of the oldest metadata file in the log.
+    log_start_ms: i64,
     pub(super) snapshot_log: Vec<LogEntry>,
     /// See [`REPLACED`].
     pub(super) replaced: BTreeMap<i64, Replacement>,
@@ -74,6 +77,8 @@ impl Contents {
         let log: Vec<EarlierFile> = fields.or_default("metadata-log")?;
         let specs: Vec<Spec> = fields.or_default("partition-specs")?;
         Ok(Self {
+            last_updated_ms: fields.or_default("last-updated-ms")?,
+            log_start_ms: log.first().map_or(0, |earlier| earlier.timestamp_ms),
             partition_fields: specs
                 .into_iter()
                 .flat_map(|it| it.fields)
@@ -94,6 +99,14 @@ impl Contents {
     /// A table that shares its data files with another has `gc.enabled` set to `false`.
     pub(crate) fn allows_deletes(&self) -> bool {
         flag(&self.properties, "gc.enabled").unwrap_or(true)
+    }
+
+    /// Whether this can be an earlier state of `later`: it was written before all files in that one's log,
+    /// and `later` has the snapshots of its branches and tags.
+    pub(crate) fn may_precede(&self, later: &Self) -> bool {
+        let has = |id| later.snapshots.iter().any(|it| it.snapshot_id == id);
+        self.last_updated_ms <= later.log_start_ms
+            && self.refs.values().all(|reference| has(reference.snapshot_id))
     }
 
     pub(crate) fn mode(&self) -> Option<Mode> {

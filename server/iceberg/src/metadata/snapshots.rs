@@ -165,14 +165,20 @@ impl History {
         lists.filter_map(Result::transpose).collect()
     }
 
-    /// The current snapshot, as if it had no parent.
-    pub(super) fn current(&self) -> Result<Option<NewSnapshot>> {
-        let main = self.snapshot_of(MAIN);
-        let Some(snapshot) = self.snapshots.iter().find(|it| Some(it.snapshot_id) == main) else {
-            return Ok(None);
-        };
-        let (id, list) = (snapshot.snapshot_id, snapshot.fields()?.take("manifest-list")?);
-        Ok(list.map(|list| NewSnapshot { id, list, has_parent: false, added_files: None }))
+    /// The snapshots of branches and tags, as if they had no parents.
+    pub(super) fn heads(&self) -> Result<Vec<NewSnapshot>> {
+        let (ids, mut heads) =
+            (BTreeSet::from_iter(self.refs.values().map(|it| it.snapshot_id)), vec![]);
+        for snapshot in self.snapshots.iter().filter(|it| ids.contains(&it.snapshot_id)) {
+            let (id, list) = (snapshot.snapshot_id, snapshot.fields()?.take("manifest-list")?);
+            heads.extend(list.map(|list| NewSnapshot {
+                id,
+                list,
+                has_parent: false,
+                added_files: None,
+            }));
+        }
+        Ok(heads)
     }
 
     /// Keeps only the snapshots of branches and tags. Clients that load the others later use this log.
@@ -396,8 +402,9 @@ impl History {
         references::keep_limits(&self.refs_before, &mut self.refs, limits)?;
         self.has_shortened_refs = references::are_shortened(&self.refs_before, &self.refs, limits);
         for (old, new) in references::left(&self.refs_before, &self.refs) {
-            let child = new.and_then(|new| self.added.get(&new));
-            let child = child.filter(|(_, parent)| *parent == Some(old.snapshot_id));
+            let parent = |it: &&(i64, Option<i64>)| self.added.get(&it.1?);
+            let added = std::iter::successors(new.and_then(|new| self.added.get(&new)), parent);
+            let child = added.take(self.added.len()).find(|it| it.1 == Some(old.snapshot_id));
             if child.is_none_or(|(ms, _)| *ms < now_ms - PROMPT_MS) {
                 let replacement = self.replaced.entry(old.snapshot_id).or_default();
                 let age_ms = child.is_none().then_some(old.max_snapshot_age_ms.unwrap_or(0));

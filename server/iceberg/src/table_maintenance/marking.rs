@@ -6,7 +6,7 @@ use super::live::LiveFiles;
 use crate::adopters::Adopters;
 use crate::error::Result;
 use crate::location::file_number;
-use crate::pending::Marker;
+use crate::pending::{Marker, Pending};
 use crate::records::Freed;
 use crate::sweep::{Owned, Ownership, Visitor};
 
@@ -16,8 +16,9 @@ pub(super) struct Marking<'a> {
     /// `None` in a dry run.
     pub(super) marker: Option<Marker<'a>>,
     pub(super) orphaned_before_ms: u64,
-    /// The metadata files of another catalog that the operator has given up.
-    pub(super) given_up: &'a [ListedObject],
+    pub(super) pending: &'a Pending,
+    /// An earlier mark of a file that others keep is renewed, so that its grace period follows their use.
+    pub(super) renewed_before_ms: u64,
     /// All that is unreferenced, including what earlier runs have marked.
     pub(super) unreferenced: Freed,
     /// What is unreferenced, but adopted by other tables.
@@ -35,7 +36,6 @@ impl Marking<'_> {
                 let numbers = number.zip(file_number(&self.live.entry.metadata_location));
                 numbers.is_some_and(|(number, current)| number <= current)
                     || (may_be_orphan && is_old)
-                    || self.given_up.iter().any(|file| file.key == object.key)
             }
             Ownership::PossibleOrphan => is_old,
             Ownership::DirectoryMarker => false,
@@ -49,12 +49,15 @@ impl Visitor for Marking<'_> {
             if !self.may_go(&object, ownership) || self.live.contains(&object.key) {
                 continue;
             }
-            match self.adopters.keep(&object.key) {
+            let is_kept = self.adopters.keep(&object.key);
+            match is_kept {
                 true => self.adopted += Freed::file(object.size),
                 false => self.unreferenced += Freed::file(object.size),
             }
             // The files of an expiring snapshot get a new mark, even if they have one.
-            if let Some(marker) = self.marker.as_mut().filter(|_| ownership != Ownership::Marked) {
+            let needs_mark = ownership != Ownership::Marked
+                || (is_kept && self.pending.marked_ms(&object) < Some(self.renewed_before_ms));
+            if let Some(marker) = self.marker.as_mut().filter(|_| needs_mark) {
                 marker.add(&object).await?;
             }
         }
