@@ -57,7 +57,7 @@ pub(in crate::services) async fn run(cluster: &Rc<Cluster>) {
     }
     for round in 1..=ROUNDS {
         writers.begin_slow_writes().await;
-        let (export, imported) = writers.import_at_standby(round as u64).await;
+        let (export, imported) = writers.import_at_standby(round).await;
         cluster.skip_days(1 + cluster.below(4) as u64);
         writers.work_during_a_fault().await;
         assert!(imported.is_subset(&writers.stored("lake/").await), "the standby has lost a file");
