@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use basalt_store::catalog::EXPORT_FOLDER;
+
 use crate::error::{Error, ErrorKind, Result, invalid, raced};
 use crate::export::ExportedTable;
 use crate::in_use::Adopter;
@@ -97,12 +99,31 @@ impl<'a> Adopters<'a> {
         Ok(())
     }
 
-    /// Adds the files that the tables of other sites have adopted.
-    pub(crate) fn add_adopted_elsewhere(&mut self, exports: &[Rc<ExportedTable>]) {
-        let adopted = exports.iter().flat_map(|table| &table.adopted).flat_map(|it| it.as_slice());
-        let adopted =
-            adopted.filter(|it| self.found.folders.iter().any(|folder| overlap(folder, it)));
-        self.prefixes = outermost(self.prefixes.drain(..).chain(adopted.cloned()));
+    /// Adds the files that the tables of other sites have adopted. Fails while one of them may have
+    /// adopted unknown files.
+    pub(crate) fn add_adopted_elsewhere(
+        &mut self,
+        entry: &Entry,
+        exports: &[Rc<ExportedTable>],
+    ) -> Result<()> {
+        let others =
+            exports.iter().filter(|it| it.kind == Kind::Table && it.folders != entry.folders);
+        for table in others {
+            let full_name = format!("{} of another site", table.identifier);
+            let Some(adopted) = &table.adopted else {
+                return Err(invalid(format!(
+                    "No file is deleted until the manifests of table {full_name} have been read there, because it may have adopted some. Follow its warning on that site. If that catalog is gone, delete its folder in {EXPORT_FOLDER}."
+                )));
+            };
+            let overlaps =
+                |it: &&String| self.found.folders.iter().any(|folder| overlap(folder, it));
+            let adopted = Vec::from_iter(adopted.as_slice().iter().filter(overlaps).cloned());
+            if !adopted.is_empty() {
+                self.example = Some(full_name);
+                self.prefixes = outermost(self.prefixes.drain(..).chain(adopted));
+            }
+        }
+        Ok(())
     }
 
     /// Adds what remains of the states of the table that other sites have.

@@ -200,7 +200,10 @@ impl Warehouse<'_> {
                 Standing::Diverged => Ok(Outcome::Diverged(name.to_string())),
                 Standing::Behind => {
                     require(caller, Action::UpdateTable, &name.path())?;
-                    Box::pin(self.mark_metadata_file(entry)).await?;
+                    // A failover must not wait for this. An unmarked file can only stop maintenance.
+                    if let Err(error) = Box::pin(self.mark_metadata_file(entry)).await {
+                        tracing::debug!(%name, %error, "the replaced metadata file is not marked");
+                    }
                     register(Overwrite::Unchanged(&entry.metadata_location)).await?;
                     Ok(Outcome::Advanced(name.to_string()))
                 }

@@ -28,11 +28,13 @@ impl Warehouse<'_> {
     }
 
     /// Checks the exports at each target that would get the table's delete markers. A target that was
-    /// promoted while this site was out of contact may have sent nothing back.
+    /// promoted while this site was out of contact may have sent nothing back. One that cannot be asked
+    /// causes an error of the kind `if_silent`.
     pub(crate) async fn check_replication_targets(
         &self,
         entry: &Entry,
         contents: &Contents,
+        if_silent: ErrorKind,
     ) -> Result<Vec<Rc<ExportedTable>>> {
         let rules = self.store().replication_queue().rules(&self.bucket).await?.unwrap_or_default();
         let mut exports = Vec::new();
@@ -48,7 +50,7 @@ impl Warehouse<'_> {
             // Iceberg's files contain the bucket's name, so no other bucket can serve the table.
             if target.bucket == self.name() {
                 let tables = self.tables_at(&target).await.map_err(|cause| {
-                    ErrorKind::Unavailable.with(format!("The replication target {} may have taken over the table, and cannot be asked: {cause}. Bring it back, let its user list and get {EXPORT_FOLDER}, or disable the rule.",
+                    if_silent.clone().with(format!("The replication target {} may have taken over the table, and cannot be asked: {cause}. Bring it back, let its user list and get {EXPORT_FOLDER}, or disable the rule.",
                         target.endpoint
                     ))
                 })?;

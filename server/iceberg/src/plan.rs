@@ -144,9 +144,15 @@ impl Warehouse<'_> {
                     Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
                 }
                 Origin::Registered => {
-                    let until_ms = self.now_ms().saturating_add(metadata.retention_ms);
-                    let until_ms = before.entry().map(|_| until_ms);
-                    entry.keeps_orphans_until_ms = entry.keeps_orphans_until_ms.max(until_ms);
+                    if let Some(former) = before.entry().filter(|_| kind == Kind::Table) {
+                        // A registration is also the remedy for a metadata file that cannot be read.
+                        let former = Box::pin(self.current_contents(name, former)).await;
+                        let former_ms = former.map_or(0, |former| former.retention_ms());
+                        let until_ms =
+                            self.now_ms().saturating_add(metadata.retention_ms.max(former_ms));
+                        entry.keeps_orphans_until_ms =
+                            entry.keeps_orphans_until_ms.max(Some(until_ms));
+                    }
                     if is_signed(&entry.metadata_location, &self.export_id(), &metadata.uuid)
                         || self.mode_of(metadata.mode).await? == Mode::On
                     {

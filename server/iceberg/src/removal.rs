@@ -14,7 +14,7 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::access::{self, Use};
 use crate::adopters::Adopters;
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::files::COPIES_TO_PARSE;
 use crate::location::{is_metadata_file, key_of};
 use crate::manifests::Status;
@@ -222,16 +222,18 @@ impl Purge<'_> {
         self.spared.into_iter().for_each(|current| sweep.add_metadata_file(current));
         let is_ours = async {
             let mut exports = warehouse.check_other_sites(entry, contents).await?;
-            exports.extend(warehouse.check_replication_targets(entry, contents).await?);
-            self.adopters.add_adopted_elsewhere(&exports);
+            let at_targets =
+                warehouse.check_replication_targets(entry, contents, ErrorKind::Unavailable);
+            exports.extend(at_targets.await?);
             refuse_foreign_commits(&sweep.foreign_commits().await?, "Purge it there.")
+                .map(|()| exports)
         };
         match Box::pin(is_ours).await {
             Err(error) if error.is_invalid() => {
                 warehouse.report_left_files(&entry.folders, &error.message);
                 return Ok(());
             }
-            checked => checked?,
+            exports => self.adopters.add_adopted_elsewhere(entry, &exports?)?,
         }
         let mut walk = Walk::new(warehouse, &entry.folders, NamedFiles::default(), OnDamage::Skip);
         walk.add_snapshots(&contents.snapshots).await?;

@@ -134,9 +134,11 @@ impl Warehouse<'_> {
         let mut adopters = Adopters::new(self, entry);
         let find_others = async {
             if is_due || grace_ms == 0 {
-                exports.extend(self.check_replication_targets(entry, contents).await?);
+                let at_targets =
+                    self.check_replication_targets(entry, contents, ErrorKind::BadRequest);
+                exports.extend(at_targets.await?);
             }
-            adopters.add_adopted_elsewhere(&exports);
+            adopters.add_adopted_elsewhere(entry, &exports)?;
             adopters.add_states(entry, &exports).await?;
             adopters.refresh().await
         };
@@ -211,8 +213,8 @@ impl Warehouse<'_> {
             OptionFuture::from(marker.as_mut().map(|marker| marker.add(file))).await.transpose()?;
         }
         let orphaned_before_ms = match entry.keeps_orphans_until_ms > Some(*now_ms) {
-            true => 0,
-            false => now_ms.saturating_sub(contents.orphan_age_ms()?),
+            true => None,
+            false => Some(now_ms.saturating_sub(contents.orphan_age_ms()?)),
         };
         let renewed_before_ms = now_ms.saturating_sub(contents.grace_period_ms()? / RENEWALS);
         let (unreferenced, adopted) = Default::default();

@@ -137,6 +137,42 @@ fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
     let world = lake();
     let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
     set_properties(&world, TABLE, &json!({"lost": "true"}));
+    // This leaves the entry at the first file, without replacing a state.
+    root(&world).expect("DELETE", &table_path(TABLE), &Value::Null);
+    let request = json!({"name": "a", "metadata-location": first});
+    root(&world).expect("POST", "namespaces/sales/register", &request);
+    let remaining = [0, 4 * DAY_MS, 4 * DAY_MS].map(|ms| {
+        let_pass(&world, ms);
+        (maintain(&world, false).0, files(&world).len())
+    });
+    assert_eq!(remaining, [(200, 2), (200, 2), (200, 1)]);
+}
+
+#[test]
+fn the_former_metadata_file_can_be_registered_again_after_commits_to_the_registered_state() {
+    let world = lake();
+    let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
+    let month = json!({"history.expire.max-snapshot-age-ms": (30 * DAY_MS).to_string()});
+    set_properties(&world, TABLE, &month);
+    let former = root(&world).load(TABLE).1["metadata-location"].take();
+    let register = |file: &Value| {
+        let request = json!({"name": "a", "metadata-location": file, "overwrite": true});
+        root(&world).expect("POST", "namespaces/sales/register", &request);
+    };
+    register(&first);
+    set_properties(&world, TABLE, &json!({"later": "true"}));
+    for _ in 0..3 {
+        let_pass(&world, 9 * DAY_MS);
+        assert_eq!(maintain(&world, false).0, 200);
+    }
+    register(&former);
+}
+
+#[test]
+fn the_state_that_a_registration_has_replaced_goes_after_its_retention() {
+    let world = lake();
+    let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
+    set_properties(&world, TABLE, &json!({"lost": "true"}));
     let request = json!({"name": "a", "metadata-location": first, "overwrite": true});
     root(&world).expect("POST", "namespaces/sales/register", &request);
     // The replaced state is retained for five days, and the grace period follows.
@@ -221,14 +257,22 @@ fn a_snapshot_cannot_follow_one_that_has_expired_meanwhile() {
 
 #[test]
 fn with_a_days_retention_day_30_costs_what_day_2_does() {
+    assert_steady_from_day(2, json!({"basalt.maintenance.grace-period-ms": "0"}));
+}
+
+#[test]
+fn with_the_default_grace_period_day_30_costs_what_day_6_does() {
+    assert_steady_from_day(6, json!({}));
+}
+
+/// Files first go after the retention and the grace period, which is on `first_day`.
+fn assert_steady_from_day(first_day: usize, mut properties: Value) {
     let world = lake();
     start_workers(&world);
     root(&world).create(TABLE, Some("s3://bucket/a"));
-    let properties = json!({
-        "basalt.maintenance": "on",
-        "history.expire.max-snapshot-age-ms": DAY_MS.to_string(),
-        "write.metadata.previous-versions-max": "5",
-    });
+    properties["basalt.maintenance"] = "on".into();
+    properties["history.expire.max-snapshot-age-ms"] = DAY_MS.to_string().into();
+    properties["write.metadata.previous-versions-max"] = "5".into();
     set_properties(&world, TABLE, &properties);
     let mut writer = Writer::new(&world);
     writer.last_id = 1000;
@@ -241,7 +285,7 @@ fn with_a_days_retention_day_30_costs_what_day_2_does() {
         (bytes, files(&world).len())
     };
     let days = Vec::from_iter((1..=30).map(|_| day()));
-    // Sequence numbers have gained a digit. Files first go after the retention and the grace period.
-    assert!(days[29].0 < days[1].0 + 20 && days[29].1 == days[5].1, "{days:?}");
+    // Sequence numbers have gained a digit.
+    assert!(days[29].0 < days[1].0 + 20 && days[29].1 == days[first_day - 1].1, "{days:?}");
     assert!(writer.needed(TABLE).is_subset(&files(&world)));
 }

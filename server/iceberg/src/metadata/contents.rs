@@ -27,6 +27,7 @@ pub(crate) struct Contents {
     pub(super) properties: Properties,
     pub(super) refs: BTreeMap<String, Reference>,
     last_updated_ms: i64,
+    last_column_id: i64,
     /// The time of the oldest metadata file in the log.
     log_start_ms: i64,
     pub(super) snapshot_log: Vec<LogEntry>,
@@ -78,6 +79,7 @@ impl Contents {
         let specs: Vec<Spec> = fields.or_default("partition-specs")?;
         Ok(Self {
             last_updated_ms: fields.or_default("last-updated-ms")?,
+            last_column_id: fields.or_default("last-column-id")?,
             log_start_ms: log.first().map_or(0, |earlier| earlier.timestamp_ms),
             partition_fields: specs
                 .into_iter()
@@ -102,15 +104,21 @@ impl Contents {
     }
 
     /// Whether this can be an earlier state of `later`: it was written before all files in that one's log,
-    /// and `later` has the snapshots of its branches and tags.
+    /// and `later` has its columns and the snapshots of its branches and tags.
     pub(crate) fn may_precede(&self, later: &Self) -> bool {
         let has = |id| later.snapshots.iter().any(|it| it.snapshot_id == id);
         self.last_updated_ms <= later.log_start_ms
+            && self.last_column_id <= later.last_column_id
             && self.refs.values().all(|reference| has(reference.snapshot_id))
     }
 
     pub(crate) fn mode(&self) -> Option<Mode> {
         settings::mode(&self.properties)
+    }
+
+    /// How long the table retains a replaced snapshot.
+    pub(crate) fn retention_ms(&self) -> u64 {
+        super::retention::limits_or_defaults(&self.properties)[0].cast_unsigned()
     }
 
     pub(crate) fn orphan_age_ms(&self) -> Result<u64> {

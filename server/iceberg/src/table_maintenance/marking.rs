@@ -15,7 +15,8 @@ pub(super) struct Marking<'a> {
     pub(super) adopters: &'a Adopters<'a>,
     /// `None` in a dry run.
     pub(super) marker: Option<Marker<'a>>,
-    pub(super) orphaned_before_ms: u64,
+    /// `None` while the state that a registration has replaced is retained.
+    pub(super) orphaned_before_ms: Option<u64>,
     pub(super) pending: &'a Pending,
     /// An earlier mark of a file that others keep is renewed, so that its grace period follows their use.
     pub(super) renewed_before_ms: u64,
@@ -27,9 +28,10 @@ pub(super) struct Marking<'a> {
 
 impl Marking<'_> {
     fn may_go(&self, object: &ListedObject, ownership: Ownership) -> bool {
-        let is_old = object.modified_ms < self.orphaned_before_ms;
+        let is_old = Some(object.modified_ms) < self.orphaned_before_ms;
         match ownership {
             Ownership::File | Ownership::Manifest | Ownership::Marked => true,
+            Ownership::Metadata { .. } if self.orphaned_before_ms.is_none() => false,
             // A commit in progress has a file with a higher number than the current one.
             Ownership::Metadata { may_be_orphan } => {
                 let number = file_number(&String::from_utf8_lossy(&object.key));
