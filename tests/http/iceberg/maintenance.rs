@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use basalt_fixture::iceberg::engine::Change::{Append, Overwrite};
+use basalt_fixture::iceberg::engine::request_path;
 use basalt_fixture::iceberg::{CATALOG, table_path};
 use basalt_fixture::world::World;
 use basalt_store::DAY_MS;
@@ -137,10 +138,15 @@ fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
     let world = lake();
     let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
     set_properties(&world, TABLE, &json!({"lost": "true"}));
-    // This leaves the entry at the first file, without replacing a state.
-    root(&world).expect("DELETE", &table_path(TABLE), &Value::Null);
-    let request = json!({"name": "a", "metadata-location": first});
+    // The entry returns to the first file. The second appears once that registration retains nothing.
+    let second = root(&world).load(TABLE).1["metadata-location"].take();
+    let second = request_path(second.as_str().unwrap());
+    let content = root(&world).send("GET", &second, b"").1;
+    let request = json!({"name": "a", "metadata-location": first, "overwrite": true});
     root(&world).expect("POST", "namespaces/sales/register", &request);
+    root(&world).send("DELETE", &second, b"");
+    let_pass(&world, 6 * DAY_MS);
+    root(&world).send("PUT", &second, &content);
     let remaining = [0, 4 * DAY_MS, 4 * DAY_MS].map(|ms| {
         let_pass(&world, ms);
         (maintain(&world, false).0, files(&world).len())
