@@ -34,6 +34,8 @@ pub(crate) type Side<'a> = (&'a Location, Listing);
 pub(crate) struct Purpose<'a> {
     /// It replaces the target.
     pub(crate) overwrites: bool,
+    /// It reports them, so every local file is read whatever its times are.
+    pub(crate) verifies: bool,
     /// `None` if attributes do not count.
     pub(crate) attributes: Option<&'a Attributes>,
 }

@@ -77,10 +77,16 @@ impl RemotePath {
             return Ok(None);
         }
         let call = self.call("HEAD").queries("versionId", version);
-        match self.remote.send(&call.header("x-amz-checksum-mode", "ENABLED")) {
-            Err(error) if error.status() == Some(404) => Ok(None),
-            answer => answer.map(Some),
-        }
+        let answer = match self.remote.send(&call.header("x-amz-checksum-mode", "ENABLED")) {
+            Err(error) if error.status() == Some(404) => return Ok(None),
+            answer => answer?,
+        };
+        // In a versioned bucket, SeaweedFS describes a directory as an empty object with an empty ETag.
+        let may_be_directory = answer.etag == "\"\""
+            && answer.length == Some(0)
+            && version.is_none()
+            && !self.key().ends_with('/');
+        Ok((!may_be_directory || self.listed()?.is_some()).then_some(answer))
     }
 
     /// The object's entry, if the store lists it under exactly this key.

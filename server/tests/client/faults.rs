@@ -380,7 +380,7 @@ fn an_object_without_a_checksum_is_read_if_its_etag_suggests_other_content() {
     let shell = Shell::new(None);
     mock(&shell, |head| {
         let listing = |name: &str| {
-            let entry = format!("<Key>k</Key><Size>9</Size><ETag>{name}-2</ETag>");
+            let entry = format!("<Key>k</Key><Size>90000</Size><ETag>{name}-2</ETag>");
             (200, format!("<ListBucketResult><Contents>{entry}</Contents></ListBucketResult>"))
         };
         match head.split([' ', '?']).nth(1).unwrap() {
@@ -512,4 +512,73 @@ fn a_directory_of_a_store_is_no_object_and_makes_way_for_one() {
         Vec::from_iter(changes),
         ["/bucket/q.txt", "/bucket/q/old", "/bucket/q/", "/bucket/q"]
     );
+}
+
+#[test]
+fn a_directory_that_a_store_describes_as_an_empty_object_is_not_copied() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match path_of(head) {
+        "/bucket" if head.contains("prefix=empty ") => page(&["empty"], ""),
+        "/bucket" => page(&["docs/a"], ""),
+        _ => (200, "server: SeaweedFS\r\netag: \"\"\r\n\r\n".to_owned()),
+    });
+    shell.ok("echo 1 > file");
+    for command in
+        ["cp m/bucket/docs file", "mv m/bucket/docs file", "cat m/bucket/docs", "rm m/bucket/docs"]
+    {
+        shell.fails(&format!("basalt {command}"), 1, "is a folder");
+    }
+    assert!(requests(&heads, "DELETE").is_empty());
+    assert_eq!(shell.ok("basalt cp m/bucket/empty ./ > /dev/null; cat file empty"), "1\n");
+}
+
+#[test]
+fn an_object_that_a_directory_hides_from_the_listing_is_not_taken_for_absent() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        let (status, body) = match path_of(head) {
+            "/source" => page(&["live/a", "replaced/a"], ""),
+            "/backup" => page(&["gone", "live", "live/a", "replaced", "replaced/a"], ""),
+            "/source/live" if head.starts_with("GET") => (200, "x".to_owned()),
+            "/source/replaced" if head.starts_with("GET") => (200, String::new()),
+            "/source/gone" | "/source/live" | "/source/replaced" => (404, String::new()),
+            _ => (200, "x".to_owned()),
+        };
+        (status, format!("server: SeaweedFS\r\n\r\n{body}"))
+    });
+    let said = shell.ok("basalt mirror --remove --dry-run m/source m/backup");
+    let removed = Vec::from_iter(said.lines().filter_map(|it| it.strip_prefix("Would remove ")));
+    assert_eq!(removed, ["`m/backup/gone`.", "`m/backup/replaced`."]);
+    assert!(requests(&heads, "DELETE").is_empty());
+}
+
+#[test]
+fn a_size_limit_of_zero_is_not_sent_to_a_store_that_would_drop_it() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |_| {
+        (200, "<L><Rule><ID>r</ID><Expiration><Days>1</Days></Expiration></Rule></L>".to_owned())
+    });
+    for verb in ["add", "edit"] {
+        let command = format!("basalt ilm rule {verb} --id r --size-lt 0 --expire-days 1 m/bucket");
+        shell.fails(&command, 2, "above zero");
+    }
+    assert!(requests(&heads, "PUT").is_empty());
+}
+
+#[test]
+fn a_small_encrypted_object_is_read_if_only_its_copy_has_a_checksum() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        let encrypted = |body| (200, format!("x-amz-server-side-encryption: AES256\r\n\r\n{body}"));
+        match path_of(head) {
+            "/copy/k" => (200, "x-amz-checksum-crc32: y/Q5Jg==\r\n\r\n123456789".to_owned()),
+            "/same/k" => encrypted("123456789"),
+            "/other/k" => encrypted("987654321"),
+            _ => page(&["k"], ""),
+        }
+    });
+    for (source, differs) in [("same", false), ("other", true)] {
+        let said = shell.ok(&format!("basalt mirror --overwrite --dry-run m/{source} m/copy"));
+        assert_eq!(said.contains("->"), differs, "{source}");
+    }
 }

@@ -196,3 +196,25 @@ fn the_removal_of_versions_fails_for_a_name_that_has_none() {
     }
     assert_eq!(shell.keys("s/bucket"), ["dump-1"]);
 }
+
+#[test]
+fn diff_reads_a_large_file_whatever_its_times() {
+    Shell::with_server().ok("
+        mkdir one two; for it in one two; do head -c 100000 /dev/urandom > $it/x; done
+        touch -d @86400 one/x two/x; sleep 1.1; basalt mb s/bucket; basalt cp two/x s/bucket
+        basalt diff one s/bucket | grep '^!'; basalt diff one two | grep '^!'
+        basalt diff two s/bucket > same; basalt mirror s/bucket out; basalt diff s/bucket out >> same
+        [ ! -s same ]
+        touch -r out/x time; cat one/x > out/x; touch -r time out/x; basalt diff s/bucket out | grep '^!'");
+}
+
+#[test]
+fn a_rebuilt_file_with_the_same_size_and_time_replaces_its_local_copy() {
+    Shell::new(None).ok("
+        mkdir build
+        for release in 1 2; do
+            sleep 0.1; head -c 100000 /dev/urandom > build/x; touch -d @86400 build/x
+            basalt mirror --overwrite build ./site; cmp build/x site/x
+        done
+        basalt mirror --overwrite build site | grep 'Copied 0 files'");
+}

@@ -139,3 +139,19 @@ fn a_copy_to_standard_output_prints_only_the_data() {
     let script = "echo 1 > file; basalt cp file /dev/stdout; basalt --json cp file /dev/fd/1";
     assert_eq!(shell.ok(script), "1\n1\n");
 }
+
+#[test]
+fn a_file_that_states_no_size_is_copied_with_its_content() {
+    Shell::with_server().ok("
+        basalt mb s/bucket; basalt cp /proc/version s/bucket; basalt cp /proc/version copy
+        cat /proc/version > expected; cmp expected copy; basalt cat s/bucket/version | cmp - expected");
+}
+
+#[test]
+fn mb_reports_a_bucket_that_lacks_the_requested_lock() {
+    let shell = Shell::with_server();
+    shell.ok("basalt mb s/plain; basalt mb --with-lock s/vault; basalt mb -p --with-lock s/vault");
+    shell.fails("basalt mb -p --with-lock s/plain", 1, "has no object lock");
+    shell.fails("basalt mb --with-lock s/plain/folder", 1, "has no object lock");
+    shell.fails("mc mb -p --with-lock s/plain", 0, "has no object lock");
+}

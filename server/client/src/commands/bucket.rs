@@ -3,7 +3,7 @@
 use std::fs;
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::versioning;
 use crate::error::{Context, Error, Result};
@@ -12,7 +12,7 @@ use crate::location::{Location, RemotePath};
 use crate::remote::call::Call;
 use crate::remote::{DEFAULT_REGION, xml};
 use crate::removal::Removal;
-use crate::session::Session;
+use crate::session::{Program, Session};
 
 #[derive(Args, Default, Debug)]
 pub(crate) struct Mb {
@@ -54,7 +54,10 @@ impl Mb {
             let noun = if location.is_local() { "Local directory" } else { "Bucket" };
             let created = match location {
                 Location::Local(path) => fs::create_dir_all(path).map_err(Error::from),
-                Location::Remote(_) => self.create(&session.in_bucket(target)?),
+                Location::Remote(_) => {
+                    let path = session.in_bucket(target)?;
+                    self.create(&path).and_then(|()| self.check_lock(session, &path))
+                }
             };
             if session
                 .output
@@ -65,6 +68,26 @@ impl Mb {
                 session.output.success(json!({ "bucket": target, "region": "" }), text);
             }
         }
+        Ok(())
+    }
+
+    /// An existing bucket keeps its settings, and some stores ignore the request for a lock.
+    fn check_lock(&self, session: &Session, path: &RemotePath) -> Result<()> {
+        let is_enabled = |lock: Value| lock["ObjectLockEnabled"] == "Enabled";
+        // A key that may create a bucket need not be allowed to read its lock.
+        if !self.with_lock
+            || !path.setting("object-lock").is_ok_and(|it| !it.is_some_and(is_enabled))
+        {
+            return Ok(());
+        }
+        let unlocked = Error::new(
+            format!("the bucket `{}` exists, but has no object lock", path.bucket()),
+            "create a bucket of another name, in a store that supports object lock",
+        );
+        if session.program == Program::Basalt {
+            return Err(unlocked);
+        }
+        session.output.warn(&unlocked);
         Ok(())
     }
 

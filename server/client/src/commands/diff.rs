@@ -34,7 +34,7 @@ impl Diff {
             (&source, listing),
             (&target, listing),
             |_| true,
-            Purpose::default(),
+            Purpose { verifies: true, ..Purpose::default() },
             |difference| {
                 // The numbers are `mc`'s.
                 let (mark, number, first, second) = match session.output.check(difference) {

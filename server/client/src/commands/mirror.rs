@@ -151,7 +151,7 @@ impl Mirror {
         // Otherwise the next run does not compare the attributes of an unchanged source.
         let is_trusted_later = attributes.is_none() || source.is_local();
         let mut blocked = Blocked::default();
-        let purpose = Purpose { overwrites: self.overwrite, attributes };
+        let purpose = Purpose { overwrites: self.overwrite, verifies: false, attributes };
         compare(sides.0, sides.1, is_wanted, purpose, |difference| {
             if let (Ok(Difference::OnlyInSource(entry)), Some(extra)) = (&difference, &mut extra) {
                 extra.keep_other_spellings(target, &entry.name);

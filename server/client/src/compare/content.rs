@@ -1,6 +1,6 @@
 //! Decides whether two entries of one name and size have the same content and attributes.
 //!
-//! Checksums decide where both sides have one. Times decide only whether a large file is worth reading,
+//! Checksums decide where both sides have one. Times decide only whether a mirror reads a large file,
 //! and what counts as changed where no checksum is known.
 
 use std::fs::File;
@@ -12,7 +12,7 @@ use crate::transfer::attributes::Attributes;
 use crate::transfer::checksum::{Expected, is_encrypted, is_md5};
 use crate::transfer::outdated::has_other_attributes;
 
-/// A file up to this size is read whatever its times are.
+/// A file, or an object without a checksum, up to this size is read whatever its times are.
 const SMALL_BYTES: u64 = 64 << 10;
 
 /// A folder and one of its entries.
@@ -24,19 +24,21 @@ pub(super) struct Pair<'a> {
     /// `None` if attributes do not count.
     attributes: Option<&'a Attributes>,
     overwrites: bool,
+    verifies: bool,
 }
 
 impl<'a> Pair<'a> {
     pub(super) fn new(
         source: Item<'a>,
         target: Item<'a>,
-        Purpose { overwrites, attributes }: Purpose<'a>,
+        Purpose { overwrites, verifies, attributes }: Purpose<'a>,
     ) -> Self {
         Self {
             source,
             target,
             attributes: attributes.filter(|_| !source.1.is_folder()),
             overwrites,
+            verifies,
         }
     }
 
@@ -52,8 +54,10 @@ impl<'a> Pair<'a> {
         match (self.source.0.is_local(), self.target.0.is_local()) {
             _ if from.size == 0 => true,
             (false, false) => !from.etag.is_empty() && from.etag == to.etag,
-            _ if from.size <= SMALL_BYTES => false,
+            _ if self.verifies || from.size <= SMALL_BYTES => false,
             (true, false) => !self.is_source_newer(),
+            // A reproducible build gives every release of a file the same modification time.
+            (true, true) if from.changed_ms > to.changed_ms => false,
             // Release 0.4.0 and some file systems keep no microseconds.
             (_, true) if to.modified_micros == 0 => from.modified_ms == to.modified_ms,
             (_, true) => from.time_of_copy() == to.time_of_copy(),
@@ -84,7 +88,10 @@ impl<'a> Pair<'a> {
                 let listed =
                     ones.iter().find_map(|one| others.iter().find_map(|it| one.equals(it)));
                 return listed.or_else(|| match (ones.first(), others.first()) {
-                    _ if self.is_source_newer() || !has_as_many_parts(source.1, target.1) => None,
+                    _ if self.is_source_newer() => None,
+                    _ if source.1.size > SMALL_BYTES && !has_as_many_parts(source.1, target.1) => {
+                        None
+                    }
                     (Some(checksum), _) => is_content_of(target, source, checksum),
                     (_, checksum) => is_content_of(source, target, checksum?),
                 });
@@ -127,14 +134,15 @@ fn has_as_many_parts(one: &Entry, other: &Entry) -> bool {
 }
 
 /// Reads `object`, and compares it with the `checksum` of `other`. Encrypted objects always have other
-/// ETags, and are not read.
+/// ETags, and large ones are not read.
 fn is_content_of(object: Item<'_>, other: Item<'_>, checksum: &Expected) -> Option<bool> {
+    let is_small = object.1.size <= SMALL_BYTES;
     let [object, other] = [object, other].map(|(folder, entry)| folder.join(&entry.name));
     let is_plain = |location: &Location| match location {
         Location::Remote(it) => it.head(None).ok().flatten().is_some_and(|it| !is_encrypted(&it)),
         Location::Local(_) => true,
     };
-    (is_plain(&object) && is_plain(&other))
+    (is_small || is_plain(&object) && is_plain(&other))
         .then(|| checksum.clone().matches_object(&object).ok())?
 }
 

@@ -3,6 +3,7 @@
 use std::fs::{File, Metadata};
 use std::io::Write;
 use std::ops;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use basalt_bench::s3::Answer;
@@ -111,12 +112,19 @@ impl Source {
         tags_of(&object.path, object.version.as_deref())
     }
 
+    /// The files in /proc have content and the size zero.
+    fn has_unstated_content(&self) -> bool {
+        matches!(self, Self::File { file, metadata, .. }
+            if metadata.len() == 0 && file.read_at(&mut [0], 0).is_ok_and(|bytes| bytes > 0))
+    }
+
     /// Reads a source without parts, and verifies it.
     pub(super) fn read_whole(&self, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<Stored> {
         match self {
             Self::Object(object) => object.read(Range::All, sink).map(|it| Stored::of_object(&it)),
             Self::File { metadata, .. } => {
-                self.read(0..metadata.len(), sink)?;
+                let end = if self.has_unstated_content() { u64::MAX } else { metadata.len() };
+                self.read(0..end, sink)?;
                 self.check_unchanged().map(|()| self.headers())
             }
         }
@@ -141,13 +149,14 @@ impl Source {
 
     /// All of a source without parts.
     pub(super) fn whole(&self) -> Result<(Chunk, Stored)> {
-        let object = match self {
-            Self::Object(object) => object,
+        let bytes = match self {
+            Self::Object(object) => object.listed_bytes,
+            Self::File { .. } if self.has_unstated_content() => PART_BYTES,
             Self::File { metadata, .. } => {
                 return Ok((self.chunk(0..metadata.len())?, self.headers()));
             }
         };
-        let (mut chunk, mut room) = (Chunk::buffer(object.listed_bytes)?, PART_BYTES);
+        let (mut chunk, mut room) = (Chunk::buffer(bytes)?, PART_BYTES);
         let stored = self.read_whole(&mut |piece| {
             room = room.checked_sub(piece.len() as u64).ok_or_else(changed)?;
             Ok(chunk.write_all(piece)?)

@@ -71,6 +71,10 @@ pub(crate) struct Flags {
 
 impl Flags {
     pub(super) fn apply(&self, rule: &mut Value) -> Result<()> {
+        // MinIO takes zero for no limit, and would apply the rule to objects of any size.
+        if self.size_lt == Some(0) {
+            return Err(Error::usage("--size-lt must be above zero", "give a size such as 1MiB"));
+        }
         let tier =
             |name: &Option<String>| json!(name.as_ref().map(|name| name.to_ascii_uppercase()));
         let changes = [

@@ -9,10 +9,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 
 use super::TARGET_LISTING;
-use crate::error::Result;
+use crate::error::{Context, Error, Result};
 use crate::listing::{Entries, Entry, Spool};
 use crate::location::Location;
 use crate::transfer::spelling::plain_spelling;
+use crate::transfer::{self, Range};
 
 pub(super) struct Extra {
     /// In the order of their names.
@@ -95,7 +96,7 @@ impl Extra {
                     })
                 }
             };
-            if !is_kept && is_unchanged && is_absent(&source.join(&entry.name)) {
+            if !is_kept && is_unchanged && is_absent(&source.join(&entry.name))? {
                 remove(&entry.name);
             }
         }
@@ -120,10 +121,12 @@ fn listed(listing: &mut std::iter::Peekable<Entries>, name: &str) -> Result<Opti
     Ok(None)
 }
 
-/// For a store, the comparison has shown that already.
-fn is_absent(file: &Location) -> bool {
-    let Location::Local(path) = file else { return true };
-    match fs::metadata(path) {
+/// For most stores, the comparison has shown that already.
+fn is_absent(file: &Location) -> Result<bool> {
+    let Location::Local(path) = file else {
+        return Ok(!(file.is_in_tree_store() && is_hidden_by_directory(file)?));
+    };
+    Ok(match fs::metadata(path) {
         Ok(metadata) => metadata.is_dir(),
         Err(error) => matches!(
             error.kind(),
@@ -132,5 +135,25 @@ fn is_absent(file: &Location) -> bool {
                 | ErrorKind::InvalidFilename
                 | ErrorKind::InvalidInput
         ),
+    })
+}
+
+/// Once `a/b` is written, SeaweedFS shows the object `a` to neither a listing nor HEAD, but still serves it.
+fn is_hidden_by_directory(object: &Location) -> Result<bool> {
+    // Other spellings are kept by their names.
+    if object.name().is_empty() || plain_spelling(object.path()).is_some() {
+        return Ok(false);
+    }
+    let mut has_content = false;
+    let read = transfer::read(object, None, Range::All, &mut |piece| {
+        has_content |= !piece.is_empty();
+        // The first byte is enough.
+        if has_content { Err(Error::unexpected("it has content")) } else { Ok(()) }
+    });
+    match read {
+        Err(error) if !has_content && !matches!(error.status(), Some(400 | 404)) => {
+            Err(error).context(|| format!("cannot read `{object}`"))
+        }
+        _ => Ok(has_content),
     }
 }
