@@ -9,6 +9,7 @@ import promises
 from state import (
     ALIASES,
     BUCKET_LOCK,
+    ENCRYPTION,
     HOLD,
     LOCK_MODE,
     META,
@@ -167,6 +168,14 @@ def keeps_attributes(difference: Difference) -> bool:
     return not is_requested and transfer.entry.attributes.get(difference.name) == difference.found
 
 
+def stays_encrypted(difference: Difference) -> bool:
+    """Another store encrypts the copy of an object with a named key by its own default key. mc stores it unencrypted."""
+    transfer = difference.transfer()
+    if not transfer or difference.name != ENCRYPTION or (difference.expected, difference.found) != (None, "AES256"):
+        return False
+    return transfer.entry.attributes.get(ENCRYPTION) == "aws:kms" and transfer.source.partition("/")[0] != difference.path.partition("/")[0]
+
+
 def adds_no_metadata(difference: Difference) -> bool:
     """Tags, their number, and without `--preserve` a file's owner, do not become user metadata."""
     is_unasked = difference.name == PRESERVED and "--preserve" not in difference.command.flags
@@ -194,6 +203,31 @@ def keeps_leading_slashes(difference: Difference) -> bool:
     odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
     is_stray = difference.found is None and difference.path not in difference.basalt.before
     return any(is_stray or plain(difference.path) in one.places for one in odd)
+
+
+def tells_spellings_apart(difference: Difference) -> bool:
+    """`diff` reports a key that the other side has only with another number of slashes. mc takes the two for one."""
+    if difference.command.verb != "diff" or difference.name != RESULT:
+        return False
+    before, lines = difference.basalt.before, difference.basalt.results
+    source, target = map(plain, difference.command.paths)
+    name = difference.path.removeprefix(source if is_within(difference.path, source) else target)
+    ones, others = ({path.removeprefix(top) for path in files(before, top + name)} for top in (source, target))
+    lone = [*(f"< {source}{one}" for one in ones - others), *(f"> {target}{one}" for one in others - ones)]
+    is_named = any(line[2:] == difference.path for line in lone)
+    is_respelled = bool(ones and others) and len({plain(one) for one in ones | others}) == 1
+    return is_respelled and is_named and set(lone) <= set(lines) and difference.found in (None, *map(repr, lone))
+
+
+def handles_every_folder(difference: Difference) -> bool:
+    """On SeaweedFS, mc takes a folder of a versioned bucket for an object, and cannot copy a folder object. The client does the work."""
+    command, before, errors = difference.command, difference.basalt.before, difference.mc.errors
+    if command.verb not in ("diff", "mirror") or difference.mc.status == 0 or difference.basalt.status != 0:
+        return False
+    refused = [path for path in command.paths if is_remote(path) and f"`{path}` is not a folder" in errors]
+    failures = [line for line in errors.splitlines() if "<ERROR>" in line]
+    is_uncopied = bool(failures) and all("/`. Copy Source must mention" in line for line in failures)
+    return any(path not in before and files(before, path) for path in refused) or (is_uncopied and difference.name == STATUS)
 
 
 def copies_folder_objects(difference: Difference) -> bool:
@@ -290,9 +324,12 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     updates_attributes,
     finds_other_content,
     keeps_attributes,
+    stays_encrypted,
     adds_no_metadata,
     keeps_modes,
     keeps_leading_slashes,
+    tells_spellings_apart,
+    handles_every_folder,
     copies_folder_objects,
     keeps_to_the_folder,
     reports_what_it_skips,
