@@ -58,7 +58,8 @@ pub(crate) struct Adopters<'a> {
     warehouse: &'a Warehouse<'a>,
     own: String,
     found: FilesIn,
-    /// The prefixes of the tables whose manifests cannot all be read, such as those of a clone.
+    /// The prefixes of the tables whose manifests cannot all be read, such as those of a clone, or
+    /// that retain a former state.
     prefixes: Vec<String>,
     /// By entry ID: the metadata that was read last, and the manifests that were visited.
     seen: BTreeMap<String, (String, BTreeSet<u128>)>,
@@ -171,13 +172,14 @@ impl<'a> Adopters<'a> {
             return Ok(());
         }
         self.example = Some(full_name);
-        match self.add_files(&theirs, table).await {
-            Err(error) if error.is_permanent() => {
-                self.prefixes = outermost(self.prefixes.drain(..).chain(prefixes));
-                Ok(())
+        if !table.retains_former_state {
+            match self.add_files(&theirs, table).await {
+                Err(error) if error.is_permanent() => {}
+                added => return added,
             }
-            added => added,
         }
+        self.prefixes = outermost(self.prefixes.drain(..).chain(prefixes));
+        Ok(())
     }
 
     async fn add_files(&mut self, theirs: &Warehouse<'_>, table: &Adopter) -> Result<()> {

@@ -61,6 +61,13 @@ impl Collector for Adopted {
     }
 }
 
+impl Entry {
+    /// Whether `adopted` may cover files of a former state whose retention has ended.
+    pub(crate) fn has_prefixes_to_release(&self, now_ms: u64) -> bool {
+        !self.adopted.is_empty() && self.keeps_orphans_until_ms.is_some_and(|ms| ms <= now_ms)
+    }
+}
+
 impl Warehouse<'_> {
     fn adoption_walk(&self, folders: &[String]) -> Walk<'_, Adopted> {
         let adopted = Adopted::new(self.name(), folders, Prefixes::default());
@@ -112,6 +119,19 @@ impl Warehouse<'_> {
         })
     }
 
+    /// Has a table inspected again, once it no longer retains the state that a registration has replaced.
+    pub(crate) async fn release_former_state(&self, name: &TableName) -> Result<()> {
+        let release = |entry: &Entry| {
+            entry.has_prefixes_to_release(self.now_ms()).then(|| Entry {
+                marks_from_ms: Some(entry.marks_from_ms()),
+                keeps_orphans_until_ms: None,
+                summary: None,
+                ..entry.clone()
+            })
+        };
+        self.amend(name, release).await.map(drop)
+    }
+
     async fn complete_entry(&self, name: &TableName) -> Result<Prefixes> {
         let first = self.entry(Kind::Table, name).await?;
         let mut walk = self.adoption_walk(&first.folders);
@@ -131,7 +151,8 @@ impl Warehouse<'_> {
             add_contents(&mut walk, &contents).await?;
             self.add_restorable(&mut walk, &seen).await?;
             // A missing manifest may be put back, and name what the table had adopted.
-            for prefix in seen.adopted.as_slice().iter().filter(|_| walk.has_skipped) {
+            let keeps_prefixes = walk.has_skipped || seen.retains_former_state(self.now_ms());
+            for prefix in seen.adopted.as_slice().iter().filter(|_| keeps_prefixes) {
                 walk.collector.prefixes.insert(prefix);
             }
             let complete = |entry: &Entry| {

@@ -53,6 +53,10 @@ pub(crate) struct ExportedTable {
     pub(crate) base: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_base: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keeps_orphans_until_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registered_ms: Option<u64>,
     /// `None` if they are not known completely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) adopted: Option<Prefixes>,
@@ -282,6 +286,8 @@ fn export_of(read: &Read) -> Option<Vec<u8>> {
                 adopted: entry.summary.map(|_| entry.adopted),
                 base: entry.base,
                 imported_base: entry.imported_base,
+                keeps_orphans_until_ms: entry.keeps_orphans_until_ms,
+                registered_ms: entry.registered_ms,
                 kind,
                 metadata_location,
                 folders,

@@ -169,6 +169,8 @@ impl Warehouse<'_> {
                 exclusive,
                 adopted: table.adopted.as_ref(),
                 base: table.base,
+                keeps_orphans_until_ms: table.keeps_orphans_until_ms,
+                registered_ms: table.registered_ms,
             };
             let register = async |overwrites| {
                 let registration = Registration { metadata_location, overwrites, origin };
@@ -219,6 +221,14 @@ impl Warehouse<'_> {
         }
         if entry.imported == Some(digest(theirs)) {
             return Ok(Standing::Ahead);
+        }
+        // A registration can lead to any file, also to an earlier one.
+        if entry.is_standby()
+            && !table.is_standby()
+            && table.registered_ms > entry.registered_ms
+            && entry.folders.last().is_some_and(|folder| table.folders.contains(folder))
+        {
+            return Ok(Standing::Behind);
         }
         let missing = || invalid(format!("The metadata file {theirs} does not exist."));
         let is_newer = file_number(theirs) > file_number(ours);

@@ -54,6 +54,8 @@ pub(crate) struct Adopter {
     pub(crate) prefixes: Prefixes,
     /// Otherwise it may have adopted more.
     pub(crate) is_inspected: bool,
+    /// Its prefixes also cover a state that its manifests no longer show.
+    pub(crate) retains_former_state: bool,
 }
 
 impl InUseCache {
@@ -88,6 +90,7 @@ impl Catalog {
                             id: entry.id.clone(),
                             prefixes: entry.adopted.clone(),
                             is_inspected: entry.summary.is_some(),
+                            retains_former_state: entry.retains_former_state(warehouse.now_ms()),
                         });
                     }
                 });

@@ -74,6 +74,8 @@ pub(crate) enum Origin<'a> {
         exclusive: &'a [u64],
         adopted: Option<&'a Prefixes>,
         base: Option<u64>,
+        keeps_orphans_until_ms: Option<u64>,
+        registered_ms: Option<u64>,
     },
 }
 
@@ -144,6 +146,12 @@ impl Warehouse<'_> {
                     Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
                 }
                 Origin::Registered => {
+                    let later_ms = entry.registered_ms.map_or(0, |ms| ms.saturating_add(1));
+                    entry.registered_ms = Some(self.now_ms().max(later_ms));
+                    // A return to the imported file does not make the table a standby again.
+                    if entry.is_standby() && !before.entry().is_some_and(Entry::is_standby) {
+                        entry.imported = None;
+                    }
                     if let Some(former) = before.entry().filter(|_| kind == Kind::Table) {
                         // A registration is also the remedy for a metadata file that cannot be read.
                         let former = Box::pin(self.current_contents(name, former)).await;
@@ -159,13 +167,19 @@ impl Warehouse<'_> {
                         entry.report.get_or_insert_default().has_deleted = true;
                     }
                     if entry.has_deleted() {
-                        Box::pin(self.check_new_files(None, &mut entry, &metadata)).await?;
+                        Box::pin(self.check_new_files(caller, &mut entry, &metadata)).await?;
                     }
                     entry.summary = None;
                     entry.report.iter_mut().for_each(|report| report.set_problem(None));
                 }
                 // The manifests may not have been replicated yet.
-                Origin::Imported { adopted, base, .. } => {
+                Origin::Imported {
+                    adopted, base, keeps_orphans_until_ms, registered_ms, ..
+                } => {
+                    entry.keeps_orphans_until_ms =
+                        entry.keeps_orphans_until_ms.max(keeps_orphans_until_ms);
+                    entry.registered_ms = entry.registered_ms.max(registered_ms);
+                    entry.marks_from_ms = before.entry().map(|_| self.now_ms());
                     entry.report.get_or_insert_default().has_deleted = true;
                     entry.base = base;
                     entry.imported_base = Some(entry.base());

@@ -72,9 +72,16 @@ pub(crate) struct Entry {
     /// The base that the last import has set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) imported_base: Option<u64>,
-    /// A registration has replaced a state, whose files look like orphans.
+    /// A registration has replaced a state, whose files look unused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) keeps_orphans_until_ms: Option<u64>,
+    /// The time of the last registration on any site. It tells a return to an earlier metadata file
+    /// from a stale export.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registered_ms: Option<u64>,
+    /// See [`Self::marks_from_ms`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) marks_from_ms: Option<u64>,
     /// Covers, as `BUCKET/KEY`, the files that its snapshots have outside its folders.
     #[serde(default, skip_serializing_if = "Prefixes::is_empty")]
     pub(crate) adopted: Prefixes,
@@ -165,6 +172,17 @@ impl Entry {
     /// The [`digest`] of the last metadata location that table maintenance did not write.
     pub(crate) fn base(&self) -> u64 {
         self.base.unwrap_or_else(|| digest(&self.metadata_location))
+    }
+
+    /// Whether the state that a registration has replaced is still retained.
+    pub(crate) fn retains_former_state(&self, now_ms: u64) -> bool {
+        self.keeps_orphans_until_ms > Some(now_ms)
+    }
+
+    /// No grace period begins before this time. Until then, a state that this site's runs did not see
+    /// may have needed a marked file: another site's, or one that a registration has replaced.
+    pub(crate) fn marks_from_ms(&self) -> u64 {
+        self.marks_from_ms.max(self.keeps_orphans_until_ms).unwrap_or(0)
     }
 
     pub(crate) fn deleting_ms(&self) -> Option<u64> {
@@ -463,6 +481,8 @@ mod tests {
             imported: Some(u64::MAX),
             base: Some(u64::MAX),
             keeps_orphans_until_ms: Some(u64::MAX),
+            registered_ms: Some(1 << 50),
+            marks_from_ms: Some(1 << 50),
             imported_base: Some(u64::MAX),
             summary: Some(Summary { metadata_bytes: 1 << 26, mode: Some(Mode::DryRun) }),
             report: Some(report),

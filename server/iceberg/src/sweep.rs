@@ -86,6 +86,8 @@ pub(crate) struct Sweep<'a> {
     folders: Vec<String>,
     metadata_folders: Vec<String>,
     orphan_folders: Vec<String>,
+    /// Where metadata files are written. Unlike `metadata_folders`, these may nest.
+    metadata_directories: Vec<String>,
     /// The keys of the current metadata file, and of those in its log.
     logged: BTreeSet<&'a str>,
     has_other_table: Cell<bool>,
@@ -116,7 +118,8 @@ impl<'a> Sweep<'a> {
         Self {
             logged: logged.filter_map(|file| literal_key(bucket, file)).collect(),
             folders: outermost(folders),
-            metadata_folders: outermost(metadata_folders),
+            metadata_folders: outermost(metadata_folders.clone()),
+            metadata_directories: metadata_folders,
             has_other_table: Cell::new(false),
             orphan_folders,
             warehouse,
@@ -144,7 +147,7 @@ impl<'a> Sweep<'a> {
         let collect = async |page: Vec<ListedObject>| {
             for object in page.into_iter().filter(|object| is_metadata_file(&object.key)) {
                 let key = String::from_utf8_lossy(&object.key).into_owned();
-                if !self.is_known(&object) && !self.is_hidden(&key) {
+                if !self.is_known(&object) && !self.is_hidden_metadata(&key) {
                     unknown.insert(key, object);
                 }
             }
@@ -204,7 +207,7 @@ impl<'a> Sweep<'a> {
         let check = async |object: ListedObject| {
             let key = String::from_utf8_lossy(&object.key).into_owned();
             let is_own = self.is_known(&object)
-                || (!self.is_hidden(&key) && self.has_own_uuid(&key).await?);
+                || (!self.is_hidden_metadata(&key) && self.has_own_uuid(&key).await?);
             let ownership = match self.pending.marked_ms(&object) {
                 Some(_) => Ownership::Marked,
                 None => {
@@ -300,6 +303,12 @@ impl<'a> Sweep<'a> {
     fn is_hidden(&self, key: &str) -> bool {
         let mut paths = self.folders.iter().filter_map(|folder| key.strip_prefix(folder));
         paths.any(|path| is_hidden(path, &self.contents.partition_fields))
+    }
+
+    /// The folder that the table names for its metadata hides nothing, whatever its name is.
+    fn is_hidden_metadata(&self, key: &str) -> bool {
+        let mut paths = self.metadata_directories.iter().filter_map(|it| key.strip_prefix(it));
+        self.is_hidden(key) && paths.all(|path| is_hidden(path, &[]))
     }
 
     fn ownership(&self, object: &ListedObject, named: &NamedFiles) -> Option<Ownership> {

@@ -154,7 +154,7 @@ impl Warehouse<'_> {
         drop(pending);
         run.freed.snapshots = self.expire((name, &entry.id), request, expiry, now_ms).await?;
         let pending = self.pending(&entry.id).await?;
-        outcome.pending = Some(waiting(unreferenced, &pending.batches, grace_ms));
+        outcome.pending = Some(found.waiting(unreferenced, &pending.batches, grace_ms));
         let due_ms = found.due_ms(&pending, grace_ms).filter(|_| is_due || grace_ms == 0);
         let Some(due_ms) = due_ms else { return Ok(()) };
 
@@ -168,7 +168,7 @@ impl Warehouse<'_> {
         let (freed, due) = (deletion.deleter.freed, pending.until(due_ms));
         run.freed += freed;
         outcome.pending =
-            Some(waiting(unreferenced.less(freed), &pending.batches[due.len()..], grace_ms));
+            Some(found.waiting(unreferenced.less(freed), &pending.batches[due.len()..], grace_ms));
         result?;
         outcome.has_forgotten_snapshots = due.iter().any(|batch| batch.snapshots() > 0);
         self.remove_batches(due).await.map(|()| outcome.deleted_ms = Some(due_ms))
@@ -212,7 +212,7 @@ impl Warehouse<'_> {
         for file in given_up {
             OptionFuture::from(marker.as_mut().map(|marker| marker.add(file))).await.transpose()?;
         }
-        let orphaned_before_ms = match entry.keeps_orphans_until_ms > Some(*now_ms) {
+        let orphaned_before_ms = match entry.retains_former_state(*now_ms) {
             true => None,
             false => Some(now_ms.saturating_sub(contents.orphan_age_ms()?)),
         };
@@ -313,8 +313,18 @@ impl Warehouse<'_> {
 impl Found {
     /// The time up to which marks are due, if there is a deletion to begin or to finish.
     fn due_ms(&self, pending: &Pending, grace_ms: u64) -> Option<u64> {
+        if self.now_ms < self.entry.marks_from_ms().saturating_add(grace_ms) {
+            return None;
+        }
         let limit_ms = if grace_ms == 0 { u64::MAX } else { self.now_ms.saturating_sub(grace_ms) };
         pending.until(limit_ms).last().map(|batch| batch.marked_ms).max(self.entry.deleting_ms())
+    }
+
+    fn waiting(&self, files: Freed, batches: &[Batch], grace_ms: u64) -> (Freed, Option<u64>) {
+        let pending = Freed { snapshots: batches.iter().map(Batch::snapshots).sum(), ..files };
+        let from_ms = batches.first().map(|batch| batch.marked_ms.max(self.entry.marks_from_ms()));
+        let due_ms = from_ms.map(|ms| ms.saturating_add(grace_ms));
+        (pending, due_ms.filter(|_| pending != Freed::default()))
     }
 }
 
@@ -325,10 +335,4 @@ impl Outcome {
         (report.pending, report.due_ms) = self.pending.unwrap_or((report.pending, report.due_ms));
         report.deleting_ms = report.deleting_ms.filter(|ms| Some(*ms) > self.deleted_ms);
     }
-}
-
-fn waiting(files: Freed, batches: &[Batch], grace_ms: u64) -> (Freed, Option<u64>) {
-    let pending = Freed { snapshots: batches.iter().map(Batch::snapshots).sum(), ..files };
-    let due_ms = batches.first().map(|batch| batch.marked_ms.saturating_add(grace_ms));
-    (pending, due_ms.filter(|_| pending != Freed::default()))
 }

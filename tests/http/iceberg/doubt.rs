@@ -53,6 +53,23 @@ fn a_commit_of_another_catalog_stops_it_until_the_operator_takes_over() {
 }
 
 #[test]
+fn a_commit_of_another_catalog_in_a_hidden_metadata_folder_stops_it() {
+    for folder in ["a/_meta", "a/metadata/.files"] {
+        let world = lake();
+        old_table_with(&world, json!({"write.metadata.path": format!("s3://bucket/{folder}")}));
+        let metadata = root(&world).load(TABLE).1["metadata"].to_string();
+        let put = |name: &str| {
+            let path = format!("/bucket/{folder}/{name}.metadata.json");
+            root(&world).send("PUT", &path, metadata.as_bytes());
+        };
+        put("_copies/00008-a");
+        assert_eq!(maintain(&world, true).0, 200);
+        put("00008-b");
+        assert_fails(maintain(&world, false), 400, "00008-b");
+    }
+}
+
+#[test]
 fn the_earlier_commits_of_an_imported_table_are_its_own() {
     let (primary, standby) = (lake(), other_site());
     let writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));

@@ -11,6 +11,7 @@ mod histories;
 mod image;
 mod maintenance;
 mod ownership;
+mod registration;
 mod standby;
 mod writer;
 

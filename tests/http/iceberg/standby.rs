@@ -4,8 +4,10 @@ use basalt_fixture::iceberg::engine::Change::{Adopt, Append};
 use basalt_fixture::iceberg::engine::request_path;
 use basalt_fixture::iceberg::{identifier, table_path};
 use basalt_fixture::world::World;
+use basalt_store::DAY_MS;
 use serde_json::{Value, json};
 
+use crate::maintenance::{HOUR_MS, TABLE, maintain, old_table_with};
 use crate::writer::{
     Writer, downgrade_entries, expire_everything, files, let_pass, put_all, set_properties,
 };
@@ -29,7 +31,7 @@ pub(crate) fn replicate(source: &World, target: &World) {
 
 /// The tables that were advanced, and those that have diverged.
 #[track_caller]
-fn import(world: &World) -> [Value; 2] {
+pub(crate) fn import(world: &World) -> [Value; 2] {
     let mut report = root(world).expect("POST", "import", &Value::Null);
     assert_eq!(report["failed"], json!({}));
     ["advanced", "diverged"].map(|field| report[field].take())
@@ -161,4 +163,36 @@ fn table_maintenance_between_an_import_and_a_commit_does_not_make_the_sites_dive
         replicate(new, old);
         assert_eq!(import(old), [json!(["sales.a"]), json!([])], "turn {turn}");
     }
+}
+
+#[test]
+fn marks_from_before_a_failover_get_a_new_grace_period_after_the_failback() {
+    let (first, second) = (lake(), other_site());
+    let pass = |ms| [&first, &second].into_iter().for_each(|site| let_pass(site, ms));
+    let fail_over = |old, new| {
+        replicate(old, new);
+        import(new);
+        replicate(new, old);
+    };
+    old_table_with(&first, json!({}));
+    let_pass(&second, 2 * HOUR_MS);
+    fail_over(&first, &second);
+    assert_eq!(maintain(&first, false).0, 200);
+    let tag =
+        json!({"action": "set-snapshot-ref", "ref-name": "v1", "type": "tag", "snapshot-id": 1});
+    assert_eq!(root(&second).update(TABLE, &tag).0, 200);
+    pass(10 * DAY_MS);
+    root(&second).update(TABLE, &json!({"action": "remove-snapshot-ref", "ref-name": "v1"}));
+    pass(2 * HOUR_MS);
+    assert_eq!(maintain(&second, false).0, 200);
+
+    fail_over(&second, &first);
+    set_properties(&first, TABLE, &json!({"failed-back": "true"}));
+    fail_over(&first, &second);
+    let remains = [2, 2].map(|days| {
+        pass(days * DAY_MS);
+        assert_eq!(maintain(&first, false).0, 200);
+        files(&first).contains("a/metadata/snap-1.avro")
+    });
+    assert_eq!(remains, [true, false]);
 }

@@ -75,7 +75,7 @@ impl TableWorker {
                     tracing::warn!(warehouse = bucket, table = %name, reason, "an Iceberg table needs maintenance");
                 }
             }
-            if entry.summary.is_none() {
+            if entry.summary.is_none() || entry.has_prefixes_to_release(now_ms) {
                 uninspected.push(name);
             } else if let Some(request) = entry.due(mode, now_ms) {
                 let checked_ms = entry.report.as_ref().map_or(0, |report| report.checked_ms);
@@ -84,11 +84,11 @@ impl TableWorker {
         });
         let listed = listed.await;
         for name in uninspected {
-            report(
-                reporter,
-                &format!("table {name} in {bucket}"),
-                warehouse.inspect(&name).await.map(drop),
-            );
+            let inspect = async {
+                warehouse.release_former_state(&name).await?;
+                warehouse.inspect(&name).await.map(drop)
+            };
+            report(reporter, &format!("table {name} in {bucket}"), inspect.await);
         }
         listed.map(|()| findings.gauges.extend(gauges(bucket, total, warnings)))
     }
