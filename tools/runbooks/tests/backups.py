@@ -1,6 +1,8 @@
 """Backups of objects, drives and Iceberg tables, and their restoration."""
 
+import base64
 import json
+import time
 
 from lab import Lab, Node, await_log, await_state, on_all
 from procedure import Text, procedure
@@ -140,3 +142,44 @@ def restore_iceberg_tables(lab: Lab, page: Text) -> None:
         node.run(page("/import"))
         restored = json.loads(catalog("TARGET", "namespaces/shop/tables/orders"))
         assert restored["metadata"]["table-uuid"] == table["metadata"]["table-uuid"]
+
+
+def empty_manifest_list() -> bytes:
+    """An Avro file without records. Lengths below 64 take one byte, and those below 8192 two."""
+    fields = [{"name": "manifest_path", "type": "string", "field-id": 500}]
+    schema = json.dumps({"type": "record", "name": "manifest_file", "fields": fields}).encode()
+    length = bytes([2 * len(schema) % 128 + 128, 2 * len(schema) // 128])
+    return b"Obj\x01\x02\x16avro.schema" + length + schema + b"\x00" + bytes(16)
+
+
+@procedure("operating/table-maintenance.md#restore-an-expired-snapshot")
+def restore_an_expired_snapshot(lab: Lab, page: Text) -> None:
+    node, expired = lab.server(1), 4815162342
+    signed = '--aws-sigv4 aws:amz:us-east-1:s3 --user "$ACCESS_KEY:$SECRET_KEY"'
+    node.run(f'mc mb store/lake; catalog() {{ curl -s --fail-with-body {signed} "{node.url}/_iceberg/v1/lake/$@"; }}')
+
+    def post(path: str, body: object) -> str:
+        return node.run(f"catalog {path} --json '{json.dumps(body)}'")
+
+    schema = {"type": "struct", "fields": [{"id": 1, "name": "id", "type": "long", "required": True}]}
+    properties = {"history.expire.max-snapshot-age-ms": "1"}
+    post("namespaces", {"namespace": ["demo"]})
+    created = post("namespaces/demo/tables", {"name": "numbers", "schema": schema, "properties": properties})
+    location, table = json.loads(created)["metadata"]["location"], "namespaces/demo/tables/numbers"
+    for sequence, snapshot_id in enumerate([expired, 2], 1):
+        manifests = f"{location}/metadata/snap-{snapshot_id}.avro"
+        content = base64.b64encode(empty_manifest_list()).decode()
+        node.run(f"echo {content} | base64 -d | mc pipe {manifests.replace('s3://', 'store/')}")
+        snapshot = {
+            "snapshot-id": snapshot_id,
+            "sequence-number": sequence,
+            "timestamp-ms": int(time.time() * 1000),
+            "manifest-list": manifests,
+            "summary": {"operation": "append"},
+        }
+        branch = {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": snapshot_id}
+        post(table, {"requirements": [], "updates": [{"action": "add-snapshot", "snapshot": snapshot}, branch]})
+    post(f"{table}/maintenance", {"dry-run": False})
+    assert len(json.loads(node.run(f"catalog {table}"))["metadata"]["snapshots"]) == 1
+    assert str(expired) in node.run(page("maintenance/expired"))
+    assert json.loads(node.run(f"catalog {table}"))["metadata"]["current-snapshot-id"] == expired
