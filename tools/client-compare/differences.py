@@ -60,7 +60,16 @@ class Difference:
         """The one that has the path as its source or target."""
         if not self.command.is_copy and self.command.verb != "diff":
             return None
-        return next((one for one in promises.transfers(self.basalt) if plain(self.path) in [plain(one.source), *one.places]), None)
+        found = [one for one in promises.transfers(self.basalt) if plain(self.path) in [plain(one.source), *one.places]]
+        copy = self.basalt.after.get(self.path)
+
+        def distance(one: promises.Transfer) -> tuple[bool, bool, bool]:
+            """Several sources may have this place: `/a` and `a`, or `a` and `SOURCE/a`."""
+            is_written = bool(copy) and copy != self.basalt.before.get(self.path)
+            has_other_content = bool(is_written and copy and copy.content != one.entry.content)
+            return has_other_content, plain(self.path) not in (plain(one.source), one.places[0]), ("//" in one.source) != ("//" in self.path)
+
+        return min(found, key=distance, default=None)
 
     def pair(self, outcome: Outcome) -> tuple[Entry, Entry] | None:
         """The source and the file that the target had in its place."""
@@ -196,13 +205,18 @@ def keeps_modes(difference: Difference) -> bool:
 
 
 def keeps_leading_slashes(difference: Difference) -> bool:
-    """A copy between buckets keeps a key's leading slash, where mc shortens the key."""
+    """A copy between buckets keeps a key's leading slash, where mc shortens the key or fails."""
     command = difference.command
-    if difference.name != ENTRY or not command.is_copy or not all(map(is_remote, command.paths)):
+    if difference.name not in (ENTRY, STATUS) or not command.is_copy or not all(map(is_remote, command.paths)):
         return False
     odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
+    if difference.name == STATUS:
+        failures = [line for line in difference.mc.errors.splitlines() if "<ERROR>" in line]
+        keys = [one.source.partition("/")[2] for one in odd]
+        return difference.found == "0" and bool(failures) and all(any(f"/{key}`" in line for key in keys) for line in failures)
     is_stray = difference.found is None and difference.path not in difference.basalt.before
-    return any(is_stray or plain(difference.path) in one.places for one in odd)
+    is_moved = command.verb == "mv" and difference.found is None
+    return any(is_stray or plain(difference.path) in one.places or (is_moved and difference.path == one.source) for one in odd)
 
 
 def tells_spellings_apart(difference: Difference) -> bool:
@@ -217,6 +231,19 @@ def tells_spellings_apart(difference: Difference) -> bool:
     is_named = any(line[2:] == difference.path for line in lone)
     is_respelled = bool(ones and others) and len({plain(one) for one in ones | others}) == 1
     return is_respelled and is_named and set(lone) <= set(lines) and difference.found in (None, *map(repr, lone))
+
+
+def mirrors_the_spelling(difference: Difference) -> bool:
+    """`mirror` gives the target the source's key `a`, and `--remove` then deletes its `/a`. mc takes the two for one."""
+    command, outcome, transfer = difference.command, difference.basalt, difference.transfer()
+    if command.verb != "mirror" or difference.name != ENTRY or not transfer or "//" in transfer.source:
+        return False
+    others = [path for path in outcome.before if "//" in path and plain(path) in transfer.places]
+    copy = outcome.after.get(transfer.places[0])
+    is_needed = any("//" in one.source and one.places == transfer.places for one in promises.transfers(outcome))
+    is_removed = difference.path in others and difference.found is None and "--remove" in command.flags and not is_needed
+    is_added = bool(others) and difference.path == transfer.places[0] and difference.expected is None
+    return bool(copy and copy.content == transfer.entry.content) and (is_removed or is_added)
 
 
 def handles_every_folder(difference: Difference) -> bool:
@@ -241,9 +268,9 @@ def copies_folder_objects(difference: Difference) -> bool:
 
 
 def keeps_to_the_folder(difference: Difference) -> bool:
-    """If the folder `docs/` exists, `--recursive BUCKET/docs` leaves `docs.html` alone."""
+    """If the folder `docs/` exists, `--recursive PATH/docs` leaves `docs.html` alone."""
     source, before = difference.command.paths[0], difference.basalt.before
-    if "--recursive" not in difference.command.flags or not is_remote(source) or not files(before, source):
+    if "--recursive" not in difference.command.flags or not files(before, source):
         return False
     names = [path.removeprefix(posixpath.dirname(source)) for path in before if path.startswith(source) and not is_within(path, source)]
     return difference.is_untouched and any(difference.path.endswith(name) or f"{posixpath.basename(difference.path)}/" in name for name in names)
@@ -258,6 +285,15 @@ def reports_what_it_skips(difference: Difference) -> bool:
     is_refused = command.is_copy and (not is_remote(command.paths[-1]) or "unsupported characters" in difference.basalt.errors)
     has_cause = any(follow(before, path) is None or (is_refused and "//" in path) for path in named)
     return has_cause and difference.basalt.status != 0 and (difference.name == STATUS or difference.is_untouched)
+
+
+def keeps_what_would_be_renamed(difference: Difference) -> bool:
+    """`mv` keeps a key that the target would store under another spelling, and so does a copy that would merge two keys."""
+    errors = difference.basalt.errors
+    refused = re.findall(r"cannot (?:move|copy) `([^`]*//[^`]*)` to [^\n]*\ncause: the target keeps this key and", errors)
+    if difference.name == STATUS:
+        return bool(refused) and len(refused) == errors.count("error: cannot")
+    return difference.is_untouched and difference.path in refused
 
 
 def refuses_to_unlock(difference: Difference) -> bool:
@@ -276,7 +312,7 @@ def fails_without_a_subject(difference: Difference) -> bool:
     command, before = difference.command, difference.basalt.before
     if difference.name != STATUS or difference.basalt.status == 0:
         return False
-    exists = [any(is_within(path, folder) for path in before) for folder in command.paths]
+    exists = [any(f"{path}/".startswith(f"{plain(folder)}/") for path in before) for folder in command.paths]
     is_folder = exists[0] and plain(command.paths[0]) not in files(before, command.paths[0])
     return not all(exists) if command.verb == "diff" else command.verb == "rm" and is_folder and "--recursive" not in command.flags
 
@@ -297,6 +333,15 @@ def keeps_versions(difference: Difference) -> bool:
     versioned = [path for path, entry in before.items() if BUCKET_LOCK in entry.attributes and is_within(path, target)]
     extra = [path for path in versioned if source + path.removeprefix(target) not in before]
     return any(difference.mc.status != 0 or is_within(difference.path, bucket) for bucket in extra)
+
+
+def keeps_excluded_objects(difference: Difference) -> bool:
+    """The mirror of a whole store keeps a bucket that the source lacks, if it has excluded objects. mc deletes them too."""
+    command, after = difference.command, difference.basalt.after
+    if "--remove" not in command.flags or command.paths[0] not in ALIASES or difference.found != "bucket":
+        return False
+    kept = files(after, difference.path)
+    return bool(kept) and all(promises.is_excluded(command, path, command.paths[1]) for path in kept)
 
 
 def previews_without_force(difference: Difference) -> bool:
@@ -329,14 +374,17 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     keeps_modes,
     keeps_leading_slashes,
     tells_spellings_apart,
+    mirrors_the_spelling,
     handles_every_folder,
     copies_folder_objects,
     keeps_to_the_folder,
     reports_what_it_skips,
+    keeps_what_would_be_renamed,
     refuses_to_unlock,
     fails_without_a_subject,
     removes_less,
     keeps_versions,
+    keeps_excluded_objects,
     previews_without_force,
     judges_the_start,
     continues_after_a_failure,

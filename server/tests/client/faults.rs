@@ -582,3 +582,18 @@ fn a_small_encrypted_object_is_read_if_only_its_copy_has_a_checksum() {
         assert_eq!(said.contains("->"), differs, "{source}");
     }
 }
+
+#[test]
+fn a_copy_under_a_plainer_key_is_replaced_if_it_lacks_attributes() {
+    let shell = Shell::new(None);
+    mock(&shell, |head| match path_of(head) {
+        "/source" => page(&["/k"], ""),
+        "/current" | "/outdated" => page(&["k"], ""),
+        "/outdated//k" => (200, "content-type: a/b\r\n\r\nx".to_owned()),
+        _ => (200, "content-type: a/b\r\nx-amz-meta-note: kept\r\n\r\nx".to_owned()),
+    });
+    for (target, is_copied) in [("current", false), ("outdated", true)] {
+        let said = shell.ok(&format!("basalt mirror -a --overwrite --dry-run m/source m/{target}"));
+        assert_eq!(said.contains("->"), is_copied, "{target}: {said}");
+    }
+}

@@ -218,3 +218,11 @@ fn a_rebuilt_file_with_the_same_size_and_time_replaces_its_local_copy() {
         done
         basalt mirror --overwrite build site | grep 'Copied 0 files'");
 }
+
+#[test]
+fn called_as_mc_a_copy_replaces_a_link_and_leaves_its_file_alone() {
+    let contents = Shell::new(None).ok("
+        echo new > file; echo old > one; echo old > two; ln -s one for-mc; ln -s two for-basalt
+        { mc cp file for-mc; basalt cp file for-basalt; } >&2; cat one two for-mc");
+    assert_eq!(contents, "old\nnew\nnew\n");
+}

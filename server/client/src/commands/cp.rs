@@ -207,7 +207,7 @@ impl Planner<'_> {
         let entry = Entry { version: self.cp.version_id.clone(), ..entry };
         let target = match self.is_folder {
             true => self.target.as_folder().join(source.name()),
-            false => resolved(self.target),
+            false => resolved(self.target, self.session.program),
         };
         let job = Job::new(source.parent(), entry, target.parent(), target.name().to_owned());
         self.push(Job { is_named: !self.is_folder, ..job });
@@ -272,8 +272,10 @@ impl Planner<'_> {
 }
 
 /// The file that a named target links to. Replacing the link would leave that file as it is.
-fn resolved(target: &Location) -> Location {
+/// `mc` replaces a link to a regular file.
+fn resolved(target: &Location, program: Program) -> Location {
     let real = target.is_local().then(|| fs::canonicalize(target.path()).ok()).flatten();
+    let real = real.filter(|path| program == Program::Basalt || !path.is_file());
     let real =
         real.filter(|_| Path::new(target.path()).is_symlink() && !is_descriptor(target.path()));
     real.and_then(|path| path.to_str().map(str::to_owned))

@@ -19,6 +19,7 @@ use crate::location::Location;
 use crate::removal::{Removal, Removed};
 use crate::session::{Program, Session};
 use crate::transfer::Job;
+use crate::transfer::outdated::has_other_attributes;
 use crate::transfer::overlap::Overlap;
 use crate::transfer::queue::{self, Queue};
 use crate::transfer::spelling::is_stored_plainly;
@@ -150,6 +151,10 @@ impl Mirror {
         let attributes = Some(&self.options.attributes).filter(|it| it.preserve && self.overwrite);
         // Otherwise the next run does not compare the attributes of an unchanged source.
         let is_trusted_later = attributes.is_none() || source.is_local();
+        let lacks_attributes = |name: &str| {
+            attributes
+                .is_some_and(|it| has_other_attributes(it, &source.join(name), &target.join(name)))
+        };
         let mut blocked = Blocked::default();
         let purpose = Purpose { overwrites: self.overwrite, verifies: false, attributes };
         compare(sides.0, sides.1, is_wanted, purpose, |difference| {
@@ -165,7 +170,9 @@ impl Mirror {
                     }
                     return true;
                 }
-                Ok(Difference::OnlyInSource(entry)) if is_stored_plainly(target, &entry) => {
+                Ok(Difference::OnlyInSource(entry))
+                    if is_stored_plainly(target, &entry) && !lacks_attributes(&entry.name) =>
+                {
                     return true;
                 }
                 Ok(Difference::OnlyInSource(entry)) if is_wanted(&entry) => entry,

@@ -30,7 +30,11 @@ pub(crate) fn plain_spelling(name: &str) -> Option<String> {
 
 /// Whether the store responds to this key with an object that has another.
 pub(super) fn is_merged(object: &RemotePath) -> Result<bool> {
-    Ok(object.head(None)?.is_some() && object.listed()?.is_none())
+    match object.head(None) {
+        // The store refuses the key, and only its response to the copy says why.
+        Err(error) if error.status() == Some(400) => Ok(false),
+        head => Ok(head?.is_some() && object.listed()?.is_none()),
+    }
 }
 
 /// Whether `folder` does not list such a key, but has its content under another spelling.
