@@ -307,6 +307,26 @@ def refuses_to_unlock(difference: Difference) -> bool:
     return bool(protected) if difference.name == STATUS else difference.is_untouched and difference.transfer() in protected
 
 
+def needs_the_bucket_lock(difference: Difference) -> bool:
+    """With `--preserve`, the mirror of a whole store copies nothing into a bucket that cannot get its source's object lock."""
+    command, before = difference.command, difference.basalt.before
+    refused = re.findall(r"cannot copy the settings of `([^`]*)/` to `([^`]*)/`, so its objects are left out", difference.basalt.errors)
+    targets = [target for source, target in refused if BUCKET_LOCK in before[source].attributes]
+    if "--preserve" not in command.flags or not targets or difference.basalt.status == 0:
+        return False
+    return difference.name == STATUS or (difference.is_untouched and any(is_within(difference.path, one) for one in targets))
+
+
+def copies_once(difference: Difference) -> bool:
+    """Of two sources with one name, the second fails and stays. mc replaces the copy of the first with it."""
+    refused = re.findall(r"cause: `([^`]*)` would replace the copy of another source", difference.basalt.errors)
+    names = [posixpath.basename(plain(path)) for path in difference.command.paths[:-1]]
+    if not refused or any(names.count(posixpath.basename(path)) < 2 for path in refused):
+        return False
+    is_kept = difference.command.verb == "mv" and difference.is_untouched and difference.path in difference.command.paths[:-1]
+    return is_kept and posixpath.basename(difference.path) in map(posixpath.basename, refused)
+
+
 def fails_without_a_subject(difference: Difference) -> bool:
     """`diff` of a folder that does not exist fails, and so does `rm` of a folder without `--recursive`."""
     command, before = difference.command, difference.basalt.before
@@ -381,6 +401,8 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     reports_what_it_skips,
     keeps_what_would_be_renamed,
     refuses_to_unlock,
+    needs_the_bucket_lock,
+    copies_once,
     fails_without_a_subject,
     removes_less,
     keeps_versions,

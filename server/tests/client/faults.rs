@@ -597,3 +597,23 @@ fn a_copy_under_a_plainer_key_is_replaced_if_it_lacks_attributes() {
         assert_eq!(said.contains("->"), is_copied, "{target}: {said}");
     }
 }
+
+#[test]
+fn a_copy_that_keeps_the_tags_of_its_source_gets_the_requested_ones_or_fails() {
+    static IS_RETAGGED: AtomicBool = AtomicBool::new(false);
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        let (is_put, is_mendable) = (head.starts_with("PUT"), path_of(head) == "/mends/k");
+        if !head.lines().next().unwrap().contains("?tagging") {
+            return (200, if is_put { "<CopyObjectResult/>" } else { "x" }.to_owned());
+        }
+        IS_RETAGGED.fetch_or(is_put && is_mendable, Ordering::Relaxed);
+        let is_retagged = is_mendable && IS_RETAGGED.load(Ordering::Relaxed);
+        let old = if is_retagged { "" } else { "<Tag><Key>old</Key><Value/></Tag>" };
+        (200, format!("<Tagging><TagSet><Tag><Key>new</Key><Value/></Tag>{old}</TagSet></Tagging>"))
+    });
+    shell.fails("basalt mv --tags new= m/source/k m/ignores/k", 1, "is stored without its tags");
+    assert!(requests(&heads, "DELETE").is_empty());
+    shell.ok("basalt cp --tags new= m/source/k m/mends/k");
+    assert!(IS_RETAGGED.load(Ordering::Relaxed));
+}
