@@ -210,13 +210,14 @@ def keeps_leading_slashes(difference: Difference) -> bool:
     if difference.name not in (ENTRY, STATUS) or not command.is_copy or not all(map(is_remote, command.paths)):
         return False
     odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
+    exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
     if difference.name == STATUS:
         failures = [line for line in difference.mc.errors.splitlines() if "<ERROR>" in line]
-        keys = [one.source.partition("/")[2] for one in odd]
+        keys = [one.source.partition("/")[2] for one in exact]
         return difference.found == "0" and bool(failures) and all(any(f"/{key}`" in line for key in keys) for line in failures)
     is_stray = difference.found is None and difference.path not in difference.basalt.before
-    is_moved = command.verb == "mv" and difference.found is None
-    return any(is_stray or plain(difference.path) in one.places or (is_moved and difference.path == one.source) for one in odd)
+    is_moved = command.verb == "mv" and difference.found is None and any(difference.path == one.source for one in exact)
+    return is_moved or any(is_stray or plain(difference.path) in one.places for one in odd)
 
 
 def tells_spellings_apart(difference: Difference) -> bool:
@@ -254,7 +255,15 @@ def handles_every_folder(difference: Difference) -> bool:
     refused = [path for path in command.paths if is_remote(path) and f"`{path}` is not a folder" in errors]
     failures = [line for line in errors.splitlines() if "<ERROR>" in line]
     is_uncopied = bool(failures) and all("/`. Copy Source must mention" in line for line in failures)
-    return any(path not in before and files(before, path) for path in refused) or (is_uncopied and difference.name == STATUS)
+    if not any(path not in before and files(before, path) for path in refused):
+        return is_uncopied and difference.name == STATUS
+    transfer = difference.transfer()
+    is_copied = transfer is not None and promises.has_arrived(difference.basalt, transfer)
+    is_removed = "--remove" in command.flags and difference.found is None
+    is_folder = difference.found == "directory" or difference.path.endswith("/")
+    if difference.is_attribute:
+        return is_copied and is_remote(difference.path)
+    return difference.name != ENTRY or is_copied or is_removed or is_folder
 
 
 def copies_folder_objects(difference: Difference) -> bool:
@@ -270,7 +279,7 @@ def copies_folder_objects(difference: Difference) -> bool:
 def keeps_to_the_folder(difference: Difference) -> bool:
     """If the folder `docs/` exists, `--recursive PATH/docs` leaves `docs.html` alone."""
     source, before = difference.command.paths[0], difference.basalt.before
-    if "--recursive" not in difference.command.flags or not files(before, source):
+    if "--recursive" not in difference.command.flags or not files(before, source) or is_within(difference.path, source):
         return False
     names = [path.removeprefix(posixpath.dirname(source)) for path in before if path.startswith(source) and not is_within(path, source)]
     return difference.is_untouched and any(difference.path.endswith(name) or f"{posixpath.basename(difference.path)}/" in name for name in names)
@@ -292,7 +301,7 @@ def keeps_what_would_be_renamed(difference: Difference) -> bool:
     errors = difference.basalt.errors
     refused = re.findall(r"cannot (?:move|copy) `([^`]*//[^`]*)` to [^\n]*\ncause: the target keeps this key and", errors)
     if difference.name == STATUS:
-        return bool(refused) and len(refused) == errors.count("error: cannot")
+        return difference.basalt.status != 0 and bool(refused) and len(refused) == errors.count("error: cannot")
     return difference.is_untouched and difference.path in refused
 
 
