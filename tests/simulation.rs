@@ -13,7 +13,7 @@ use basalt_cluster::workers::eviction::Limits;
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores, scaled};
 use basalt_net::quorum::Quorums;
-use basalt_world::contract::{contention, lost_drives, node_faults};
+use basalt_world::contract::{checked_restarts, contention, lost_drives, node_faults};
 use basalt_world::degraded::{self, Scenario};
 use basalt_world::nemesis::Fault;
 use basalt_world::pools::{self, Left};
@@ -132,6 +132,11 @@ fn a_besieged_cluster_holds_the_invariants() {
 #[test]
 fn no_client_notices_the_failure_of_another_node() {
     hold("no_client_notices_the_failure_of_another_node", CONTRACT, node_faults::run);
+}
+
+#[test]
+fn no_client_notices_restarts_that_health_checks_allow() {
+    hold("no_client_notices_restarts_that_health_checks_allow", CONTRACT, checked_restarts::run);
 }
 
 #[test]
@@ -479,6 +484,7 @@ fn seeds_that_were_found_stay_good() {
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
             "node-faults" => node_faults::run(seed),
+            "checked-restarts" => checked_restarts::run(seed),
             "read-copies" => read_copies(seed),
             "shared-reads" => shared_reads(seed),
             "growing" => growing(seed),

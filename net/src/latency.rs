@@ -58,7 +58,7 @@ pub enum LatencyClass {
 }
 
 impl LatencyClass {
-    const COUNT: usize = Self::WriteLarge as usize + 1;
+    pub(crate) const COUNT: usize = Self::WriteLarge as usize + 1;
 
     /// Whether this is a read. Slow reads are handled by [`crate::lag`] and cause no back-off.
     pub fn is_read(self) -> bool {

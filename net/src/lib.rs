@@ -3,7 +3,8 @@
 //!
 //! Reading order: [`quorum`] and [`redundancy`] have the arithmetic; [`reader`] determines a key's head from the
 //! drives' digests; [`proposer`] decides one slot; [`lookup`] (one read) and [`update`] (one write)
-//! build on both; [`loss`] decides whether a payload is permanently lost. All are pure state
+//! build on both; [`effect`] decides what a write reports, and [`loss`] whether a payload is permanently
+//! lost. All are pure state
 //! machines ([`exchange`]) that the model checker also explores. [`mailbox`] is a core's interface
 //! to the local and remote drives of an erasure set, whose latency is tracked with [`quantile`]
 //! estimates. [`cross_set`] has the rules for records that all erasure sets share.
@@ -12,9 +13,11 @@
 
 pub mod budget;
 pub mod changes;
+pub mod congestion;
 pub mod cores;
 pub mod cross_set;
 pub mod drive_map;
+pub mod effect;
 pub mod exchange;
 pub mod lag;
 pub mod latency;
@@ -26,6 +29,7 @@ pub mod mailbox;
 pub mod node;
 pub mod peer_clocks;
 pub mod peers;
+pub mod possible_accepts;
 pub mod proposer;
 pub mod quantile;
 pub mod queueing_delay;

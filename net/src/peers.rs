@@ -12,6 +12,9 @@
 //! has been offline for [`RECONNECT_WAIT_MAX`]. When any local channel reconnects to the node, all
 //! others retry immediately and hold requests again ([`Reachability`]).
 //!
+//! A channel to a serving node is used only after it has carried an [echo](Call::echo). A node that
+//! only small packets reach therefore stays disconnected.
+//!
 //! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
 //! bounded queue ([`credit`]).
 
@@ -20,7 +23,7 @@ mod credit;
 mod sizes;
 mod stepwise;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io;
@@ -39,7 +42,7 @@ use futures_util::future::{Either, select};
 
 use crate::changes::{BeaconSchedule, Changes, next_tick};
 use crate::link::heartbeats::{CLIENT_CHECK_INTERVAL, Side};
-use crate::link::{Frame, Link, Stream};
+use crate::link::{Frame, Link, LinkError, Stream};
 use crate::mailbox::ReplySender;
 use crate::node::NodeIndex;
 use crate::reachability::Reachability;
@@ -68,6 +71,8 @@ const WAITING_MAX: usize = 1024;
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// A disconnection is logged only after this long, because restarts cause brief ones.
 const LOG_AFTER: Duration = Duration::from_secs(1);
+const UNASKED: Malformed = Malformed("reply without a matching request");
+const NO_ECHO: &str = "small packets reach it, but large ones do not; check the MTU of the network";
 
 /// Makes connections to nodes.
 pub trait Dial: 'static {
@@ -215,6 +220,16 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         matches!(*self.line(node, ChannelKind::Steps).state.borrow(), State::Up(_))
     }
 
+    /// The nodes whose drives this core can use now.
+    pub fn serving(&self) -> Vec<NodeIndex> {
+        let serves = |node: &NodeIndex| match &*self.line(*node, ChannelKind::Steps).state.borrow()
+        {
+            State::Up(up) => !up.is_starting,
+            State::Down => false,
+        };
+        self.others().filter(serves).collect()
+    }
+
     /// The highest feature level that all nodes support; the initial level if any is disconnected.
     pub fn supported_level(&self) -> FeatureLevel {
         FeatureLevel::highest(|level| self.all_support_version(level.message_version()))
@@ -342,20 +357,39 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         Connection { stream, agreed, view }: Connection<D::Stream>,
     ) {
         let link = Link::new(self.shared.runtime.clone(), Side::Client, agreed.version);
-        let _connected = self.shared.reach.connected(node);
-        let line = self.line(node, channel);
-        *line.state.borrow_mut() =
-            State::Up(ConnectedChannel::new(link.clone(), agreed, view.clone()));
-        line.look();
-        self.log_connected(node, channel);
-        let take = |frame| match &mut *line.state.borrow_mut() {
-            State::Up(up) => {
-                view.iter().try_for_each(|view| self.shared.identity.views.check(view))?;
-                up.take(frame)
-            }
-            State::Down => unreachable!("it is up while its link runs"),
+        let (line, connected) = (self.line(node, channel), OnceCell::new());
+        let start_using = || {
+            connected.get_or_init(|| self.shared.reach.connected(node));
+            *line.state.borrow_mut() =
+                State::Up(ConnectedChannel::new(link.clone(), agreed, view.clone()));
+            line.look();
+            self.log_connected(node, channel);
         };
-        let end = link.run(&stream, take).await;
+        match agreed.is_starting || agreed.version < Call::echo().since() {
+            true => start_using(),
+            false => link.send_request(Kind::Call, pack_call(0, &Call::echo())),
+        }
+        let take = |frame| {
+            view.iter().try_for_each(|view| self.shared.identity.views.check(view))?;
+            if let State::Up(up) = &mut *line.state.borrow_mut() {
+                return up.take(frame);
+            }
+            let Frame::CallAnswer(..) = frame else { return Err(UNASKED) };
+            start_using();
+            Ok(())
+        };
+        let mut running = std::pin::pin!(link.run(&stream, take));
+        let end = match self.shared.runtime.timeout(HANDSHAKE, running.as_mut()).await {
+            Some(end) => end,
+            None if connected.get().is_some() => running.await,
+            None => return self.log_connect_error(node, channel, NO_ECHO.to_owned()),
+        };
+        // Steps are small, and would go on passing where shards do not.
+        if let (LinkError::Silent, State::Up(steps)) =
+            (&end, &mut *self.line(node, ChannelKind::Steps).state.borrow_mut())
+        {
+            drop(steps.call(&Call::echo()));
+        }
         // Dropping the old state fails every request that awaits a reply.
         let former = std::mem::replace(&mut *line.state.borrow_mut(), State::Down);
         if let State::Up(mut up) = former {
@@ -602,7 +636,6 @@ impl<R: Runtime> ConnectedChannel<R> {
     }
 
     fn answered(&mut self, number: u32, drive: DriveIndex, reply: Reply) -> Result<(), Malformed> {
-        const UNASKED: Malformed = Malformed("reply without a matching request");
         let ticket = self.tickets.get_mut(&number).ok_or(UNASKED)?;
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
         if let Some(step) = ticket.later.after(drive, &reply) {

@@ -150,6 +150,12 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             });
             Ok(())
         }
+        Frame::Call(number, call) if call.is_echo() => {
+            let Call::Report { name } = call else { unreachable!("an echo is a report") };
+            let answer = pack_call_answer(agreed.version, number, &CallAnswer::Report(name));
+            answers.send(Kind::CallAnswer, answer);
+            Ok(())
+        }
         Frame::Call(number, call) => {
             view.iter().try_for_each(|view| views.check(view))?;
             let answer = match (view.clone(), View::intercept(&call)) {

@@ -6,6 +6,7 @@
 
 mod admission;
 pub(crate) mod bootstrap;
+mod certificate_expiry;
 mod console;
 mod doubts;
 mod drives;
@@ -74,6 +75,7 @@ use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
 use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
+use basalt_store::staging::long_writes::LongWrites;
 use basalt_store::warnings::Warnings;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
@@ -242,6 +244,7 @@ pub fn run(
     let shared = Arc::new(Shared {
         locked_secrets: Arc::default(),
         warnings,
+        long_writes: LongWrites::default(),
         clock: OnceLock::new(),
         owners,
         silences: StallDetector::default(),
@@ -309,6 +312,7 @@ struct Shared {
     /// How many stored secrets this node cannot decrypt.
     locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
     warnings: Warnings,
+    long_writes: LongWrites,
     clock: OnceLock<NodeClock>,
     initial_buckets: Arc<server::InitialBuckets>,
     reads: Arc<SharedReads>,
@@ -432,6 +436,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.sets().start_with_pending(shared.plan.pending_sets);
     store.sets().share_warnings(shared.warnings.clone());
+    store.stager().share_long_writes(shared.long_writes.clone());
     store.set_shared_memory(shared.config.shared_memory.clone());
     store.payload_io().share_reads(Arc::clone(&shared.reads));
     store.minio().allow_random_etags(shared.config.settings.skips_md5);
@@ -463,7 +468,8 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
             shared.config.kms.has_service().then(|| shared.config.kms.counters()),
         ),
     );
-    let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
+    let gauges =
+        Gauges::new(&runner, store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes.clone(), inlets.looks);
     let reshaper = pools::reshaper(&shared, &store, &overview);
     reshaper.follow(&runner, &hosts, shared.config.cores);
@@ -479,6 +485,9 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, freeze);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages, minio.clone());
+    if core == CoreId(0) {
+        server.start_node_workers(&runner);
+    }
     takeover::follow(&runtime, &shared, &server, minio);
     initial_buckets::start(&runtime, &shared, &server);
     drives::start_deployment_workers(&runner, &store, &shared, peers.as_ref());

@@ -85,9 +85,17 @@ fn a_new_node_reports_the_workers_of_all_its_cores() {
         let sets: Vec<Value> = named(name).iter().map(|worker| worker["set"].clone()).collect();
         assert_eq!(sets, [0, 1], "{name}");
     }
-    for (name, count) in
-        [("scrub", 8), ("lifecycle", 3), ("replication", 3), ("site-sync", 1), ("record-sync", 1)]
-    {
+    for (name, count) in [
+        ("scrub", 8),
+        ("lifecycle", 3),
+        ("replication", 3),
+        ("site-sync", 1),
+        ("record-sync", 1),
+        ("ldap-sync", 1),
+        ("key-rewrap", 1),
+        ("secret-rewrap", 1),
+        ("usage-scanner", 1),
+    ] {
         assert_eq!(named(name).len(), count, "{name}");
     }
 

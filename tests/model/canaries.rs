@@ -64,6 +64,11 @@ pub(crate) fn all() -> Vec<Canary> {
             Mistakes { retry_without_outcome: true, ..none },
         ),
         canary(
+            "an interrupted write that is reported as not done",
+            setups::two_writers(3, 2),
+            Mistakes { interruption_is_failure: true, ..none },
+        ),
+        canary(
             "recovery without a copy in hand",
             setups::copies(3, 2, 2),
             Mistakes { recovery_without_payload: true, ..none },

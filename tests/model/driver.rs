@@ -7,6 +7,7 @@
 use basalt_engine::request::{Certificate, Request};
 use basalt_engine::subset::{DriveSet, Member as _};
 use basalt_engine::units::{DriveIndex, Epoch, SetIndex, Slot};
+use basalt_net::effect::Effect;
 use basalt_net::exchange::Step;
 use basalt_net::lookup::{FoundHead, Lookup};
 use basalt_net::proposer::{ProposalContext, ProposalError, Value, copy_for};
@@ -397,6 +398,19 @@ impl Steps<'_> {
             let certificate = update.certificate();
             return self.declared(world, at, from, outcome, certificate, trace);
         };
+        let effect = Effect::of_update(update, outcome);
+        let is_denied = self.interner.rules.mistakes.interruption_is_failure
+            && matches!(outcome, Outcome::Ended(ProposalError::Unknown));
+        if effect == Effect::NotDone || is_denied {
+            // The client may report that, or try again with the same record.
+            let mut reported = world;
+            reported.failed |= 1 << operation;
+            reported.judge_failures();
+            match outcome {
+                Outcome::Ended(_) => self.end(reported, at, from, trace.clone()),
+                _ => world = reported,
+            }
+        }
         match outcome {
             Outcome::Written(slot) => {
                 if world.decided.in_slot(*slot) != Some(operation) {
@@ -416,7 +430,7 @@ impl Steps<'_> {
                 if retries && kept.client.begun < MACHINES_MAX {
                     return self.look(world, at, from, trace);
                 }
-                if update.may_be_accepted() {
+                if effect == Effect::Unknown {
                     // The client may either give up or continue.
                     self.end(world, at, from, trace.clone());
                     return self.resume(world, at, from, ended, trace);

@@ -161,6 +161,7 @@ pub(crate) fn initial(interner: &Interner<'_>) -> World {
         lost: None,
         newest_map: Epoch(1),
         acknowledged: 0,
+        failed: 0,
         posted: false,
         violation: None,
     }

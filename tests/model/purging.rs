@@ -20,14 +20,16 @@ use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::sim::{SimRuntime, Simulation};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Ballot, DriveIndex, Epoch, OperationId, SetIndex, Slot};
+use basalt_net::effect::Effect;
 use basalt_net::exchange::{Exchange, Step};
 use basalt_net::lookup::{FoundHead, Lookup};
 use basalt_net::mailbox::Replies;
+use basalt_net::possible_accepts::{CountedMachine, PossibleAccepts};
 use basalt_net::proposer::{Proposal, ProposalContext, ProposalError, Value};
 use basalt_net::quorum::Quorums;
 use basalt_net::reader::Head;
 use basalt_net::redundancy::FailureDomains;
-use basalt_net::update::{Outcome, Update, WriteIntent};
+use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
 use futures_util::future::{join_all, select};
 
 use super::rules::{WriteCondition, always, bare, if_absent, if_live, key, operation};
@@ -45,10 +47,11 @@ pub(crate) enum Mistake {
     OpenSlotsLeftInATurn,
     WriteAfterOldRead,
     TeachingAfterOldRead,
+    AcceptsNotCounted,
 }
 
 impl Mistake {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::PurgeWithoutGeneration,
         Self::PurgeAfterOneTurn,
         Self::OneDriveNotAsked,
@@ -57,6 +60,7 @@ impl Mistake {
         Self::OpenSlotsLeftInATurn,
         Self::WriteAfterOldRead,
         Self::TeachingAfterOldRead,
+        Self::AcceptsNotCounted,
     ];
 }
 
@@ -79,6 +83,8 @@ struct World {
     votes: RefCell<BTreeMap<(Slot, Ballot, OperationId), DriveSet>>,
     /// The decided records in order, without bridges. The first entry is the absent key.
     log: RefCell<Vec<Option<Head>>>,
+    /// The records of the writes that were reported as not done.
+    failed: RefCell<Vec<Record>>,
     purges: Cell<u64>,
     violation: RefCell<Option<String>>,
 }
@@ -96,6 +102,7 @@ pub(crate) fn walk(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
         generation: Cell::new(1),
         votes: RefCell::default(),
         log: RefCell::new(vec![None]),
+        failed: RefCell::default(),
         purges: Cell::new(0),
         violation: RefCell::default(),
     });
@@ -236,6 +243,9 @@ impl World {
         self.demand(plan(operation(&record)).1(last) == WriteIntent::Write, || {
             format!("I6: {slot:?} follows {last:?} against its condition")
         });
+        self.demand(!self.failed.borrow().contains(&record), || {
+            format!("I19: {record:?} is decided after it has failed")
+        });
         log.push(Some((slot, record)));
     }
 
@@ -324,10 +334,12 @@ impl World {
             found.generation = ground.generation;
         }
         let record = bare(operation, kind);
+        let mut accepts = PossibleAccepts::new(record.operation(), ground.epoch, ground.generation);
         let mut update =
             Update::new(ground, key(), Value { record: record.clone(), copy: None }, &found, judge);
         loop {
-            match self.run(&mut update).await {
+            let outcome = self.run(&mut CountedMachine(&mut update, &mut accepts)).await;
+            match outcome {
                 Outcome::Written(slot) => {
                     let head = (slot, record);
                     self.certify(certificate(&head), update.everywhere());
@@ -337,10 +349,29 @@ impl World {
                 }
                 Outcome::Ended(_) if update.may_be_accepted() && self.runtime.chance(700_000) => {
                     self.runtime.sleep(self.delay(300_000)).await;
+                    if update.has_expired(&self.ground()) {
+                        let Some(found) = self.look().await else { return };
+                        let ProposalContext { epoch, generation, .. } = self.ground();
+                        let map = SetMap { epoch, generation, drives: Vec::new() };
+                        let may_be_chosen = accepts.may_be_chosen(self.quorums, &map)
+                            && !self.makes(Mistake::AcceptsNotCounted);
+                        match update.reread(&found, may_be_chosen) {
+                            RereadOutcome::GoesOn => {}
+                            reread => return self.report(record, Effect::of_reread(reread)),
+                        }
+                    }
                     update.resume(self.ground());
                 }
-                _ => return,
+                _ => return self.report(record, Effect::of_update(&update, &outcome)),
             }
+        }
+    }
+
+    fn report(&self, record: Record, effect: Effect) {
+        if effect == Effect::NotDone {
+            let is_decided = self.log.borrow().iter().flatten().any(|(_, it)| *it == record);
+            self.demand(!is_decided, || format!("I19: {record:?} fails after it was decided"));
+            self.failed.borrow_mut().push(record);
         }
     }
 

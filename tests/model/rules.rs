@@ -76,6 +76,7 @@ pub(crate) struct Mistakes {
     pub(crate) silence_is_loss: bool,
     pub(crate) interrupted_write_skipped: bool,
     pub(crate) copies_uncounted: bool,
+    pub(crate) interruption_is_failure: bool,
 }
 
 impl Rules {

@@ -56,6 +56,8 @@ pub(crate) struct World {
     pub(crate) newest_map: Epoch,
     /// The acknowledged operations with payloads, one bit each.
     pub(crate) acknowledged: u8,
+    /// The operations that were reported as not done.
+    pub(crate) failed: u8,
     /// Whether this step sent a request whose reply no client awaits.
     pub(crate) posted: bool,
     pub(crate) violation: Option<&'static str>,
@@ -116,7 +118,7 @@ impl World {
         }
         let Self { decided, acknowledged, ballots, restarts, damages, newest_map, lost, .. } = self;
         let rest = (decided, acknowledged, ballots, restarts, damages, newest_map, lost.is_some());
-        hash_of((signatures, common, rest))
+        hash_of((signatures, common, rest, self.failed))
     }
 
     /// A hash of this state that distinguishes permutations of drives.
@@ -355,8 +357,17 @@ impl World {
             self.violated(|| format!("I3: {slot:?} decided before {before:?}"));
         }
         self.decided.add(slot, operation);
+        self.judge_failures();
         if nowhere && self.lost.is_none() {
             self.violated(|| format!("I8: op{operation} decided, and its payload is nowhere"));
+        }
+    }
+
+    /// Checks that no write is decided which was reported as not done (I19).
+    pub(crate) fn judge_failures(&mut self) {
+        let failed = self.decided.all().find(|(_, operation)| self.failed >> operation & 1 == 1);
+        if let Some((slot, operation)) = failed {
+            self.violated(|| format!("I19: op{operation} has failed, and is decided in {slot:?}"));
         }
     }
 

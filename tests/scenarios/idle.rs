@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use basalt_cluster::connectivity::Connectivity;
 use basalt_cluster::health::{self, SetsSnapshot, State};
-use basalt_cluster::layout::{DeploymentInventory, InventoryDrive, InventoryNode, pools};
 use basalt_cluster::positions::SetPositions;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{check_seeds, scaled};
@@ -14,8 +13,7 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::changes::BEACON_INTERVAL;
 use basalt_net::link::{frames_sent, heartbeats_sent};
 use basalt_net::node::NodeIndex;
-use basalt_store::ClassParity;
-use basalt_world::node::Machine;
+use basalt_world::monitor::inventory;
 use basalt_world::processes;
 use basalt_world::scripted::{ScriptedCluster, Setting, run_on, tell};
 
@@ -74,24 +72,6 @@ impl Monitors {
             cluster.pass(Duration::from_millis(10)).await;
         }
     }
-}
-
-fn inventory(machine: &Machine, this: usize) -> Rc<DeploymentInventory> {
-    let drive = |node| InventoryDrive { node, name: String::new(), path: String::new() };
-    let of_set = |set| {
-        machine.wires.fleet.spread.of_set(SetIndex(set as u16)).into_iter().map(drive).collect()
-    };
-    let drives: Vec<Vec<_>> = (0..machine.places.len()).map(of_set).collect();
-    let parity = ClassParity { standard: machine.parity, reduced_redundancy: 1 };
-    Rc::new(DeploymentInventory {
-        nodes: vec![InventoryNode { endpoint: String::new(), scheme: "http" }; machine.nodes()],
-        this: NodeIndex(this as u16),
-        pools: pools(&[drives.len()], &drives),
-        arguments: Vec::new(),
-        parity: RefCell::new(vec![parity; drives.len()]),
-        removed: RefCell::default(),
-        drives,
-    })
 }
 
 #[test]

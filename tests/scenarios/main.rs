@@ -14,6 +14,7 @@ mod fencing;
 mod generation_changes;
 mod hung_start;
 mod idle;
+mod impaired_nodes;
 mod kept_data;
 mod long_settings;
 mod lost_credentials;

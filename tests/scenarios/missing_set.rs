@@ -49,6 +49,7 @@ fn start_with_old_copy(seed: u64, meanwhile: fn(&Place)) {
         let disk = place.disk().unwrap();
         disk.record();
         let copy = disk.take_recording().image_at(0, seed);
+        let copied = cluster.store().sets().map(SET).drives[usize::from(DRIVE.0)].drive;
         meanwhile(place);
         cluster.pass(20 * SECOND).await;
         cluster.put(&key, NEW).await.unwrap();
@@ -57,6 +58,7 @@ fn start_with_old_copy(seed: u64, meanwhile: fn(&Place)) {
 
         stop(cluster, 0..8);
         place.disk().unwrap().swap(&copy);
+        cluster.shared.observer.excuse(copied);
         launch(cluster, 0..5);
         cluster.pass(2 * GRACE_PERIOD).await;
         assert_eq!(cluster.shared.serving().len(), 5);

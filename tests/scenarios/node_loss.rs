@@ -100,7 +100,8 @@ fn a_hung_drive_delays_only_the_first_of_several_long_uploads() {
     }
 }
 
-/// While it is set, two drives lose each shard between its staging and the commit.
+/// While it is set, two drives lose each shard between its staging and the commit. They are on the
+/// writer's node, so they report that before the last of the others has answered.
 #[derive(Default)]
 struct LostAfterStaging(Cell<bool>);
 
@@ -108,7 +109,7 @@ impl Tamper for LostAfterStaging {
     fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
         match request {
             Request::StageSmall { payload, .. } | Request::StageWhole { payload, .. }
-                if self.0.get() && drive.0 >= 14 =>
+                if self.0.get() && [8, 12].contains(&drive.0) =>
             {
                 Request::Discard { payload }
             }
@@ -122,7 +123,7 @@ impl Tamper for LostAfterStaging {
 }
 
 #[test]
-fn shards_that_vanish_before_the_commit_are_rebuilt_before_the_acknowledgement() {
+fn shards_that_drives_report_missing_at_the_commit_are_rebuilt_before_the_acknowledgement() {
     for bytes in [100_000, 2_000_000] {
         let loss = Rc::new(LostAfterStaging::default());
         let setting = Setting { tamper: Some(loss.clone()), mends: false, ..four_nodes() };

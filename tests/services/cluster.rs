@@ -9,7 +9,7 @@ use std::time::Duration;
 use basalt_cluster::activation;
 use basalt_cluster::clock::{lone, majority};
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
-use basalt_cluster::runner::{Runner, Scope, Setting};
+use basalt_cluster::runner::{Runner, Setting};
 use basalt_config::pacing::ExpiryPace;
 use basalt_engine::node_clock::NodeClock;
 use basalt_engine::seam::{Clock, Spawn};
@@ -24,7 +24,6 @@ use basalt_net::changes::BEACON_INTERVAL;
 use basalt_net::node::NodeIndex;
 use basalt_net::peer_clocks::Source;
 use basalt_s3::testing::TestRequest;
-use basalt_services::{events, lifecycle};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{DAY_MS, Store};
 use basalt_wire::admin::encryption::encrypt_admin_body_fast;
@@ -142,10 +141,8 @@ impl Cluster {
         let keys = self.keys.borrow()(store);
         let server = server_over(store, (transport, Some(brokers)), directory, ROOT, keys);
         adjust(&server, &[COMPRESS_ALL, self.settings.get()].concat());
-        core.spawn(store.keyring().rewrap_at_start());
-        core.spawn(server.identities().clone().renew_keys_at_start());
-
         let runner = node.runner(&self.machine, core);
+        server.start_node_workers(&runner);
         let owned = (server.clone(), runner.clone(), self.machine.wires.fleet.spread);
         core.spawn(async move {
             let (server, runner, spread) = owned;
@@ -156,27 +153,20 @@ impl Cluster {
     }
 
     fn start_workers(server: &Server, runner: &Runner, spread: Spread, here: NodeIndex) {
-        let (store, core) = (server.store(), server.store().runtime());
-        let start_lifecycle = |scope, ownership| {
-            let pace = Setting::fixed(ExpiryPace::default());
-            lifecycle::start(runner, (scope, ownership), store, server.notifier(), pace);
-        };
-        let nodes_of = |set| spread.of_set(set);
-        let nodes = store.sets().indexes().map(nodes_of).collect();
-        let ownership = deployment_ownership(runner, store, nodes, here);
-        let ldap = ownership.clone();
-        core.spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
-        server.site_replicator().start(runner, ownership.clone());
-        server.catalog().start_maintenance(runner, ownership.clone());
-        server.replicator().start_until_upgraded(runner, ownership.clone());
-        start_lifecycle(Scope::Deployment, ownership);
+        let (store, pace) = (server.store(), || Setting::fixed(ExpiryPace::default()));
+        let nodes = store.sets().indexes().map(|set| spread.of_set(set)).collect();
+        server.start_deployment_workers(
+            runner,
+            deployment_ownership(runner, store, nodes, here),
+            pace(),
+        );
         for set in store.sets().indexes() {
-            let positions = SetPositions::new(nodes_of(set), here);
-            let ownership = positions.spread_ownership(runner, store, set);
-            server.replicator().start_for_set(runner, set, ownership);
-            let ownership = positions.ownership(runner, store, set);
-            events::start(runner, ownership.clone(), store, set, &server.notifier());
-            start_lifecycle(Scope::Set(set), ownership);
+            let positions = SetPositions::new(spread.of_set(set), here);
+            let owners = (
+                positions.ownership(runner, store, set),
+                positions.spread_ownership(runner, store, set),
+            );
+            server.start_set_workers(runner, set, owners, pace());
         }
     }
 

@@ -4,11 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_store::error::SourceError;
 use basalt_store::{
-    Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, PartName, Put, Source,
-    Span, StorageClass, Store,
+    Body, BodyDigests, Checksum, CompletionClaims, Condition, Error, List, NewUpload, PartName,
+    Put, Source, Span, StorageClass, Store,
 };
 use basalt_world::cards::{Direction, Flow};
 use basalt_world::network::Network;
@@ -94,7 +95,26 @@ impl Client {
         self.load.bytes.update(|before| before + bytes as u64);
     }
 
+    pub(crate) fn runtime(&self) -> &RuntimeHandle {
+        self.store.runtime()
+    }
+
+    pub(crate) async fn try_list(&self, limit: u32) -> Result<(), Error> {
+        self.store.admit(BUCKET, None).await?;
+        let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
+        self.store
+            .lister()
+            .list(List { bucket, prefix, delimiter: None, after: None, limit })
+            .await
+            .map(drop)
+    }
+
     pub(crate) async fn put(&self, key: &str, bytes: usize) {
+        self.try_put(key, bytes).await.unwrap();
+    }
+
+    pub(crate) async fn try_put(&self, key: &str, bytes: usize) -> Result<(), Error> {
+        self.store.admit(BUCKET, Some(key.as_bytes())).await?;
         let put = Put {
             bucket: BUCKET.to_owned(),
             key: key.to_owned().into(),
@@ -104,7 +124,7 @@ impl Client {
             tags: Vec::new(),
             condition: Condition::None,
         };
-        self.store.objects().put(put, &mut Zeros(self, bytes)).await.unwrap();
+        self.store.objects().put(put, &mut Zeros(self, bytes)).await.map(drop)
     }
 
     pub(crate) async fn upload(&self, key: &str, parts: u32, bytes: usize) {
@@ -124,13 +144,23 @@ impl Client {
     }
 
     pub(crate) async fn get_range(&self, key: &str, start: usize, length: usize) {
+        self.try_get(key, start, length).await.unwrap();
+    }
+
+    pub(crate) async fn try_get(
+        &self,
+        key: &str,
+        start: usize,
+        length: usize,
+    ) -> Result<(), Error> {
+        self.store.admit(BUCKET, Some(key.as_bytes())).await?;
         let (key, start) = (Bytes::from(key.to_owned()), start as u64);
         let span = |size: u64| Span { start, end: size.min(start + length as u64) };
         let objects = self.store.objects();
         let got = objects.download(BUCKET, &key, None, |info| Some(span(info.size))).await;
-        let (info, body) = got.unwrap();
+        let (info, body) = got?;
         let (mut body, mut sent, mut unsent) = (body.unwrap(), 0, 0);
-        while let Some(piece) = body.next().await.unwrap() {
+        while let Some(piece) = body.next().await? {
             unsent += piece.len();
             if unsent >= WINDOW.len() {
                 self.transfer(Direction::Out, unsent).await;
@@ -140,6 +170,7 @@ impl Client {
         drop(body);
         self.transfer(Direction::Out, unsent).await;
         assert_eq!(start + (sent + unsent) as u64, span(info.size).end);
+        Ok(())
     }
 }
 

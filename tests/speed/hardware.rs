@@ -17,7 +17,8 @@ use basalt_world::scripted::{ScriptedCluster, Setting, tell};
 pub(crate) const MIB: usize = 1 << 20;
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const LINK_BYTES_PER_SECOND: u64 = 12_500_000_000;
-pub(crate) const DRIVE: Bandwidth = Bandwidth { read: 7_000_000_000, write: 3_000_000_000 };
+pub(crate) const DRIVE: Bandwidth =
+    Bandwidth { read: 7_000_000_000, write: 3_000_000_000, overhead_bytes: 0 };
 pub(crate) const DRIVES_PER_NODE: usize = 4;
 /// The bytes of all shards, for each byte of an object.
 pub(crate) const EXPANSION: f64 = 16.0 / 12.0;

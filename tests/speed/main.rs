@@ -8,6 +8,7 @@ mod ceilings;
 mod clients;
 mod hardware;
 mod mixed;
+mod overload;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -446,9 +446,10 @@ impl Client {
             self.shared.with(&name, |r| match answer {
                 Answer::Done(Ok(_)) => r.write(start, Some(end), Need::Is(None), there, client),
                 Answer::Done(Err(Error::BucketExists)) => r.read(start, end, Need::Present, client),
-                // The bucket is being deleted, or this request has just completed that deletion.
-                Answer::Done(Err(Error::Conflict)) => {}
-                _ => r.write(start, None, Need::Is(None), there, client),
+                Answer::Lost | Answer::Done(Err(Error::Unknown { .. })) => {
+                    r.write(start, None, Need::Is(None), there, client);
+                }
+                Answer::Done(Err(_)) => {}
             });
             return;
         }
@@ -461,7 +462,10 @@ impl Client {
             Answer::Done(Ok(())) => r.write(start, Some(end), Need::Present, None, client),
             Answer::Done(Err(Error::NoSuchBucket)) => r.read(start, end, Need::Is(None), client),
             Answer::Done(Err(Error::BucketNotEmpty)) => r.read(start, end, Need::Present, client),
-            _ => r.write(start, None, Need::Present, None, client),
+            Answer::Lost | Answer::Done(Err(Error::Unknown { .. })) => {
+                r.write(start, None, Need::Present, None, client);
+            }
+            Answer::Done(Err(_)) => {}
         });
         if emptied {
             for key in self.shared.keys() {

@@ -3,6 +3,7 @@
 //!
 //! Nodes use the production peer connections and timers, over links of limited bandwidth.
 
+pub mod checked_restarts;
 mod clients;
 pub mod contention;
 pub mod lost_drives;

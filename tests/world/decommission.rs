@@ -60,6 +60,9 @@ pub fn shape(seed: u64, options: &mut Options) {
         starts_after: prng.duration(Duration::ZERO..Duration::from_secs(8)),
         cancels: prng.below(4) == 0,
     });
+    if prng.coin() {
+        super::widening::run_often(options);
+    }
 }
 
 pub(super) struct Operator {

@@ -28,6 +28,7 @@ pub mod invariants;
 pub mod jobs;
 pub mod late_mounts;
 pub mod mailbox;
+pub mod monitor;
 pub mod nearly_full;
 pub mod nemesis;
 pub mod network;

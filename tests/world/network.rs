@@ -44,7 +44,7 @@ pub struct Delays {
 pub struct Network {
     /// The simulation's root task group, which outlives every node.
     pub(super) world: SimRuntime,
-    pub(super) streams: Streams,
+    pub streams: Streams,
     nodes: Vec<End>,
     links: BTreeMap<(usize, usize), Link>,
     ways: BTreeMap<(usize, usize), Way>,

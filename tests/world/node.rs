@@ -15,7 +15,7 @@ use basalt_cluster::positions::{SetPositions, deployment_ownership};
 use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::liveness::StallDetector;
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, eviction, map_refresh, record_sync, revocations};
+use basalt_cluster::workers::{self, SetWorkers, Timers, eviction, map_refresh};
 use basalt_config::pacing::UploadExpiry;
 use basalt_engine::drive::ScrubRate;
 use basalt_engine::level::FeatureLevel;
@@ -31,7 +31,9 @@ use basalt_net::view::View;
 use basalt_net::wire::handshake::{ChannelKind, topology_hash};
 use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
+use basalt_store::staging::long_writes::LongWrites;
 use basalt_store::{ClassParity, Deployment, Store, compression};
+use futures_util::FutureExt;
 
 use super::drive_location::{Place, SimDriveLocation};
 use super::jobs::SimJobs;
@@ -70,7 +72,7 @@ pub struct Machine {
     /// Whether the scrub and the comparison of drives run.
     pub mends: bool,
     pub compare_interval: Duration,
-    /// The time between two passes that return objects to full width. With `None`, there are none.
+    /// The time between two passes that return objects to full width. With `None`, it is that of production.
     pub widening_interval: Option<Duration>,
     /// Whether the added sets are the new pool of a reshape.
     pub is_reshaping: bool,
@@ -86,7 +88,7 @@ pub struct Machine {
     pub eviction: eviction::Limits,
     /// How long a version must be unreadable before it is declared lost.
     pub lost_after: Duration,
-    /// Uploads that are idle for longer than this are aborted.
+    /// Uploads that are idle for longer than this are aborted. With `None`, that is after a day.
     pub upload_expiry: Option<UploadExpiry>,
     pub growth: Growth,
     pub has_several_pools: bool,
@@ -109,6 +111,17 @@ impl Machine {
     /// The highest level that all nodes support.
     pub fn supported_level(&self) -> FeatureLevel {
         if self.has_older_node { FeatureLevel::Migrations } else { FeatureLevel::NEWEST }
+    }
+
+    fn timers(&self) -> Timers {
+        let usual = Timers::new(Setting::fixed(self.upload_expiry.unwrap_or_default()));
+        Timers {
+            purge_pause: self.purge_pause.unwrap_or(usual.purge_pause),
+            eviction: self.eviction,
+            comparison_interval: self.compare_interval,
+            widening_interval: self.widening_interval.unwrap_or(usual.widening_interval),
+            ..usual
+        }
     }
 
     /// The sizes for the drive at `position`. Every third drive keeps its whole index in memory.
@@ -249,7 +262,7 @@ impl Node {
             lost_after: machine.lost_after,
             admitted_bytes_max: machine.admitted_bytes_max,
         };
-        let mut first_peers = None;
+        let long_writes = LongWrites::default();
         let reach = process.reach.clone();
         let shared_reads = SharedReads::new(&SharedMemory::new(4 * machine.admitted_bytes_max));
         let store = |(index, core): (usize, &SimRuntime)| {
@@ -257,7 +270,7 @@ impl Node {
             let peers = machine.frames.then(|| {
                 let peers = peering::peers(machine, number, core, &reach, &process);
                 peers.connect_all(&ChannelKind::ALL);
-                first_peers.get_or_insert_with(|| peers.clone());
+                process.peers.get_or_init(|| peers.clone());
                 peers
             });
             let mailbox =
@@ -275,6 +288,7 @@ impl Node {
             if let Some(peers) = &peers {
                 local_changes::start(&store, peers, index == 0);
             }
+            store.stager().share_long_writes(long_writes.clone());
             store.payload_io().set_job_transport(jobs);
             store.payload_io().share_reads(shared_reads.clone());
             if let Some(files) = &machine.minio {
@@ -303,7 +317,7 @@ impl Node {
         node.start_workers(machine, &owners, is_formed);
         let silences = StallDetector::default();
         node.watch_drives(machine, &owners, &silences, is_formed);
-        if let Some(peers) = first_peers.filter(|_| machine.has_several_pools) {
+        if let Some(peers) = process.peers.get().cloned().filter(|_| machine.has_several_pools) {
             node.follow_pools(&process, peers);
         }
         for core in (0..node.cores.len()).filter(|_| plan.pending_sets > 0) {
@@ -368,12 +382,16 @@ impl Node {
         let (core, store) = (&self.cores[0], self.stores[0].for_records());
         let runner = self.runner(machine, core);
         let ownership = deployment_ownership(&runner, &store, nodes, NodeIndex(self.number as u16));
-        core.spawn(revocations::task((&runner, ownership.clone()), &self.stores[0]));
         let level = machine.supported_level();
-        core.spawn(record_sync::task((&runner, ownership), &store, reach, Box::new(move || level)));
+        workers::start_for_records(
+            (&runner, ownership),
+            &self.stores[0],
+            reach,
+            Box::new(move || level),
+        );
     }
 
-    /// Starts the workers that are `wanted`, by their set and core.
+    /// Starts production's workers for the sets and cores that are `wanted`.
     fn start_workers(
         &self,
         machine: &Machine,
@@ -398,36 +416,28 @@ impl Node {
             let positions = SetPositions::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
             let workers = SetWorkers::new(&self.runner(machine, core), &store, set, positions);
-            core.spawn(workers.healing());
-            core.spawn(workers.orphan_sweep());
-            core.spawn(workers.relocation_sweep());
-            if let Some(conversion) = workers.conversion() {
-                core.spawn(conversion);
+            for (name, task) in workers.all(machine.timers()) {
+                match name {
+                    "comparison" if !machine.mends => {}
+                    "purge" if machine.purge_pause.is_none() => {}
+                    "purge" => {
+                        let (reach, level) =
+                            (Reachability::new(machine.nodes()), machine.supported_level());
+                        core.spawn(
+                            workers.finish_upgrade(reach, Box::new(move || level)).map(drop),
+                        );
+                        core.spawn(task);
+                    }
+                    "rebalance" => {
+                        let (clock, after) = (core.clone(), machine.growth.after);
+                        core.spawn(async move {
+                            clock.sleep(after).await;
+                            task.await;
+                        });
+                    }
+                    _ => core.spawn(task),
+                }
             }
-            if machine.mends {
-                core.spawn(workers.comparison(machine.compare_interval));
-            }
-            if let Some(interval) = machine.widening_interval {
-                core.spawn(workers.widening(interval));
-            }
-            if let Some(pause) = machine.purge_pause {
-                let (reach, level) =
-                    (Reachability::new(machine.nodes()), machine.supported_level());
-                let upgrade = workers.finish_upgrade(reach, Box::new(move || level));
-                let purge = workers.purge(pause, machine.eviction);
-                core.spawn(async move {
-                    upgrade.await;
-                    purge.await;
-                });
-            }
-            if let Some(expiry) = machine.upload_expiry {
-                core.spawn(workers.upload_sweep(Setting::fixed(expiry)));
-            }
-            let (clock, after) = (core.clone(), machine.growth.after);
-            core.spawn(async move {
-                clock.sleep(after).await;
-                workers.rebalance().await;
-            });
         }
     }
 

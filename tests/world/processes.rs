@@ -91,6 +91,8 @@ pub struct Process {
     pub reach: Reachability,
     /// The store of each serving core.
     pub stores: OnceCell<Vec<SimStore>>,
+    /// The connections of the first serving core, if nodes use those of production.
+    pub peers: OnceCell<crate::peering::SimPeers>,
 }
 
 impl Fleet {
@@ -137,6 +139,7 @@ pub fn launch(machine: &Machine, shared: &Rc<Shared>, world: &SimRuntime, node: 
         serving: OnceCell::new(),
         reach: Reachability::new(machine.nodes()),
         stores: OnceCell::new(),
+        peers: OnceCell::new(),
     });
     let before = fleet.processes[node].replace(Some(process.clone()));
     assert!(before.is_none(), "node {node} runs already");

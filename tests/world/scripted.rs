@@ -38,6 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PARTS_IN_FLIGHT: usize = 16;
 
 /// The initial configuration of a scenario.
+#[derive(Clone)]
 pub struct Setting {
     pub nodes: usize,
     pub cores: usize,

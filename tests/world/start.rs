@@ -10,6 +10,7 @@ use basalt_cluster::format::command_line::{Planner, ShorterLine};
 use basalt_cluster::format::initialize::{BootstrapRejection, BootstrapRound};
 use basalt_cluster::format::round::{Calls, Rounds};
 use basalt_cluster::format::{Decision, LayoutMismatch, LocationContents, Plan};
+use basalt_cluster::health::peer_check;
 use basalt_cluster::supervisor::{DriveLocation, DriveSupervisor};
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Random, Spawn};
@@ -207,8 +208,14 @@ pub async fn carry_out(
         Call::Pools => {
             Ok(CallAnswer::Pools(process.pools.get().map_or(PoolState::Starting, |it| it.state())))
         }
-        Call::Describe
-        | Call::Positions
+        Call::Describe => Ok(super::monitor::describe(process)),
+        Call::Report { name } if name.starts_with(peer_check::WRITES_REPORT) => {
+            Ok(match process.stores.get() {
+                Some(stores) => peer_check::report_writes(stores[0].clone(), name).await,
+                None => super::monitor::describe(process),
+            })
+        }
+        Call::Positions
         | Call::Report { .. }
         | Call::End { .. }
         | Call::Tell { .. }

@@ -15,7 +15,7 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::{Prng, SimRuntime, TransferQueue};
 use basalt_net::link::Stream;
 use bytes::{Buf, Bytes, BytesMut};
@@ -27,6 +27,7 @@ use super::network::{Network, RESET};
 
 /// The most unread bytes in one direction.
 const BUFFER_BYTES: usize = 512 << 10;
+const SMALL_MTU_BYTES: usize = 1400;
 /// One in this many reads and writes is short.
 const SHORT_ONE_IN: u64 = 16;
 /// How long an accepted but unanswered connection stays open.
@@ -51,6 +52,10 @@ pub struct Streams {
     pub weather: RefCell<Weather>,
     /// By node: the bytes per second of each of its connections, in each direction.
     bandwidths: RefCell<BTreeMap<usize, u64>>,
+    /// By node: until when new connections do not reach it.
+    hidden_until: RefCell<BTreeMap<usize, Moment>>,
+    /// The node whose connections stall for good at the first write that needs a large packet.
+    pub small_mtu: Cell<Option<usize>>,
     pub(crate) cards: Cards,
     open: RefCell<Vec<Weak<Connection>>>,
     /// The numbers of connections made, of connections broken, and of bits flipped.
@@ -111,7 +116,8 @@ pub async fn connect(
     let (sender, receiver) = oneshot::channel();
     let there = network.clone();
     let arrive = move || {
-        if !there.is_on(to) {
+        let hidden_until = there.streams.hidden_until.borrow().get(&to).copied();
+        if !there.is_on(to) || hidden_until.is_some_and(|until| there.world.now() < until) {
             return;
         }
         let (one, other) = SimStream::pair(&there, (from, to));
@@ -138,6 +144,11 @@ pub async fn connect(
 }
 
 impl Streams {
+    /// Makes other nodes dial an address that `node` no longer has. Its own connections work.
+    pub fn hide(&self, node: usize, until: Moment) {
+        self.hidden_until.borrow_mut().insert(node, until);
+    }
+
     pub fn limit_bandwidth(&self, node: usize, bytes_per_second: u64) {
         self.bandwidths.borrow_mut().insert(node, bytes_per_second);
     }
@@ -332,6 +343,10 @@ impl SimStream {
         }
         let other = &connection.ends[1 - self.this];
         other.unread_bytes.set(other.unread_bytes.get() + length);
+        let small_mtu = connection.network.streams.small_mtu.get();
+        if length > SMALL_MTU_BYTES && connection.ends.iter().any(|it| Some(it.node) == small_mtu) {
+            connection.is_broken.set(true);
+        }
         // A broken connection accepts writes and drops them.
         if !connection.is_broken.get() {
             connection.send(1 - self.this, Some(bytes.freeze()));

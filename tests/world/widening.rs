@@ -23,9 +23,8 @@ const FULL_WIDTH_WITHIN: Duration = Duration::from_secs(90);
 pub fn run(seed: u64) -> Ran {
     let shape = |options: &mut Options| {
         (options.drives, options.parity) = [(4, 1), (5, 2), (6, 2), (8, 3)][seed as usize / 2 % 4];
-        (options.widening_interval, options.first_level) = (Some(INTERVAL), FeatureLevel::NEWEST);
+        run_often(options);
         options.purge_pause.get_or_insert(Duration::from_secs(2));
-        options.faults.extend([Fault::Unplug; 4]);
         (options.strikes, options.strike_interval) = (6, Duration::from_secs(4));
         (options.workload.operations, options.workload.pause) = (30, Duration::from_secs(1));
         options.workload.bytes_max = options.workload.bytes_max.clamp(70_000, 700_000);
@@ -35,6 +34,12 @@ pub fn run(seed: u64) -> Ran {
         true => super::run_with(seed, None, Quorums::of, shape),
         false => super::run_cluster_with(seed, None, Quorums::of, shape),
     }
+}
+
+/// Makes drives fail often, and the workers widen what was written meanwhile.
+pub(super) fn run_often(options: &mut Options) {
+    (options.widening_interval, options.first_level) = (Some(INTERVAL), FeatureLevel::NEWEST);
+    options.faults.extend([Fault::Unplug; 4]);
 }
 
 /// Checks that the workers leave nothing for another pass, if they run.

@@ -207,3 +207,21 @@ tests:
       - expr: count(ALERTS{alertname="BasaltDataKept",alertstate="firing"})
         eval_time: 77m
         exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_warnings{kind="impaired"}', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltNodeImpaired, eval_time: 75m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltNodeImpaired",alertstate="firing"})
+        eval_time: 77m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'basalt_node_warnings{kind="certificate"}', values: 0+0x60 1+0x120 }
+    alert_rule_test:
+      - { alertname: BasaltCertificateExpires, eval_time: 75m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltCertificateExpires",alertstate="firing"})
+        eval_time: 77m
+        exp_samples: [{ labels: '{}', value: 1 }]

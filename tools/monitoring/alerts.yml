@@ -63,6 +63,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server }} keeps data that was due to be deleted, because nothing proves that it is unneeded. See that node's log."
+      - alert: BasaltNodeImpaired
+        expr: max by (server) (basalt_node_warnings{kind="impaired"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server }} sees a node that is full, slow or partly connected. Run basalt admin info to see which."
+      - alert: BasaltCertificateExpires
+        expr: max by (server) (basalt_node_warnings{kind="certificate"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A TLS certificate of {{ $labels.server }} expires soon, or has expired. That node's log names the file."
       - alert: BasaltWrongShards
         expr: max by (server, drive) (basalt_drive_wrong_shards) > 0
         for: 1m

@@ -435,7 +435,9 @@ impl State {
         rate: fn(Bandwidth) -> u64,
         now: Moment,
     ) -> Duration {
-        let submit = |bandwidth| self.transfers.submit(length.bytes(), rate(bandwidth), now);
+        let submit = |bandwidth: Bandwidth| {
+            self.transfers.submit(length.bytes() + bandwidth.overhead_bytes, rate(bandwidth), now)
+        };
         self.latency.bandwidth.map_or(Duration::ZERO, submit)
     }
 

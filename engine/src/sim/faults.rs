@@ -45,6 +45,8 @@ pub struct Latency {
 pub struct Bandwidth {
     pub read: u64,
     pub write: u64,
+    /// Each operation also occupies the device as long as this many bytes would, as a seek does.
+    pub overhead_bytes: u64,
 }
 
 /// A device that transfers bytes in the order in which they were submitted.
@@ -88,7 +90,8 @@ impl Latency {
             flush: times(&self.flush),
             slow_ppm: self.slow_ppm,
             slow: times(&self.slow),
-            bandwidth: self.bandwidth.map(|Bandwidth { read, write }| Bandwidth {
+            bandwidth: self.bandwidth.map(|Bandwidth { read, write, overhead_bytes }| Bandwidth {
+                overhead_bytes,
                 read: read / u64::from(factor),
                 write: write / u64::from(factor),
             }),

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use basalt_cluster::drive_control::DriveOrder;
 use basalt_iam::identity::Identities;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::ldap;
@@ -152,6 +153,12 @@ impl AdminApi {
             }
             AdminRoute::ConfirmClock => {
                 let question = StatusQuery::ConfirmClock { checked_at_ms: arrival.now_ms };
+                asking.check(question.actions())?;
+                Ok(response::json((self.admin)(question).await?))
+            }
+            AdminRoute::Drive { is_offline } => {
+                let drive = parameters(&target.query).one("drive").to_owned();
+                let question = StatusQuery::Drive(DriveOrder { drive, is_offline });
                 asking.check(question.actions())?;
                 Ok(response::json((self.admin)(question).await?))
             }

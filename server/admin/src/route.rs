@@ -31,6 +31,10 @@ pub enum AdminRoute<'a> {
     /// Restarts, stops or freezes the nodes, as the query says.
     OfService,
     ConfirmClock,
+    /// The query says which drive.
+    Drive {
+        is_offline: bool,
+    },
     /// A heal sequence, described by path, query and body.
     HealSequence,
     /// An operation of `basalt minio`.
@@ -102,6 +106,8 @@ impl<'a> AdminRoute<'a> {
             ("GET", "storageinfo") => Self::Known(StatusQuery::StorageInfo),
             ("POST", "activate") => Self::Known(StatusQuery::Activate),
             ("POST", "confirm-clock") => Self::ConfirmClock,
+            ("POST", "drive/offline") => Self::Drive { is_offline: true },
+            ("POST", "drive/online") => Self::Drive { is_offline: false },
             ("POST", "service") => Self::OfService,
             ("POST", "background-heal/status") => Self::Known(StatusQuery::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::HealSequence,

@@ -26,6 +26,7 @@ mod workers;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::drive_control::DriveOrder;
 use basalt_cluster::health::Overview;
 use basalt_cluster::reshape::Reshaper;
 use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
@@ -67,6 +68,8 @@ pub enum StatusQuery {
     ConfirmClock {
         checked_at_ms: u64,
     },
+    /// Takes a drive offline, or lets it back.
+    Drive(DriveOrder),
     /// The background workers of this node.
     Workers,
     /// The workers and outbound queues of every node.
@@ -111,7 +114,7 @@ impl StatusQuery {
             Self::Rebalance => &[Action::Rebalance],
             Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
             Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
-            Self::Service { restarts: false, .. } => &[Action::ServiceStop],
+            Self::Service { restarts: false, .. } | Self::Drive(_) => &[Action::ServiceStop],
             Self::Freeze { .. } => &[Action::ServiceFreeze],
         }
     }
@@ -218,6 +221,11 @@ impl ClusterStatus {
             StatusQuery::Activate => Ok(self.activate().await?.to_string()),
             StatusQuery::ConfirmClock { checked_at_ms } => {
                 Ok(self.confirm_clock(checked_at_ms).await?.to_string())
+            }
+            StatusQuery::Drive(order) => {
+                let drive = order.carry_out(&self.store, &self.overview).await;
+                let drive = drive.map_err(basalt_store::Error::DriveOrder)?;
+                Ok(json!({ "drive": drive, "offline": order.is_offline }).to_string())
             }
             StatusQuery::Workers => {
                 let all = self.metrics.workers().await.ok_or(basalt_store::Error::Overloaded)?;

@@ -11,13 +11,21 @@ use std::rc::Rc;
 
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
+use basalt_net::wire::message::{Call, CallAnswer};
+use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
+
+use crate::health::links::Links;
 
 type Connections = Option<Vec<NodeIndex>>;
 
 /// Asks a node, which may be this one, for the other nodes that it is connected to.
 #[derive(Clone)]
-pub struct Connectivity(Rc<dyn Fn(NodeIndex) -> LocalBoxFuture<'static, Connections>>);
+pub struct Connectivity {
+    ask: Rc<dyn Fn(NodeIndex) -> LocalBoxFuture<'static, Connections>>,
+    /// For the other questions of the readiness check.
+    pub(crate) call: Rc<dyn Fn(NodeIndex, Call) -> LocalBoxFuture<'static, Option<CallAnswer>>>,
+}
 
 impl Default for Connectivity {
     /// No node responds, so the first node with an online drive is the owner.
@@ -38,7 +46,7 @@ pub(crate) struct SetView {
 }
 
 impl SetView {
-    fn nodes(&self) -> impl Iterator<Item = &NodeIndex> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeIndex> {
         self.online.iter().chain(&self.offline)
     }
 
@@ -122,7 +130,16 @@ impl Connectivity {
     pub fn new<F: Future<Output = Connections> + 'static>(
         ask: impl Fn(NodeIndex) -> F + 'static,
     ) -> Self {
-        Self(Rc::new(move |node| Box::pin(ask(node))))
+        let call = Rc::new(|_, _| std::future::ready(None).boxed_local());
+        Self { ask: Rc::new(move |node| Box::pin(ask(node))), call }
+    }
+
+    #[must_use]
+    pub fn with_calls(
+        self,
+        call: impl Fn(NodeIndex, Call) -> LocalBoxFuture<'static, Option<CallAnswer>> + 'static,
+    ) -> Self {
+        Self { call: Rc::new(call), ..self }
     }
 
     pub(crate) async fn is_owner(&self, set: &SetView, work: &Work) -> bool {
@@ -191,6 +208,15 @@ impl Connectivity {
         is_better(&Reach::All) && self.any(&peers, is_better).await
     }
 
+    /// The connections of the node `here`, and of each peer that it reaches.
+    pub(crate) async fn links(&self, here: NodeIndex) -> Links {
+        let own = (self.ask)(here).await;
+        let ask = async |node: &NodeIndex| Some((*node, (self.ask)(*node).await?));
+        let peers = join_all(own.iter().flatten().map(&ask)).await;
+        let own = own.map(|nodes| (here, nodes));
+        Links { here, connections: peers.into_iter().flatten().chain(own).collect() }
+    }
+
     /// Whether one of the `nodes` responds and passes the `test`.
     async fn any(&self, nodes: &[NodeIndex], test: impl Fn(&Reach) -> bool) -> bool {
         join_all(distinct(nodes).map(|node| self.reach(node))).await.iter().flatten().any(test)
@@ -201,7 +227,7 @@ impl Connectivity {
     }
 
     async fn reach(&self, from: NodeIndex) -> Option<Reach> {
-        let mut nodes = self.0(from).await?;
+        let mut nodes = (self.ask)(from).await?;
         nodes.push(from);
         Some(Reach::Only(nodes))
     }

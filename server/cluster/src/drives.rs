@@ -13,6 +13,7 @@ mod contents;
 pub(crate) mod copy;
 pub mod device;
 pub mod folders;
+pub(crate) mod held;
 pub mod hung;
 pub(crate) mod label;
 pub mod location;

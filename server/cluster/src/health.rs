@@ -6,9 +6,12 @@
 mod backlog;
 mod capacity;
 mod copied;
+mod impairments;
+pub(crate) mod links;
 pub mod local_changes;
-mod maintenance;
+pub mod maintenance;
 mod minio_files;
+pub mod peer_check;
 mod probe;
 pub mod progress;
 mod readiness;
@@ -24,7 +27,8 @@ use std::time::Duration;
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Clock;
-use basalt_engine::units::SetIndex;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::Store;
 use basalt_store::warnings::Warning;
 use futures_util::FutureExt;
@@ -121,7 +125,7 @@ impl Overview {
             && let Err(obstacle) = self.check_maintenance(store).await
         {
             answer.is_good = false;
-            answer.headers.push(("x-basalt-maintenance", obstacle.to_string()));
+            answer.headers.push(("x-basalt-maintenance", obstacle.text("this node")));
         }
         answer
     }
@@ -130,11 +134,12 @@ impl Overview {
     async fn check_maintenance(&self, store: &Store) -> Result<(), MaintenanceBlocker> {
         let running = self.check.borrow().as_ref().and_then(WeakShared::upgrade);
         let check = running.unwrap_or_else(|| {
-            let (store, places, slot) = (store.clone(), self.places.clone(), self.check.clone());
+            let (store, this) = (store.clone(), self.clone());
             let last = Arc::clone(&self.sets.borrow());
             let check = async move {
-                let verdict = maintenance::check(&store, &places, &last).await;
-                slot.take();
+                let call = |node, call| this.nodes.call(node, call);
+                let verdict = maintenance::check(&store, &this.places, &last, &call).await;
+                this.check.take();
                 verdict
             };
             let check = check.boxed_local().shared();
@@ -142,6 +147,22 @@ impl Overview {
             check
         });
         check.await
+    }
+
+    /// The maintenance check for some of this node's drives.
+    pub(crate) async fn check_drives(
+        &self,
+        store: &Store,
+        stopping: &dyn Fn(SetIndex) -> DriveSet,
+    ) -> Result<(), MaintenanceBlocker> {
+        let last = Arc::clone(&self.sets.borrow());
+        let call = |node, call| self.nodes.call(node, call);
+        maintenance::check_drives(store, &self.places, &last, stopping, &call).await
+    }
+
+    /// Whether a drive answers requests now.
+    pub(crate) async fn serves(&self, store: &Store, (set, drive): (SetIndex, DriveIndex)) -> bool {
+        probe::drives(store, &self.places, set).await.drive_state(drive) != DriveState::Offline
     }
 
     /// Shows the sets, as they were when last asked.
@@ -163,6 +184,7 @@ pub async fn poll_forever(
     let shared_space = SharedSpace::of(&places);
     let mut redundancy = Redundancy::new(places.clone());
     let mut readiness = Readiness::new(connectivity);
+    let mut impairments = impairments::Impairments::default();
     let mut backlogs: Vec<Backlog> = (0..store.sets().count()).map(|_| Backlog::new()).collect();
     let mut copies = Vec::from_iter(backlogs.iter().map(|_| copied::CopyCheck::default()));
     let mut capacities = vec![LastReported::default(); store.sets().count().into()];
@@ -189,15 +211,18 @@ pub async fn poll_forever(
         let fresh = Arc::new(fresh);
         redundancy.see(&fresh);
         publish(Arc::clone(&fresh));
-        runtime.sleep(REFRESH).await;
-        if fresh.iter().all(SetState::is_at_rest) && !minio_files.is_active() {
+        impairments.update((&store, &places), &fresh, &readiness.missing_links);
+        runtime.sleep(readiness.early_pause().unwrap_or(REFRESH)).await;
+        let is_at_rest =
+            fresh.iter().all(SetState::is_at_rest) && readiness.missing_links.is_empty();
+        if is_at_rest && !minio_files.is_active() {
             store.sets().await_change_since(began).await;
         }
     }
 }
 
 /// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
-fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
+pub fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
     let state = State::of_all(sets);
     let torn = sets.iter().map(SetState::torn_drives).sum::<usize>();
     let is_good = match question {

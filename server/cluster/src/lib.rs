@@ -10,6 +10,7 @@ pub mod activation;
 pub mod clock;
 pub mod connectivity;
 pub mod core_assignment;
+pub mod drive_control;
 pub mod drives;
 pub mod format;
 pub mod health;

@@ -157,6 +157,7 @@ async fn run(mut worker: impl Worker, mut context: Context, is_retired: &dyn Fn(
             Ok(Next::Continue | Next::Now) => {}
             Ok(Next::After(delay)) => context.sleep(WorkerState::Sleeping, delay).await,
             Ok(Next::Interval) => context.sleep(WorkerState::Sleeping, schedule.interval).await,
+            Ok(Next::Never) => context.sleep_until(std::future::pending()).await,
             Err(error) => {
                 reporter.error(&error);
                 context.sleep(WorkerState::Retrying, schedule.retry).await;

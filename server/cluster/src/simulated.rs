@@ -43,6 +43,8 @@ pub struct Place {
     pub set_given_up: Cell<bool>,
     /// The operator says so whenever the place is empty.
     pub hasty_operator: Cell<bool>,
+    /// The operator has taken the drive offline.
+    pub is_held: Cell<bool>,
 }
 
 enum Contents {
@@ -68,6 +70,7 @@ impl Place {
             given_up: Cell::new(false),
             set_given_up: Cell::new(false),
             hasty_operator: Cell::new(false),
+            is_held: Cell::new(false),
         }
     }
 
@@ -252,6 +255,10 @@ impl DriveLocation for SimDriveLocation {
             }
             None => Err(Error::Unavailable { reason: "the directory is empty" }),
         }
+    }
+
+    fn is_held(&self) -> bool {
+        self.place.is_held.get()
     }
 
     async fn is_given_up(&self) -> bool {

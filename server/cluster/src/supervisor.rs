@@ -50,6 +50,10 @@ pub use metrics::MeterSnapshot;
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const POLLS_KEPT: u32 = 240;
 const SILENT: &str = "it does not answer";
+pub(crate) const HELD: &str =
+    "an administrator has taken it offline; `basalt admin drive online` brings it back";
+/// A drive that is not closed by then is fenced.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVED: &str = "its pool is removed";
 
 /// A drive location: a directory, a block device, or a simulation of one.
@@ -70,6 +74,17 @@ pub trait DriveLocation: 'static {
     fn is_set_given_up(&self) -> impl Future<Output = bool>;
     /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
     fn write_format_notice(&self) {}
+
+    /// Whether an operator has taken the drive offline.
+    fn is_held(&self) -> bool;
+
+    /// Lets go of everything at the location, because no drive is open there.
+    fn release(&self) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
+
+    /// Says that nothing uses the storage of a drive that [is held](Self::is_held).
+    fn note_closed(&self) {}
 
     /// Says that the deployment was taken over from MinIO, before the storage is opened.
     fn note_takeover(&self) {}
@@ -131,6 +146,8 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     has_warned: Cell<bool>,
     /// Since when this node has seen the place empty.
     empty_since: Cell<Option<Moment>>,
+    /// The drive that was opened last. Its storage is closed once nothing refers to it.
+    last_opened: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that is reread periodically.
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that was closed to be salvaged.
@@ -190,6 +207,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             was_open: Cell::new(false),
             has_warned: Cell::new(false),
             empty_since: Cell::new(None),
+            last_opened: RefCell::default(),
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
             last_shards: Default::default(),
@@ -263,6 +281,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.has_warned.set(false);
         self.write_format_notice(&drive);
         self.rollback.reset(freshness);
+        self.last_opened.replace(Rc::downgrade(&drive));
         *self.state.borrow_mut() = State::Open(drive);
         Ok(())
     }
@@ -460,6 +479,11 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             if self.is_removed.get() {
                 return stalls.leave(self.set_position());
             }
+            if self.location.is_held() {
+                stalls.leave(self.set_position());
+                Box::pin(self.stay_offline()).await;
+                continue;
+            }
             self.fence_if_of_lost_set(&store).await;
             self.restore_records(&store);
             self.report_corrupt_shards(&store);
@@ -472,6 +496,28 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                     self.watch_down(&store, grace_period).await;
                 }
             }
+            self.release_if_down().await;
+        }
+    }
+
+    /// Closes the drive for an operator.
+    async fn stay_offline(&self) {
+        if let State::Open(drive) | State::Silent(drive) =
+            self.state.replace(State::Down(HELD.to_owned()))
+        {
+            // An orderly close only shortens the next opening.
+            self.runtime.timeout(CLOSE_TIMEOUT, drive.close()).await;
+            drive.fence(Error::Unavailable { reason: "the drive was taken offline" });
+        }
+        self.location.release().await;
+        if self.last_opened.borrow().strong_count() == 0 {
+            self.location.note_closed();
+        }
+    }
+
+    async fn release_if_down(&self) {
+        if matches!(*self.state.borrow(), State::Down(_)) {
+            self.location.release().await;
         }
     }
 

@@ -39,6 +39,44 @@ use purge::Purger;
 use relocation::RelocationSweep;
 use uploads::UploadSweep;
 
+/// The periods of a set's workers. Simulations shorten some of them.
+pub struct Timers {
+    pub purge_pause: Duration,
+    pub eviction: Limits,
+    pub comparison_interval: Duration,
+    pub widening_interval: Duration,
+    pub upload_expiry: Setting<UploadExpiry>,
+}
+
+impl Timers {
+    /// Those of production.
+    pub fn new(upload_expiry: Setting<UploadExpiry>) -> Self {
+        Self {
+            purge_pause: purge::PAUSE,
+            eviction: Limits::default(),
+            comparison_interval: comparison::INTERVAL,
+            widening_interval: widening::INTERVAL,
+            upload_expiry,
+        }
+    }
+}
+
+/// Starts the workers for the cluster records, on one core of every node.
+pub fn start_for_records(
+    (runner, ownership): (&Runner, Ownership),
+    store: &Store,
+    reach: Reachability,
+    supported_level: upgrade::SupportedLevel,
+) {
+    store.runtime().spawn(revocations::task((runner, ownership.clone()), store));
+    store.runtime().spawn(record_sync::task(
+        (runner, ownership),
+        &store.for_records(),
+        reach,
+        supported_level,
+    ));
+}
+
 /// The workers of one erasure set on this node.
 #[derive(Clone)]
 pub struct SetWorkers {
@@ -55,21 +93,25 @@ impl SetWorkers {
 
     /// Starts all workers with their production schedules.
     pub fn start(&self, upload_expiry: Setting<UploadExpiry>) {
-        for task in [
-            self.healing(),
-            self.purge(purge::PAUSE, Limits::default()),
-            self.orphan_sweep(),
-            self.relocation_sweep(),
-            self.comparison(comparison::INTERVAL),
-            self.widening(widening::INTERVAL),
-            self.rebalance(),
-            self.upload_sweep(upload_expiry),
-        ]
-        .into_iter()
-        .chain(self.conversion())
-        {
+        for (_, task) in self.all(Timers::new(upload_expiry)) {
             self.store.runtime().spawn(task);
         }
+    }
+
+    /// The task of every worker, with its name.
+    pub fn all(&self, timers: Timers) -> Vec<(&'static str, WorkerTask)> {
+        let mut tasks = vec![
+            (Healer::NAME, self.healing()),
+            (Purger::NAME, self.purge(timers.purge_pause, timers.eviction)),
+            (OrphanSweep::NAME, self.orphan_sweep()),
+            (RelocationSweep::NAME, self.relocation_sweep()),
+            (Comparison::NAME, self.comparison(timers.comparison_interval)),
+            (widening::Widening::NAME, self.widening(timers.widening_interval)),
+            (rebalance::SetRebalancer::NAME, self.rebalance()),
+            (UploadSweep::NAME, self.upload_sweep(timers.upload_expiry)),
+        ];
+        tasks.extend(self.conversion().map(|task| (conversion::Conversion::NAME, task)));
+        tasks
     }
 
     pub fn healing(&self) -> WorkerTask {

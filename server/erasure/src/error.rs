@@ -3,6 +3,7 @@
 
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
+use basalt_net::effect::Effect;
 
 use crate::key_service::KeyServiceError;
 use crate::version::VersionName;
@@ -64,6 +65,11 @@ pub enum Error {
     Unavailable { set: SetIndex, action: &'static str, short_by: u32 },
     #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
     QuotaExceeded { bytes_max: u64 },
+    #[error(
+        "the parts of the bucket's unfinished uploads exceed its quota of {bytes_max} bytes; \
+         complete or abort other uploads, or raise the quota"
+    )]
+    PartsExceedQuota { bytes_max: u64 },
     #[error("the drives of erasure {} are full", set_name::of(*set))]
     Full { set: SetIndex },
     /// The outcome could not be learned in time: it may or may not have happened. Where the set `is_full`, too
@@ -105,6 +111,9 @@ pub enum Error {
     /// A reshape is refused, or its plan cannot be decoded.
     #[error("{0}")]
     Reshape(String),
+    /// A drive cannot be taken offline or online.
+    #[error("{0}")]
+    DriveOrder(String),
     /// The takeover from MinIO does not allow the request.
     #[error("{0}")]
     Takeover(String),
@@ -144,7 +153,7 @@ pub enum Error {
     #[error("request body: {0}")]
     Body(#[from] SourceError),
     #[error(
-        "the node has too much work in flight, or its memory for object data is in use; try again"
+        "the drives or the node have too much work, or the memory for object data is in use; try again"
     )]
     Overloaded,
     /// Other writes took the slot or outbid the ballots, or the set's map kept changing.
@@ -189,6 +198,25 @@ impl Error {
 
     pub fn unknown(set: SetIndex) -> Self {
         Self::Unknown { set, is_full: false }
+    }
+
+    /// What this error says of the write that it has ended.
+    pub fn effect(&self) -> Effect {
+        if matches!(self, Self::Unknown { .. }) { Effect::Unknown } else { Effect::NotDone }
+    }
+
+    /// The error that a write on `set` reports, if this one has stopped it with that `effect`.
+    #[must_use]
+    pub fn reported(self, effect: Effect, set: SetIndex) -> Self {
+        match (effect, self) {
+            (Effect::NotDone, error) | (_, error @ Self::Unknown { .. }) => error,
+            (_, Self::Full { set }) => Self::Unknown { set, is_full: true },
+            (_, Self::Unavailable { set, .. }) => Self::unknown(set),
+            (_, error) => {
+                tracing::debug!(set = set.0, %error, "the outcome of a write is unknown");
+                Self::unknown(set)
+            }
+        }
     }
 }
 

@@ -36,6 +36,7 @@ mod current;
 mod decided_write;
 mod expired_write;
 pub mod head;
+mod interrupted_write;
 pub(crate) mod moved_log;
 mod moved_write;
 pub mod noncurrent;

@@ -33,6 +33,7 @@ mod feature;
 pub mod idle;
 mod incarnations;
 pub mod maps;
+mod overload;
 mod pending_replication;
 pub mod query;
 pub mod reachability;

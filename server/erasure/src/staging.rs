@@ -27,6 +27,7 @@ mod catch_up;
 mod encode;
 pub mod hashing;
 pub mod intake;
+pub mod long_writes;
 mod open_ended;
 mod overflow;
 pub mod restage;
@@ -62,6 +63,7 @@ pub struct StagerState {
     compression: RefCell<Option<Policy>>,
     compression_counts: RefCell<CompressionCounts>,
     spaces: overflow::SpaceCache,
+    long_writes: RefCell<long_writes::LongWrites>,
 }
 
 impl StagerState {
@@ -85,6 +87,7 @@ impl StagerState {
             compression: RefCell::default(),
             compression_counts: RefCell::default(),
             spaces: overflow::SpaceCache::default(),
+            long_writes: RefCell::default(),
             write_budget,
         })
     }
@@ -138,7 +141,7 @@ impl Stager {
             (self.sets().parity(place.set, class), self.sets().drive_states(place.set));
         // Otherwise the payload would be coded twice. With more full drives, the set counts as full.
         let without_full = DriveStates { failed: states.failed | states.full, ..states };
-        if (1..parity.into()).contains(&states.full.len())
+        if (1..=parity.into()).contains(&states.full.len())
             && let Ok(params) =
                 self.layout_params_for(place, parity, answered - states.full, &without_full)
         {

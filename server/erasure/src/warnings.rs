@@ -1,5 +1,5 @@
-//! The conditions that a node reports beside the state of its erasure sets. In each, the node keeps
-//! data or holds work back because it is in doubt, and an operator may have to act.
+//! The conditions that a node reports beside the state of its erasure sets. In each, the node still
+//! serves, but an operator may have to act.
 //!
 //! The health endpoints, the metrics, `admin info` and the console all show this one list. The code
 //! that raises a warning also logs it.
@@ -18,10 +18,15 @@ pub enum Warning {
     Copy,
     /// Data was due to be deleted, but nothing proves that it is unneeded.
     KeptData,
+    /// A node is full, slow or partly connected.
+    Impaired,
+    /// A TLS certificate is about to expire.
+    Certificate,
 }
 
 impl Warning {
-    pub const ALL: [Self; 3] = [Self::Clock, Self::Copy, Self::KeptData];
+    pub const ALL: [Self; 5] =
+        [Self::Clock, Self::Copy, Self::KeptData, Self::Impaired, Self::Certificate];
 
     /// The name in metric labels and in the admin API.
     pub fn name(self) -> &'static str {
@@ -34,6 +39,8 @@ impl Warning {
             Self::Clock => "x-basalt-clock",
             Self::Copy => "x-basalt-copy",
             Self::KeptData => "x-basalt-kept-data",
+            Self::Impaired => "x-basalt-impaired",
+            Self::Certificate => "x-basalt-certificate",
         }
     }
 }

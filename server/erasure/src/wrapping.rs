@@ -37,6 +37,13 @@ impl RewrapReminder {
     }
 }
 
+/// The result of one attempt to move keys or secrets under the current configuration.
+pub struct RewrapStep {
+    pub failure: Option<String>,
+    /// The time until the next attempt. `None` if only another configuration can change the result.
+    pub pause: Option<std::time::Duration>,
+}
+
 impl WrappingKeys {
     pub fn reminder(&self) -> RewrapReminder {
         RewrapReminder { is_pending: self.keys.len() > 1 }

@@ -21,6 +21,7 @@ mod router;
 mod takeover;
 mod trace;
 mod wiring;
+mod workers;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;

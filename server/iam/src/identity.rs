@@ -42,7 +42,9 @@ use cache::IamCache;
 use sessions::IssuedSessions;
 
 pub use delegation::{Delegator, TableGrant, VendedAccess, is_own_access_token};
+pub use key_renewal::KeyRenewal;
 pub use keyring::Keys;
+pub use ldap_sync::LdapSynced;
 pub use locked_secrets::{LockedSecret, LockedSecrets};
 pub use minio_sessions::MinioSession;
 pub use records::{

@@ -143,11 +143,25 @@ impl S3Api {
         ) {
             self.auth.check_acl(request.bucket(), &request.headers).await?;
         }
+        self.await_drives(&request).await?;
         watch.reserve(list_objects::memory_bytes(&request)).await?;
         let requester = authorized.requester();
         let outcome = self.perform(&request, authorized, body, watch).await;
         request.event_context.pending.stored().await?;
         auth::hide_absence(&requester, &needs, outcome)
+    }
+
+    /// Requests for objects and listings wait while the drives are overloaded. Those for a bucket's
+    /// settings do not, so that an operator can still deny the load.
+    async fn await_drives(&self, request: &Request) -> Result<(), S3Error> {
+        use Operation::{ListObjectVersions, ListObjects, ListObjectsV2};
+        let key = request.target.key.as_deref();
+        if key.is_some()
+            || matches!(request.operation, ListObjects | ListObjectsV2 | ListObjectVersions)
+        {
+            self.auth.store.admit(request.bucket(), key).await?;
+        }
+        Ok(())
     }
 
     /// Handles the operations whose authorization depends on their body or on stored state.

@@ -233,7 +233,7 @@ impl From<basalt_store::Error> for S3Error {
         match &error {
             E::NoSuchBucket => S3Error::of(Code::NoSuchBucket),
             E::BucketExists => S3Error::of(Code::BucketAlreadyOwnedByYou),
-            E::QuotaExceeded { .. } => S3Error::with_reason(
+            E::QuotaExceeded { .. } | E::PartsExceedQuota { .. } => S3Error::with_reason(
                 Code::BucketQuotaExceeded,
                 "Bucket quota exceeded",
                 sentence(&error.to_string()),
@@ -302,6 +302,7 @@ impl From<basalt_store::Error> for S3Error {
             E::Minio(_) | E::TakeoverDelayed(_) => with_text(Code::ServiceUnavailable),
             E::Takeover(_)
             | E::Reshape(_)
+            | E::DriveOrder(_)
             | E::InactiveCopy
             | E::Backup { is_temporary: false, .. } => with_text(Code::InvalidRequest),
             E::Backup { .. } => with_text(Code::ServiceUnavailable),

@@ -5,8 +5,10 @@
 //! [`events`] delivers the events that wait on an erasure set.
 
 pub mod events;
+pub mod ldap_sync;
 pub mod lifecycle;
 pub mod remote;
 pub mod replication;
+pub mod rewrap;
 pub mod sites;
 pub mod tiers;

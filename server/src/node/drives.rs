@@ -12,16 +12,16 @@ use basalt_cluster::format::Plan;
 use basalt_cluster::local_drives::{self, CoreSupervisors, LocalSupervisor};
 use basalt_cluster::peers::connection::NodePeers;
 use basalt_cluster::positions::{SetPositions, deployment_ownership};
-use basalt_cluster::runner::{Runner, Scope, Setting};
+use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::{DriveSupervisor, Sizes};
-use basalt_cluster::workers::{SetWorkers, map_refresh, record_sync, revocations, upgrade};
+use basalt_cluster::workers::{self, SetWorkers, map_refresh, upgrade};
+use basalt_config::pacing::ExpiryPace;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_http::server::Server;
 use basalt_net::cores::{Owner, cores_among};
-use basalt_services::lifecycle;
 use basalt_settings::dynamic::LiveSettings;
 use basalt_store::Store;
 
@@ -202,18 +202,18 @@ fn start_set_services(
         if !wanted(set) || cores_among(owners).first() != Some(&store.runtime().core()) {
             continue;
         }
-        let positions = || SetPositions::new(nodes[index].clone(), here);
-        server.replicator().start_for_set(
-            runner,
-            set,
-            positions().spread_ownership(runner, store, set),
+        let positions = SetPositions::new(nodes[index].clone(), here);
+        let owners = (
+            positions.ownership(runner, store, set),
+            positions.spread_ownership(runner, store, set),
         );
-        let ownership = positions().ownership(runner, store, set);
-        let adjusted = Rc::clone(adjusted);
-        let pace = Setting::new(move || adjusted.borrow().expiry);
-        basalt_services::events::start(runner, ownership.clone(), store, set, &server.notifier());
-        lifecycle::start(runner, (Scope::Set(set), ownership), store, server.notifier(), pace);
+        server.start_set_workers(runner, set, owners, expiry_pace(adjusted));
     }
+}
+
+fn expiry_pace(adjusted: &LiveSettings) -> Setting<ExpiryPace> {
+    let adjusted = Rc::clone(adjusted);
+    Setting::new(move || adjusted.borrow().expiry)
 }
 
 fn supported_level(peers: Option<&NodePeers>) -> upgrade::SupportedLevel {
@@ -234,13 +234,12 @@ pub(super) fn start_deployment_workers(
     let here = shared.config.this();
     let ownership =
         deployment_ownership(runner, store, distributed::nodes(&shared.config, here), here);
-    store.runtime().spawn(revocations::task((runner, ownership.clone()), store));
-    store.runtime().spawn(record_sync::task(
-        (runner, ownership.clone()),
-        &store.for_records(),
+    workers::start_for_records(
+        (runner, ownership),
+        store,
         shared.reach.clone(),
         supported_level(peers),
-    ));
+    );
 }
 
 /// Starts lifecycle, replication, site sync and LDAP sync in the same way.
@@ -257,14 +256,5 @@ fn start_deployment_services(
     let here = shared.config.this();
     let ownership =
         deployment_ownership(runner, store, distributed::nodes(&shared.config, here), here);
-    let ldap = ownership.clone();
-    store
-        .runtime()
-        .spawn(server.token_service().sync_ldap_forever(async move || ldap.is_owner().await));
-    server.site_replicator().start(runner, ownership.clone());
-    server.catalog().start_maintenance(runner, ownership.clone());
-    server.replicator().start_until_upgraded(runner, ownership.clone());
-    let adjusted = Rc::clone(adjusted);
-    let pace = Setting::new(move || adjusted.borrow().expiry);
-    lifecycle::start(runner, (Scope::Deployment, ownership), store, server.notifier(), pace);
+    server.start_deployment_workers(runner, ownership, expiry_pace(adjusted));
 }

@@ -100,6 +100,9 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let certificates = config.certificates.as_ref();
         let acceptor = certificates.map(|found| Acceptor::watch(runtime, found)).transpose();
         let acceptor = acceptor.map_err(std::io::Error::other)?;
+        if let Some(acceptor) = acceptor.clone().filter(|_| runtime.core().0 == 0) {
+            runtime.spawn(super::certificate_expiry::watch(server.store().clone(), acceptor));
+        }
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let limits = Limits::of_clients(config.connections_bytes, files / u64::from(config.cores));
         let (runtime, clients) = (runtime.clone(), Admissions::new(limits));

@@ -12,9 +12,11 @@ use std::sync::Arc;
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::activation;
+use basalt_cluster::drive_control::DriveOrder;
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::initialize::BootstrapRound;
+use basalt_cluster::health::peer_check;
 use basalt_cluster::job_router::JobRouter;
 use basalt_cluster::peers::nodes::Nodes;
 use basalt_cluster::pool_change::PoolChange;
@@ -137,6 +139,15 @@ impl Service for RunningPeerService {
             }
             Call::Report { name } if name == activation::RECHECK_CALL => {
                 self.clone().recheck_copy().boxed_local()
+            }
+            Call::Report { name } if name.starts_with(peer_check::WRITES_REPORT) => {
+                peer_check::report_writes(self.store.clone(), name).boxed_local()
+            }
+            Call::Report { name } if let Some(order) = DriveOrder::of_report(&name) => {
+                let (store, overview) = (self.store.clone(), self.reshaper.overview.clone());
+                async move { order.carry_out(&store, &overview).await }
+                    .map(|it| it.map_or_else(CallAnswer::Refused, CallAnswer::Report))
+                    .boxed_local()
             }
             Call::Report { name } => self.report(name),
             Call::Tell { topic, after } => {

@@ -207,8 +207,6 @@ pub(super) fn serve_s3(
     store.keyring().use_services(config.kms.clients(store.runtime(), &connect));
     let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
-        runtime.spawn(store.keyring().rewrap_at_start());
-        runtime.spawn(server.identities().clone().renew_keys_at_start());
         let locked_secrets = Arc::clone(&shared.locked_secrets);
         runtime.spawn(server.identities().clone().report_locked_secrets(locked_secrets));
     }

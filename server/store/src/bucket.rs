@@ -12,6 +12,7 @@
 pub(crate) mod encryption;
 pub(crate) mod lock;
 mod minio;
+pub(crate) mod parts;
 pub(crate) mod quota;
 pub(crate) mod rules;
 pub(crate) mod setting;
@@ -24,7 +25,8 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Incarnation, OperationId};
+use basalt_engine::units::{Incarnation, OperationId, SetIndex};
+use basalt_net::effect::{Effect, Intent};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 
@@ -68,6 +70,7 @@ pub struct BucketsState {
 
     settings: PerBucket<CachedSettings>,
     quotas: QuotaCache,
+    part_quotas: QuotaCache,
     lifecycle_rules: LifecycleRulesCache,
 }
 
@@ -87,6 +90,7 @@ impl BucketsState {
             lister: lister.clone(),
             settings: PerBucket::default(),
             quotas: QuotaCache::default(),
+            part_quotas: QuotaCache::default(),
             lifecycle_rules: LifecycleRulesCache::default(),
         })
     }
@@ -331,12 +335,20 @@ impl Buckets {
             let registers = self.registers();
             let write = registers.write_bucket(name, &closing, &before);
             let operation = write.await?;
-            self.close(name, closing, operation).await
+            let mut effect = Effect::NotDone.after(Intent::Written(Effect::Done));
+            let closed = self.close(name, closing, operation, &mut effect).await;
+            closed.map_err(|error| error.reported(effect, SetIndex(0)))
         })
     }
 
     /// The second half of a deletion, from "closing" decided by `operation` to deleted or open again.
-    async fn close(&self, name: &str, closing: Value, operation: OperationId) -> Result<()> {
+    async fn close(
+        &self,
+        name: &str,
+        closing: Value,
+        operation: OperationId,
+        effect: &mut Effect,
+    ) -> Result<()> {
         let incarnation = closing.incarnation;
         let emptied = match self.close_on_quorums(incarnation).await {
             Ok(()) => self.is_empty(name, incarnation).await,
@@ -363,6 +375,7 @@ impl Buckets {
             return Ok(());
         }
         self.registers().open_bucket(name, closing, operation).await?;
+        *effect = effect.after(Intent::Withdrawn);
         emptied.and(Err(Error::BucketNotEmpty))
     }
 
@@ -393,7 +406,7 @@ impl Buckets {
             Err(error) => return Err(error),
         };
         let finished = match left.state {
-            State::Closing => self.close(name, left, operation).await,
+            State::Closing => self.close(name, left, operation, &mut Effect::Unknown).await,
             State::Opening | State::Open => {
                 self.registers().open_bucket(name, left, operation).await
             }

@@ -34,7 +34,7 @@ use crate::wrapping::{KEY_BYTES, WrappingKeys};
 use cache::{KekCache, Purpose};
 use wrapped::{KekName, WrappedKek};
 
-pub use rewrap::KeyTest;
+pub use rewrap::{KeyTest, ROTATION_INTERVAL, Rewrapper};
 
 /// For how long a core relies on having found no named key.
 const ABSENCE_LASTS: Duration = Duration::from_secs(10);

@@ -41,10 +41,11 @@ pub mod upload;
 mod value;
 
 pub use basalt_erasure::*;
+pub use bucket::parts::PartUsage;
 pub use bucket::watch::BucketWatch;
 pub use bucket::{Buckets, incarnation_of};
 pub use event_queue::{EventBatch, EventQueue, EventScan, OpenBatch, set_aside_queue};
-pub use keyring::{KeyTest, Keyring};
+pub use keyring::{KeyTest, Keyring, ROTATION_INTERVAL, Rewrapper};
 pub use layer::Layer;
 pub use list::Lister;
 pub use membership::SetMembership;

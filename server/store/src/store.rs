@@ -129,6 +129,17 @@ impl Layers {
 }
 
 impl Store {
+    /// Waits until a client's request for an object, or without a `key` for many, may begin.
+    /// Fails if the drives are so overloaded that it would wait too long.
+    pub async fn admit(&self, bucket: &str, key: Option<&[u8]>) -> crate::Result<()> {
+        let sets = self.sets();
+        // Placing the key costs a hash, which no request should pay unless it may have to wait.
+        if sets.has_room_everywhere() {
+            return Ok(());
+        }
+        sets.admit(key.map(|key| self.registers().place(bucket, key).set)).await
+    }
+
     pub fn new(
         mailbox: impl Mailbox,
         runtime: impl Into<RuntimeHandle>,

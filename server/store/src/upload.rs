@@ -261,12 +261,12 @@ impl Uploads {
     }
 
     /// Runs a later step of a request, on the upload's new set if it has moved since it was routed.
-    async fn following_moves(
+    async fn following_moves<T>(
         &self,
         bucket: &str,
         names: &UploadLocation,
-        step: impl AsyncFn(&Self, &UploadLocation) -> Result<()>,
-    ) -> Result<()> {
+        step: impl AsyncFn(&Self, &UploadLocation) -> Result<T>,
+    ) -> Result<T> {
         retry_moved(async || {
             let home = self.objects().route_when_open(bucket, names.object.name()).await?;
             let names = UploadLocation { place: home.place, ..names.clone() };

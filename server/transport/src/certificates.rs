@@ -8,6 +8,7 @@
 mod ca_flag;
 mod client;
 mod pair;
+mod validity;
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -30,6 +31,7 @@ use rustls::{
 
 pub use client::ClientCertificate;
 use pair::Pair;
+pub use validity::Validity;
 
 /// The ALPN protocol name of peer connections.
 pub const PEERS: &[u8] = b"basalt-peer";
@@ -101,6 +103,16 @@ impl Certificates {
         config.ignore_client_order = has_aes_instructions();
         config.enable_secret_extraction = true;
         Ok(Arc::new(config))
+    }
+
+    /// Of the certificates that [`Self::load`] would present now.
+    pub fn validities(&self) -> Vec<Validity> {
+        let (provider, others) = (provider(), self.subdirectories().unwrap_or_default());
+        let of = |directory: &PathBuf| {
+            let Pair(pair) = Pair::load(directory, &provider).ok()?;
+            Validity::of(directory.join(CERTIFICATE), pair.end_entity_cert().ok()?)
+        };
+        [&self.directory].into_iter().chain(&others).filter_map(of).collect()
     }
 
     /// For connections to other nodes. They are trusted if an authority of `CAs`, of this machine, or

@@ -27,7 +27,7 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::certificates::{CertificateLoadError, Certificates, PEERS};
+use crate::certificates::{CertificateLoadError, Certificates, PEERS, Validity};
 use handshake::Handshake;
 use record::Library;
 pub use session::Session;
@@ -49,7 +49,7 @@ const NOT_SECURE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain
 /// The TLS configuration for one core's new connections.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Rc<RefCell<Arc<ServerConfig>>>,
+    config: Rc<RefCell<(Arc<ServerConfig>, Vec<Validity>)>>,
     clock: CoreRuntime,
 }
 
@@ -60,7 +60,7 @@ impl Acceptor {
         certificates: &Certificates,
     ) -> Result<Self, CertificateLoadError> {
         let mut stamp = certificates.stamp();
-        let config = Rc::new(RefCell::new(certificates.load()?));
+        let config = Rc::new(RefCell::new((certificates.load()?, certificates.validities())));
         let (current, clock, certificates) =
             (Rc::clone(&config), runtime.clone(), certificates.clone());
         runtime.spawn(async move {
@@ -73,7 +73,7 @@ impl Acceptor {
                 stamp = now;
                 match certificates.load() {
                     Ok(loaded) => {
-                        *current.borrow_mut() = loaded;
+                        *current.borrow_mut() = (loaded, certificates.validities());
                         tracing::info!("certificates changed: new connections get the new ones");
                     }
                     Err(error) => {
@@ -85,9 +85,14 @@ impl Acceptor {
         Ok(Self { config, clock: runtime.clone() })
     }
 
+    /// Of the certificates in use.
+    pub fn validities(&self) -> Vec<Validity> {
+        self.config.borrow().1.clone()
+    }
+
     /// Performs the TLS handshake. On failure, notifies the client if possible and returns `None`.
     pub async fn accept(&self, stream: TcpStream) -> Option<SecureStream> {
-        let config = self.config.borrow().clone();
+        let config = self.config.borrow().0.clone();
         let outcome = self.clock.timeout(HANDSHAKE, SecureStream::accept(stream, config)).await;
         let outcome = outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
         outcome.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed")).ok()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Spawn;
+use basalt_cluster::runner::Runner;
 use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::{begin, complete, content_md5, keyed, master};
 use basalt_fixture::world::{Response, World, crc32, etag, refused, world};
@@ -11,6 +11,7 @@ use basalt_s3::protocol::encryption::{
 };
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{TestRequest, bytes};
+use basalt_services::rewrap;
 use basalt_store::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -26,7 +27,7 @@ const PACKAGE: usize = 64 << 10;
 /// As after a start with these keys.
 fn restart(world: &World, wrapping: WrappingKeys) {
     world.store.keyring().wrap_with(wrapping);
-    world.runtime.spawn(world.store.keyring().rewrap_at_start());
+    rewrap::start_for_keys(&Runner::new(world.runtime.clone()), &world.store);
     world.simulation.run_for(Duration::from_secs(1));
 }
 

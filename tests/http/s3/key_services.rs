@@ -5,7 +5,8 @@ mod losses;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_cluster::runner::Runner;
+use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_fixture::admin::{ROOT, ask};
 use basalt_fixture::key_hosts::{CACHE_TIME, KES, KeyHosts, VAULT, Variables};
@@ -13,6 +14,7 @@ use basalt_fixture::requests::{begin, complete, master, put_part};
 use basalt_fixture::world::{Response, World, refused, world};
 use basalt_s3::protocol::encryption::{AES, ALGORITHM, KEY_ID, KMS};
 use basalt_s3::testing::NOW_MS;
+use basalt_services::rewrap;
 use basalt_store::testing::WALL_START_MS;
 use basalt_store::wrapping::WrappingKeys;
 use serde_json::json;
@@ -45,7 +47,7 @@ impl Test {
     }
 
     fn start_rewrapping(&self) {
-        self.world.runtime.spawn(self.world.store.keyring().rewrap_at_start());
+        rewrap::start_for_keys(&Runner::new(self.world.runtime.clone()), &self.world.store);
         self.pass(Duration::from_secs(2));
     }
 

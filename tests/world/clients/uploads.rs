@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use basalt_engine::record::{Etag, PAYLOADS_INLINE_MAX};
 use basalt_engine::seam::Clock;
-use basalt_store::{CompletionClaims, Condition, NewUpload, PartName};
+use basalt_store::{CompletionClaims, Condition, Error, NewUpload, PartName};
 use bytes::Bytes;
 use md5::Md5;
 
@@ -85,7 +85,7 @@ impl Client {
         value: u16,
     ) {
         let client = format!("client {} completes an upload", self.number);
-        let mut began = None;
+        let (mut began, mut is_unknown) = (None, false);
         for _ in 0..4 {
             let (name, id, parts) = (key.clone(), id.clone(), parts.clone());
             let observer = self.shared.observer.clone();
@@ -103,6 +103,7 @@ impl Client {
             let began = *began.get_or_insert(start);
             let register = Name::Key(bucket, key.clone());
             let end = self.runtime.now();
+            is_unknown |= matches!(answer, Answer::Lost | Answer::Done(Err(Error::Unknown { .. })));
             if bucket == KEEPS {
                 let name = answer.done().and_then(|written| written.name);
                 self.note_version(&key, began, Some(value), name);
@@ -118,6 +119,10 @@ impl Client {
                 }
                 Answer::Done(Err(_)) | Answer::Lost => break,
             }
+        }
+        if !is_unknown {
+            // As SDKs do. After definite errors, the object must not appear even then.
+            return self.abort(bucket, key, id).await;
         }
         let register = Name::Key(bucket, key);
         let began = began.expect("tried once at least");

@@ -73,6 +73,22 @@ def replace_a_drive(lab: Lab, shell: Text, page: Text, messages: Text, device: T
     verify_without(node, 1, 3)
 
 
+@procedure("runbooks/replace-a-drive.md#repair-or-reseat-a-drive")
+def repair_a_drive(lab: Lab, page: Text) -> None:
+    node = lab.server()
+    node.upload("store/photos")
+    names = {"ALIAS": "store", "$DRIVE": "/mnt/drive2"}
+    node.attach(NEW_DEVICE, 2 * GIB)
+    for make in ["mkfs.xfs -fq", "mkfs.ext4 -Fq"]:
+        node.run(page("offline", names))
+        await_state(node, "degraded")
+        node.upload("store/photos", make.split()[0])
+        node.run(f"{make} {NEW_DEVICE} && mount {NEW_DEVICE} /mnt/drive2 && chown basalt: /mnt/drive2")
+        node.run(page("online", names))
+        await_state(node, "healthy")
+    verify_without(node, 1, 3)
+
+
 @procedure("runbooks/replace-a-drive.md#replace-a-block-device", "operating/deployment.md#block-devices")
 def replace_a_block_device(lab: Lab, _: Text, devices: Text) -> None:
     node, name = lab.node(), "/dev/disk/by-partlabel/basalt"

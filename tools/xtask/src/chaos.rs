@@ -18,6 +18,7 @@ mod load;
 mod logs;
 mod mounts;
 mod neighbours;
+mod power;
 mod quorum;
 mod register;
 
@@ -87,6 +88,8 @@ enum Phase {
     Kill,
     /// One drive of four, each on a file system of its own, hangs
     Hang,
+    /// The machine loses power, and four drives lose their write caches
+    Power,
     /// The server starts while directories of drives are still empty
     Mounts,
     /// Nodes are killed, frozen and cut off, and their drives destroyed
@@ -116,7 +119,7 @@ enum Phase {
 
 impl Phase {
     fn is_of_nodes(self) -> bool {
-        !matches!(self, Self::Drives | Self::Kill | Self::Hang | Self::Mounts)
+        !matches!(self, Self::Drives | Self::Kill | Self::Hang | Self::Power | Self::Mounts)
     }
 
     /// Of the phases for degraded clusters.
@@ -183,6 +186,9 @@ fn run_single(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
             }
             if options.includes(Phase::Hang) && layout == Layout::FOUR {
                 verdict += hang::run(program, folder, seed, options.short);
+            }
+            if options.includes(Phase::Power) && layout == Layout::FOUR {
+                verdict += power::run(program, folder, seed, cycles);
             }
             verdict
         })?;

@@ -90,7 +90,21 @@ pub struct MinioMessage {
     pub data: Bytes,
 }
 
+/// The name of an echo request is this, repeated until it is longer than a jumbo frame.
+const ECHO: &str = "echo";
+const ECHO_BYTES: usize = 10 << 10;
+
 impl Call {
+    /// Tests whether full-sized packets pass in both directions. A node of an earlier release returns
+    /// the name in its refusal.
+    pub(crate) fn echo() -> Self {
+        Self::Report { name: ECHO.repeat(ECHO_BYTES / ECHO.len()) }
+    }
+
+    pub(crate) fn is_echo(&self) -> bool {
+        matches!(self, Self::Report { name } if name.starts_with(ECHO))
+    }
+
     /// The first message version that has this call.
     pub fn since(&self) -> u8 {
         match self {

@@ -56,6 +56,11 @@ impl AdminApi {
                 let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
                 quota::document(bucket.quota_bytes)
             }
+            Call::Parts => {
+                let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
+                let usage = self.store.buckets().part_usage(bucket.incarnation).await?;
+                serde_json::json!({ "parts": usage.parts, "size": usage.bytes }).to_string().into()
+            }
             Call::SetQuota => {
                 let bytes_max = quota::parse(body)?;
                 self.store.buckets().set_quota(&named.unwrap_or_default(), bytes_max).await?;

@@ -14,6 +14,8 @@ pub enum Call {
     Import,
     Quota,
     SetQuota,
+    /// The parts of unfinished uploads.
+    Parts,
 }
 
 impl Call {
@@ -22,6 +24,7 @@ impl Call {
             ("GET", "export-bucket-metadata") => Some(Self::Export),
             ("PUT", "import-bucket-metadata") => Some(Self::Import),
             ("GET", "get-bucket-quota") => Some(Self::Quota),
+            ("GET", "unfinished-parts") => Some(Self::Parts),
             ("PUT", "set-bucket-quota") => Some(Self::SetQuota),
             _ => None,
         }
@@ -31,14 +34,14 @@ impl Call {
         match self {
             Self::Export => Action::ExportBucketMetadata,
             Self::Import => Action::ImportBucketMetadata,
-            Self::Quota => Action::GetBucketQuota,
+            Self::Quota | Self::Parts => Action::GetBucketQuota,
             Self::SetQuota => Action::SetBucketQuota,
         }
     }
 
     pub fn carries(self) -> BodyFormat {
         match self {
-            Self::Export | Self::Quota => BodyFormat::Nothing,
+            Self::Export | Self::Quota | Self::Parts => BodyFormat::Nothing,
             Self::Import => BodyFormat::Archive,
             Self::SetQuota => BodyFormat::Plain,
         }
@@ -47,7 +50,7 @@ impl Call {
     pub fn answers(self) -> BodyFormat {
         match self {
             Self::Export => BodyFormat::Archive,
-            Self::Import | Self::Quota => BodyFormat::Plain,
+            Self::Import | Self::Quota | Self::Parts => BodyFormat::Plain,
             Self::SetQuota => BodyFormat::Nothing,
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::local_drives::CoreSupervisors;
+use basalt_cluster::runner::{Runner, Setting};
 use basalt_cluster::supervisor::MeterSnapshot;
 use basalt_engine::runtime::CoreId;
 use basalt_engine::seam::{Clock, Moment, Spawn, SpawnBlocking};
@@ -78,6 +79,7 @@ struct Inodes {
 
 impl Gauges {
     pub fn new(
+        runner: &Runner,
         store: Store,
         places: Rc<DeploymentInventory>,
         hosts: CoreSupervisors,
@@ -85,9 +87,9 @@ impl Gauges {
     ) -> Self {
         let inodes = hosts.keys().map(|set_position| (*set_position, Rc::default())).collect();
         let is_first = store.runtime().core() == CoreId(0);
-        let pause = move || adjusted.borrow().expiry.interval;
-        let scanner =
-            is_first.then(|| UsageScanner::new(store.clone(), places.nodes.len() as u32, pause));
+        let pause = Setting::new(move || adjusted.borrow().expiry.interval);
+        let scanner = is_first
+            .then(|| UsageScanner::start(runner, store.clone(), places.nodes.len() as u32, pause));
         Self { began: store.runtime().now(), store, places, hosts, inodes, scanner }
     }
 

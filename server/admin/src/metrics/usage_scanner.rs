@@ -9,16 +9,23 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use basalt_config::pacing::sleep_unless_changed;
+use basalt_cluster::runner::{
+    Context, Next, Ownership, Runner, Schedule, Scope, Setting, SettingWatch, StepResult, Worker,
+};
 use basalt_engine::seam::{Clock, Moment, Spawn, WallMs};
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, Keyspace};
 use basalt_store::version::VersionName;
-use basalt_store::{ChangeFeeds, DAY_MS, Error, ListVersions, ListedVersion, Result, Store};
+use basalt_store::{
+    ChangeFeeds, DAY_MS, Error, ListVersions, ListedVersion, PartUsage, Result, Store,
+};
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 
 use super::Text;
 
@@ -66,6 +73,7 @@ const VERSIONS: [Range; 7] = [
 struct Distribution {
     sizes: [u64; SIZES.len()],
     versions: [u64; VERSIONS.len()],
+    parts: PartUsage,
 }
 
 /// The results for buckets that have not changed since they were listed.
@@ -132,57 +140,75 @@ pub(super) struct UsageScanner {
     store: Store,
     nodes: u32,
     /// Between two passes, as it is set now.
-    pause: Box<dyn Fn() -> Duration>,
+    pause: Setting<Duration>,
     /// It walks, or pauses.
     is_busy: Cell<bool>,
     /// Pages since the last rest, and how long they took.
     unrested: Cell<(u32, Duration)>,
     scanned: RefCell<UsageScanResult>,
-    /// Empty while a pass has it.
-    unchanged: Cell<Unchanged>,
+    worker: AtomicWaker,
+}
+
+struct ScanWorker {
+    scanner: Rc<UsageScanner>,
+    /// `None` before the first pass.
+    unchanged: Option<Unchanged>,
+}
+
+impl Worker for ScanWorker {
+    const NAME: &'static str = "usage-scanner";
+    const UNIT: &'static str = "versions";
+
+    fn schedule(&self) -> Schedule {
+        Schedule { retry: RETRY, ..Schedule::now_and_every(self.scanner.pause.get()) }
+    }
+
+    fn watch(&self) -> Option<SettingWatch> {
+        Some(self.scanner.pause.watch())
+    }
+
+    async fn step(&mut self, context: &Context) -> StepResult {
+        let scanner = &self.scanner;
+        // The pause after the last pass has ended.
+        scanner.is_busy.update(|is_busy| is_busy && self.unchanged.is_none());
+        let request = poll_fn(|task| {
+            scanner.worker.register(task.waker());
+            if scanner.is_busy.get() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        context.sleep_until(request).await;
+        let before = scanner.scanned.borrow().versions();
+        let passed = scanner.pass(self.unchanged.get_or_insert_default()).await;
+        scanner.scanned.borrow_mut().cycles.is_under_way = false;
+        context.reporter().add_processed(scanner.scanned.borrow().versions() - before);
+        passed?;
+        context.reporter().finish_pass();
+        Ok(Next::After(scanner.pause.get()))
+    }
 }
 
 impl UsageScanner {
-    pub(super) fn new(
+    pub(super) fn start(
+        runner: &Runner,
         store: Store,
         nodes: u32,
-        pause: impl Fn() -> Duration + 'static,
+        pause: Setting<Duration>,
     ) -> Rc<Self> {
-        let (is_busy, unrested, scanned, unchanged) = Default::default();
-        Rc::new(Self {
-            store,
-            nodes,
-            pause: Box::new(pause),
-            is_busy,
-            unrested,
-            scanned,
-            unchanged,
-        })
+        let (is_busy, unrested, scanned, worker) = Default::default();
+        let scanner = Rc::new(Self { store, nodes, pause, is_busy, unrested, scanned, worker });
+        let worker = ScanWorker { scanner: Rc::clone(&scanner), unchanged: None };
+        scanner.store.runtime().spawn(runner.task(Scope::Deployment, Ownership::Local, |_| worker));
+        scanner
     }
 
     pub(super) fn scanned(&self) -> UsageScanResult {
         self.scanned.borrow().clone()
     }
 
-    pub(super) fn begin_if_due(self: &Rc<Self>) {
-        if self.is_busy.replace(true) {
-            return;
+    pub(super) fn begin_if_due(&self) {
+        if !self.is_busy.replace(true) {
+            self.scanned.borrow_mut().cycles.begin(self.store.runtime().wall());
+            self.worker.wake();
         }
-        self.scanned.borrow_mut().cycles.begin(self.store.runtime().wall());
-        let scanner = Rc::clone(self);
-        self.store.runtime().spawn(async move {
-            let mut unchanged = scanner.unchanged.take();
-            let passed = scanner.pass(&mut unchanged).await;
-            scanner.unchanged.set(unchanged);
-            let passed =
-                passed.inspect_err(|error| tracing::debug!(%error, "usage scan interrupted"));
-            scanner.scanned.borrow_mut().cycles.is_under_way = false;
-            let pause = (scanner.pause)();
-            let rest = if passed.is_ok() { pause } else { RETRY };
-            sleep_unless_changed(scanner.store.runtime(), rest, || (scanner.pause)() != pause)
-                .await;
-            scanner.is_busy.set(false);
-        });
     }
 
     async fn pass(&self, unchanged: &mut Unchanged) -> Result<()> {
@@ -195,10 +221,14 @@ impl UsageScanner {
         if std::mem::replace(&mut unchanged.day, today) != today {
             unchanged.buckets.clear();
         }
+        let mut with_parts = BTreeSet::new();
+        for set in sets.indexes() {
+            with_parts.extend(sets.incarnations(set, &[Keyspace::Parts]).await?);
+        }
         let mut found = BTreeMap::new();
         for bucket in buckets {
             self.scanned.borrow_mut().passed.buckets_begun += 1;
-            let distribution = match unchanged.buckets.get(&bucket.incarnation) {
+            let mut distribution = match unchanged.buckets.get(&bucket.incarnation) {
                 Some(distribution) => distribution.clone(),
                 None => match self.walk(&bucket.name).await {
                     Err(Error::NoSuchBucket) => continue,
@@ -206,6 +236,9 @@ impl UsageScanner {
                 },
             };
             unchanged.buckets.insert(bucket.incarnation, distribution.clone());
+            if with_parts.contains(&bucket.incarnation) {
+                distribution.parts = self.store.buckets().part_usage(bucket.incarnation).await?;
+            }
             found.insert(bucket.name, distribution);
             self.scanned.borrow_mut().passed.buckets_ended += 1;
         }
@@ -301,6 +334,13 @@ const FAMILIES: [Family; 2] = [
     }),
 ];
 
+type PartFamily = (&'static str, &'static str, fn(PartUsage) -> u64);
+
+const PART_FAMILIES: [PartFamily; 2] = [
+    ("basalt_bucket_unfinished_parts", "Parts of unfinished uploads.", |it| it.parts),
+    ("basalt_bucket_unfinished_parts_bytes", "Size of those parts.", |it| it.bytes),
+];
+
 impl UsageScanResult {
     pub(super) fn cluster(&self, server: &str, now: Moment, text: &mut Text) {
         let ScanCounters { keys, versions, folders, buckets_begun, buckets_ended } = self.passed;
@@ -328,6 +368,13 @@ impl UsageScanResult {
     pub(super) fn buckets(&self, server: &str, now: Moment, text: &mut Text) {
         let Some((ended, found)) = &self.last else { return };
         age(now.since(*ended), server, text);
+        for (name, help, of) in PART_FAMILIES {
+            text.family(name, help, "gauge");
+            for (bucket, distribution) in &**found {
+                let labels: [(&str, &dyn Display); 2] = [("server", &server), ("bucket", bucket)];
+                text.sample(name, &labels, of(distribution.parts));
+            }
+        }
         for (figure, help, ranges, counts) in FAMILIES {
             let name = format!("minio_bucket_{figure}");
             text.family(&name, help, "gauge");
@@ -391,7 +438,12 @@ mod tests {
                 store.buckets().create(&format!("bucket-{bucket}")).await.unwrap();
                 put(bucket, "first").await;
             }
-            let scanner = UsageScanner::new(store.clone(), 1, Duration::default);
+            let scanner = UsageScanner::start(
+                &Runner::new(store.runtime().clone()),
+                store.clone(),
+                1,
+                Setting::fixed(Duration::ZERO),
+            );
             let (mut unchanged, pages) = (Unchanged::default(), &store.test_mailbox().pages);
             let mut objects_and_pages = async || {
                 store.runtime().sleep(Duration::from_secs(60)).await;
@@ -414,7 +466,12 @@ mod tests {
     #[test]
     fn a_cycle_is_a_pass_that_came_to_its_end() {
         let world = TestStore::new(1, 1_700_000_000_000);
-        let scanner = UsageScanner::new(world.store.clone(), 1, || Duration::from_secs(60));
+        let scanner = UsageScanner::start(
+            &Runner::new(world.store.runtime().clone()),
+            world.store.clone(),
+            1,
+            Setting::fixed(Duration::from_secs(60)),
+        );
         let ask_and_wait = |seconds| {
             scanner.begin_if_due();
             let cycles = scanner.scanned().cycles;

@@ -3,6 +3,7 @@
 mod access_keys;
 mod config;
 mod consent;
+mod drive;
 mod heal;
 mod info;
 mod logs;
@@ -45,6 +46,9 @@ pub(crate) enum Command {
     /// Restart, stop or freeze all nodes
     #[command(subcommand)]
     Service(service::Command),
+    /// Take a drive offline, or bring it back
+    #[command(subcommand)]
+    Drive(drive::Command),
     /// Move all data off a pool
     #[command(subcommand, visible_alias = "decom")]
     Decommission(pools::Decommission),
@@ -80,6 +84,7 @@ impl Command {
             Self::Config(command) => command.run(session),
             Self::Heal(command) => command.run(session),
             Self::Service(command) => command.run(session),
+            Self::Drive(command) => command.run(session),
             Self::Decommission(command) => command.run(session),
             Self::Rebalance(command) => command.run(session),
             Self::Reshape(command) => command.run(session),

@@ -20,10 +20,10 @@ use futures_util::future::join_all;
 use super::device::{self, Device};
 use super::volume::{Volume, probably_unmounted};
 use super::{
-    DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, hung, mounts, notice, previous,
+    DATA_FILE, Drive, Fault, Loss, REPLACE_MARKER_FILE, State, held, hung, mounts, notice, previous,
 };
 use crate::format::{Identity, LocationContents};
-use crate::supervisor::DriveLocation;
+use crate::supervisor::{DriveLocation, HELD};
 use crate::takeover::fence::SYSTEM_DIRECTORY;
 use crate::takeover::marker::MARKER_FILE;
 use crate::takeover::space::FileSystemShare;
@@ -83,6 +83,9 @@ impl LocalDriveLocation {
     }
 
     async fn contents(&self) -> LocationContents {
+        if self.is_held() {
+            return LocationContents::Unusable(HELD.to_owned());
+        }
         if hung::is_hung(&self.place.path) {
             return LocationContents::Unusable(hung::fault().to_string());
         }
@@ -287,6 +290,21 @@ impl DriveLocation for LocalDriveLocation {
 
     fn name(&self) -> String {
         self.place.path.display().to_string()
+    }
+
+    fn is_held(&self) -> bool {
+        held::is_held(&self.place.path)
+    }
+
+    async fn release(&self) {
+        // The last close of a file system that was unmounted lazily may block.
+        if let Some(lock) = self.lock.take() {
+            let _ = self.runtime.spawn_blocking(move || drop(lock)).await;
+        }
+    }
+
+    fn note_closed(&self) {
+        held::note_closed(&self.place.path);
     }
 
     fn note_takeover(&self) {

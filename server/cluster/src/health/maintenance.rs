@@ -4,6 +4,7 @@
 //! STANDARD, which have all their shards. Any other acknowledged version is unsettled on one of the voting drives
 //! that remain, because a read quorum meets every write quorum. The shards of these versions are counted one by one.
 //! MinIO's unconverted objects need a read quorum of the drives that have their files.
+//! [`peer_check`] adds what the other nodes reach, and their writes in flight.
 //! The work is bounded by [`UNSETTLED_MAX`] keys for each set and by [`DEADLINE`]; beyond either, the node has to stay.
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use basalt_store::Store;
 use basalt_store::set_name;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
+use super::peer_check::{self, CallPeer};
 use super::state::{DriveState, SetState};
 use super::{probe, state_of};
 use crate::layout::DeploymentInventory;
@@ -29,49 +31,90 @@ const ATTEMPTS: u32 = 4;
 const SETS_AT_ONCE: usize = 4;
 const KEYS_AT_ONCE: usize = 16;
 
-/// Why the node has to stay.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum MaintenanceBlocker {
-    #[error("this is the only node")]
+/// Why drives have to stay.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum MaintenanceBlocker {
     OnlyNode,
-    #[error("{} has no write quorum without this node", set_name::of(*.0))]
     Quorum(SetIndex),
-    #[error("objects of {} are pending heal and need this node's drives", set_name::of(*.0))]
     Shards(SetIndex),
-    #[error("unconverted objects from MinIO in {} need this node's drives", set_name::of(*.0))]
     MinioFiles(SetIndex),
-    #[error("{} has more than {} objects pending heal, too many to check", set_name::of(*.0), UNSETTLED_MAX)]
     TooMany(SetIndex),
-    #[error("the drives of {} did not answer the check", set_name::of(*.0))]
     NoAnswer(SetIndex),
-    #[error("the check did not finish within {} s", DEADLINE.as_secs())]
+    PeerQuorum(String),
+    Writes(String),
+    SilentPeer(String),
     Timeout,
 }
 
-pub(super) async fn check(
+impl MaintenanceBlocker {
+    /// `stopping` is what was checked, such as "this node".
+    pub(crate) fn text(&self, stopping: &str) -> String {
+        let name = |set: &SetIndex| set_name::of(*set);
+        match self {
+            Self::OnlyNode => "this is the only node".to_owned(),
+            Self::Quorum(set) => format!("{} has no write quorum without {stopping}", name(set)),
+            Self::Shards(set) => {
+                format!("objects of {} are pending heal and need {stopping}", name(set))
+            }
+            Self::MinioFiles(set) => {
+                format!("unconverted objects from MinIO in {} need {stopping}", name(set))
+            }
+            Self::TooMany(set) => format!(
+                "{} has more than {UNSETTLED_MAX} objects pending heal, too many to check",
+                name(set)
+            ),
+            Self::NoAnswer(set) => format!("the drives of {} did not answer the check", name(set)),
+            Self::PeerQuorum(node) => {
+                format!("node {node} reaches no write quorum without {stopping}")
+            }
+            Self::Writes(node) => format!("an upload through node {node} needs {stopping}"),
+            Self::SilentPeer(node) => format!("node {node} did not answer the check"),
+            Self::Timeout => format!("the check did not finish within {} s", DEADLINE.as_secs()),
+        }
+    }
+}
+
+/// `last` is the latest poll.
+pub async fn check(
     store: &Store,
     places: &DeploymentInventory,
     last: &[SetState],
+    call: CallPeer<'_>,
 ) -> Result<(), MaintenanceBlocker> {
     if places.nodes.len() == 1 {
         return Err(MaintenanceBlocker::OnlyNode);
     }
-    let sets = stream::iter(store.sets().indexes()).map(Ok);
-    let checks =
-        sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, last, set));
+    check_drives(store, places, last, &|set| drives_here(places, set), call).await
+}
+
+/// Whether the deployment can do without the `stopping` drives of each set.
+pub(super) async fn check_drives(
+    store: &Store,
+    places: &DeploymentInventory,
+    last: &[SetState],
+    stopping: &dyn Fn(SetIndex) -> DriveSet,
+    call: CallPeer<'_>,
+) -> Result<(), MaintenanceBlocker> {
+    let check = async |set| {
+        // The last look may be older than the stop of the previous node.
+        let mut state = probe::drives(store, places, set).await;
+        state.minio = state_of(last, set).and_then(|last| last.minio);
+        check_set(store, &state, stopping).await.map(|()| (state, stopping(set)))
+    };
+    let checks = async {
+        let sets = stream::iter(store.sets().indexes()).map(&check).buffered(SETS_AT_ONCE);
+        peer_check::check(places, &sets.try_collect::<Vec<_>>().await?, call).await
+    };
     store.runtime().timeout(DEADLINE, checks).await.unwrap_or(Err(MaintenanceBlocker::Timeout))
 }
 
 async fn check_set(
     store: &Store,
-    places: &DeploymentInventory,
-    last: &[SetState],
-    set: SetIndex,
+    state: &SetState,
+    stopping: &dyn Fn(SetIndex) -> DriveSet,
 ) -> Result<(), MaintenanceBlocker> {
-    // The last look may be older than the stop of the previous node.
-    let mut state = probe::drives(store, places, set).await;
-    state.minio = state_of(last, set).and_then(|last| last.minio);
-    let remaining = drives_to_check(&state, drives_here(places, set))?;
+    let set = state.set;
+    let remaining = drives_to_check(state, stopping(set))?;
     let unsettled = async || match store.inspector().unsettled(set, remaining).await {
         Unsettled::Keys(keys) => Ok(keys),
         Unsettled::TooMany => Err(MaintenanceBlocker::TooMany(set)),
@@ -86,7 +129,7 @@ async fn check_set(
     let still = unsettled().await?;
     keys.retain(|key, _| still.contains_key(key));
     let keys = stream::iter(keys.keys()).map(Ok);
-    keys.try_for_each_concurrent(KEYS_AT_ONCE, |key| check_key(store, places, set, key)).await
+    keys.try_for_each_concurrent(KEYS_AT_ONCE, |key| check_key(store, stopping, set, key)).await
 }
 
 /// The drives whose unsettled keys have to be checked before `stopping` go offline.
@@ -109,18 +152,17 @@ fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Mai
 
 async fn check_key(
     store: &Store,
-    places: &DeploymentInventory,
+    stopping: &dyn Fn(SetIndex) -> DriveSet,
     set: SetIndex,
     key: &Key,
 ) -> Result<(), MaintenanceBlocker> {
     let mut attempts = 1;
     loop {
-        let obstacle =
-            match store.inspector().depends_on(set, key, |set| drives_here(places, set)).await {
-                Ok(false) => return Ok(()),
-                Ok(true) => MaintenanceBlocker::Shards(set),
-                Err(_) => MaintenanceBlocker::NoAnswer(set),
-            };
+        let obstacle = match store.inspector().depends_on(set, key, stopping).await {
+            Ok(false) => return Ok(()),
+            Ok(true) => MaintenanceBlocker::Shards(set),
+            Err(_) => MaintenanceBlocker::NoAnswer(set),
+        };
         if attempts == ATTEMPTS {
             return Err(obstacle);
         }
@@ -129,7 +171,7 @@ async fn check_key(
     }
 }
 
-fn drives_here(places: &DeploymentInventory, set: SetIndex) -> DriveSet {
+pub(super) fn drives_here(places: &DeploymentInventory, set: SetIndex) -> DriveSet {
     let all = DriveSet::all(places.drives[usize::from(set.0)].len()).iter();
     all.filter(|position| places.drive(set, *position).node == places.this).collect()
 }

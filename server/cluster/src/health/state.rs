@@ -128,7 +128,7 @@ pub struct SetState {
     pub(super) copy: CopyVerdict,
     /// `None` unless the set has keys of MinIO to convert.
     pub minio: Option<MinioRedundancy>,
-    /// This node cannot write to the set, and clients should use another node.
+    /// Clients should use another node, and no other node may stop.
     pub(crate) is_cut_off: bool,
     pub works: SetProgress,
     /// `None` if no drive has been online since this node started.

@@ -8,6 +8,7 @@ use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_jobs::redundancy::UNSETTLED_MAX;
 use basalt_net::node::NodeIndex;
+use basalt_net::wire::message::{Call, CallAnswer, Description};
 use basalt_store::testing::{TestStore, WALL_START_MS, settle_all};
 
 use super::testing::{self, damage_shard, drawn, put, put_sized};
@@ -36,10 +37,21 @@ fn take_offline(store: &SimStore, drives: &[u8]) {
     store.test_mailbox().off.replace(drives.iter().copied().map(DriveIndex).collect());
 }
 
+/// A peer that reaches all nodes, and has no write in flight.
+fn connected_peer(_: NodeIndex, call: Call) -> LocalBoxFuture<'static, Option<CallAnswer>> {
+    let (version, connected) = (String::new(), (0..4).map(NodeIndex).collect());
+    Box::pin(std::future::ready(Some(match call {
+        Call::Describe => {
+            CallAnswer::Description(Description { version, up_seconds: 0, connected })
+        }
+        _ => CallAnswer::Report(false.to_string()),
+    })))
+}
+
 async fn may_stop(store: &SimStore, node: u16) -> Result<(), MaintenanceBlocker> {
     let mut places = places(4);
     places.this = NodeIndex(node);
-    maintenance::check(store, &places, &[]).await
+    maintenance::check(store, &places, &[], &connected_peer).await
 }
 
 /// Keeps writes in flight for as long as the simulation runs; counts those that ended.
@@ -194,11 +206,11 @@ fn an_unrecoverable_object_does_not_block_maintenance() {
 fn a_node_stays_when_the_check_cannot_tell() {
     simulate(async |store| {
         assert_eq!(
-            maintenance::check(&store, &places(1), &[]).await,
+            maintenance::check(&store, &places(1), &[], &connected_peer).await,
             Err(MaintenanceBlocker::OnlyNode)
         );
         assert_eq!(
-            maintenance::check(&store, &places(2), &[]).await,
+            maintenance::check(&store, &places(2), &[], &connected_peer).await,
             Err(MaintenanceBlocker::Quorum(SET))
         );
         take_offline(&store, &[3]);
@@ -212,13 +224,13 @@ fn a_node_stays_when_the_check_cannot_tell() {
 }
 
 #[test]
-fn an_isolated_node_is_not_ready_from_the_third_poll_until_it_can_write() {
+fn an_isolated_node_is_not_ready_at_its_start_or_from_the_third_poll_until_it_can_write() {
     let alone = crate::connectivity::Connectivity::new(|_| async { Some(Vec::new()) });
     let (mut readiness, places) = (Readiness::new(alone), places(4));
-    let is_ready = ["v---", "v---", "v---", "vvv-"].map(|drives| {
+    let is_ready = ["v---", "vvvv", "v---", "v---", "v---", "vvv-"].map(|drives| {
         let mut sets = [drawn(drives)];
         readiness.update(&places, &mut sets).now_or_never().unwrap();
         health(&sets, &places, Health::Ready).is_good
     });
-    assert_eq!(is_ready, [true, true, false, true]);
+    assert_eq!(is_ready, [false, true, true, true, false, true]);
 }

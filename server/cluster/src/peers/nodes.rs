@@ -12,13 +12,15 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::{
     Call, CallAnswer, Description, ServedPosition, StreamBatch, Topic,
 };
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::connection::NodePeers;
 use crate::connectivity::Connectivity;
 
 /// How long a node may take to say how it is.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it may take to answer a health check, for which it asks drives.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct Nodes {
@@ -51,14 +53,22 @@ impl Nodes {
 
     /// What this node says of itself.
     pub fn describe(&self) -> Description {
-        let connected = self.peers.as_ref().map_or_else(Vec::new, |peers| {
-            peers.others().filter(|node| peers.is_connected(*node)).collect()
-        });
+        let connected = self.peers.as_ref().map_or_else(Vec::new, NodePeers::serving);
         Description {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             up_seconds: self.runtime.now().since(self.began).as_secs(),
             connected,
         }
+    }
+
+    /// `None` if the node does not answer in time.
+    pub(crate) fn call(
+        &self,
+        node: NodeIndex,
+        call: Call,
+    ) -> LocalBoxFuture<'static, Option<CallAnswer>> {
+        let Self { runtime, peers, .. } = self.clone();
+        Box::pin(async move { runtime.timeout(CHECK_TIMEOUT, peers?.call(node, &call)).await? })
     }
 
     /// Sends a command to another node and returns its result.
@@ -135,6 +145,7 @@ impl Nodes {
     /// A node that does not respond in time counts with its last response, so that one late reply moves no work.
     pub fn connectivity(&self) -> Connectivity {
         let (nodes, last) = (self.clone(), Rc::new(RefCell::new(BTreeMap::new())));
+        let caller = self.clone();
         Connectivity::new(move |node| {
             let (nodes, last) = (nodes.clone(), Rc::clone(&last));
             async move {
@@ -144,6 +155,7 @@ impl Nodes {
                 last.borrow().get(&node).cloned()
             }
         })
+        .with_calls(move |node, call| caller.call(node, call))
     }
 
     async fn ask_one(&self, node: NodeIndex) -> NodeState {

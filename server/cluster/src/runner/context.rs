@@ -98,6 +98,13 @@ impl Context {
         }
     }
 
+    /// Sleeps until `event`, for work that has no schedule.
+    pub async fn sleep_until(&self, event: impl Future<Output = ()>) {
+        self.enter(WorkerState::Sleeping);
+        event.await;
+        self.enter(WorkerState::Running);
+    }
+
     pub(super) fn configure(
         &mut self,
         schedule: Schedule,

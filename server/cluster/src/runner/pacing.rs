@@ -50,6 +50,8 @@ pub enum Next {
     After(Duration),
     /// After [`Schedule::interval`].
     Interval,
+    /// Not before the node starts again.
+    Never,
 }
 
 /// A value that an operator can change while the node runs.

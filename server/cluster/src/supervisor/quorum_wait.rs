@@ -35,7 +35,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             if has_quorum || self.is_removed.get() {
                 break;
             }
-            if let Some(drive) = self.drive() {
+            if self.location.is_held() {
+                stalls.leave(self.set_position());
+                self.stay_offline().await;
+            } else if let Some(drive) = self.drive() {
                 if let Err(reason) = self.probe(&drive, stalls).await {
                     stalls.leave(self.set_position());
                     self.fence(&drive, &reason);
@@ -43,6 +46,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             } else {
                 self.watch_down(store, grace_period).await;
             }
+            self.release_if_down().await;
             self.runtime.sleep(POLL_INTERVAL).await;
         }
         if let Some(drive) = self.drive()

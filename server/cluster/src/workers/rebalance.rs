@@ -76,7 +76,7 @@ async fn save_totals_forever(store: &Store, set: SetIndex, moved: &Cell<Option<R
     }
 }
 
-struct SetRebalancer {
+pub(super) struct SetRebalancer {
     store: Store,
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.

@@ -204,6 +204,8 @@ export const setPolicy = (bucket: string, document: string) =>
 /** In bytes; 0 is none. */
 export const quota = async (bucket: string) =>
   (await tell<{ size: number }>("get-bucket-quota", { bucket })).size;
+export const unfinishedParts = (bucket: string) =>
+  tell<{ parts: number; size: number }>("unfinished-parts", { bucket });
 export const setQuota = (bucket: string, size: number) =>
   admin("PUT", "set-bucket-quota", { bucket }, { size, quotatype: "hard" });
 

@@ -1,16 +1,16 @@
-// A bucket's versioning and quota, and its deletion.
+// A bucket's versioning, quota and unfinished uploads, and its deletion.
 
 import { Trash2 } from "lucide-preact";
 import { useId } from "preact/hooks";
 import * as buckets from "../api/buckets";
 import * as replication from "../api/replication";
-import { bytes } from "../format";
+import { bytes, count } from "../format";
 import { go, href, useLoad } from "../state";
 import { FormDialog, show } from "../ui/dialog";
 import { Check, Field, type Values } from "../ui/form";
 import { Irreversible } from "../ui/irreversible";
 import { Badge, Badges, Button, Card } from "../ui/parts";
-import { type BucketProps, GivenFacts, Setting } from "./cards";
+import { type BucketProps, CardBody, GivenFacts, Setting } from "./cards";
 import { Optional, SizeField, sizeOf } from "./fields";
 import { useHasLock } from "./lock";
 
@@ -98,6 +98,22 @@ export const Quota = ({ bucket, can }: BucketProps) => (
     save={(values) => buckets.setQuota(bucket, sizeOf(values, "size") ?? 0)}
   />
 );
+
+export function UnfinishedUploads({ bucket }: BucketProps) {
+  const load = useLoad(() => buckets.unfinishedParts(bucket));
+  return (
+    <Card
+      title="Unfinished uploads"
+      about="Their parts take space until they are completed, aborted or expire. The quota limits them separately from the objects."
+    >
+      <CardBody load={load}>
+        {({ parts, size }) => (
+          <Badge>{parts ? `${bytes(size)} in ${count(parts, "part")}` : "No parts"}</Badge>
+        )}
+      </CardBody>
+    </Card>
+  );
+}
 
 export const Deletion = (props: BucketProps) => (
   <Card

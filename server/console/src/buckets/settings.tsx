@@ -9,7 +9,7 @@ import { Empty, Loaded, Page, Tabs } from "../ui/parts";
 import { Blocks, Cors, Ownership, Policy, PublicPrefixes } from "./access";
 import type { BucketProps } from "./cards";
 import { Encryption } from "./encryption";
-import { Deletion, Quota, Versioning } from "./general";
+import { Deletion, Quota, UnfinishedUploads, Versioning } from "./general";
 import { Lifecycle } from "./lifecycle/rules";
 import { ObjectLock } from "./lock";
 import { Notifications } from "./notifications";
@@ -24,6 +24,7 @@ const SECTIONS: Record<string, Entry[]> = {
     ["object lock", "s3:GetBucketObjectLockConfiguration", ObjectLock],
     ["default encryption", "s3:GetEncryptionConfiguration", Encryption],
     ["quota", "admin:GetBucketQuota", Quota],
+    ["unfinished uploads", "admin:GetBucketQuota", UnfinishedUploads],
     ["tags", "s3:GetBucketTagging", ({ bucket }) => <Tags place={{ bucket }} />],
   ],
   Access: [

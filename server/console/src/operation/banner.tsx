@@ -28,7 +28,9 @@ const OUTAGES: Record<string, [tone: Tone, effect: string, runbook: string]> = {
   ],
 };
 
-const WARNINGS = ["x-basalt-copy", "x-basalt-clock", "x-basalt-kept-data"];
+const WARNINGS = ["copy", "clock", "kept-data", "impaired", "certificate"].map(
+  (kind) => `x-basalt-${kind}`,
+);
 
 async function loadHealth(): Promise<Record<string, string> | null> {
   const answer = call("GET", "health", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) });

@@ -33,8 +33,8 @@ use crate::span::Span;
 const KEEP_AGAIN: Duration = READ_GRACE_PERIOD.checked_div(3).expect("three is not zero");
 
 /// Streams an object: first the bytes already in memory, then each payload. A started read
-/// completes even if the object is deleted or overwritten: drives keep a payload once they have
-/// served part of it, and are asked to keep the others before the first byte is returned.
+/// completes even if the object is deleted or overwritten: unless one window holds the whole
+/// response, all drives are asked to keep its payloads before the first byte is returned.
 pub struct ObjectBody {
     payload_io: PayloadIo,
     key: Key,
@@ -418,15 +418,17 @@ impl ObjectBody {
     /// The first bytes of the first payload, where all others are there as well.
     async fn first(&mut self) -> Result<Option<Bytes>> {
         self.kept = Some(self.payload_io.runtime().now());
-        let keeping = match self.later.is_empty() {
-            true => Either::Left(std::future::ready(true)),
-            false => Either::Right(self.keep()),
+        let is_long = !self.later.is_empty()
+            || self.current.as_ref().is_some_and(PayloadReader::has_several_windows);
+        let keeping = match is_long {
+            true => Either::Right(self.keep()),
+            false => Either::Left(std::future::ready(true)),
         };
         let Some(reader) = &mut self.current else { return Ok(None) };
         let set = SetIndex(reader.layout().set);
         let (first, are_kept) = join(reader.next(), keeping).await;
         let first = first?;
-        let needs_keeping = self.later.is_empty() && reader.needs_keeping();
+        let needs_keeping = !is_long && reader.needs_keeping();
         let are_kept = are_kept && (!needs_keeping || self.keep().await);
         if are_kept { Ok(first) } else { Err(Error::Unreadable { set, short_by: 1 }) }
     }

@@ -206,15 +206,16 @@ impl PayloadReader {
         self.ahead.start == self.ahead.end
     }
 
-    /// Whether later windows need drives that the current one has not reached. Only a drive that has
-    /// served a part of the payload keeps it unasked.
+    /// Whether the rest cannot be read in one window.
+    pub(super) fn has_several_windows(&self) -> bool {
+        !self.has_requested_all()
+            && Window::first(&self.layout, self.ahead, u64::MAX).span.end < self.ahead.end
+    }
+
+    /// Whether it will read from drives after the current window. Only a drive that has served a part
+    /// of the payload keeps it unasked, and a later window may need any other.
     pub(super) fn needs_keeping(&self) -> bool {
-        let data_shards = usize::from(self.layout.data_shards);
-        let is_narrow = matches!(
-            &self.current,
-            Some(Requested::Own(reading)) if reading.gathered.wanted.len() < data_shards
-        );
-        self.has_shared_window() || (!self.has_requested_all() && is_narrow)
+        self.has_shared_window() || self.following.is_some() || !self.has_requested_all()
     }
 
     /// The memory of each window that it holds.
@@ -337,6 +338,9 @@ impl PayloadReader {
             && let Err(bytes) = self.try_begin(window)
         {
             let room = self.turn.wait(bytes, self.payload_io.runtime()).await?;
+            if self.turn.admission.is_some() {
+                self.payload_io.sets().wait_for_room(self.set()).await;
+            }
             // Other drives may be in doubt by now.
             self.begin(self.plan(window), room);
         }
@@ -397,9 +401,12 @@ impl PayloadReader {
         WindowPlan { bytes: gathered.bytes_of(&self.layout, shards), gathered, shards }
     }
 
-    /// Fails with the memory that the window needs, if that is not available at once.
+    /// Fails with the memory that the window needs, if that is not available at once or the set is overloaded.
     fn try_begin(&mut self, window: Window) -> std::result::Result<(), u64> {
         let plan = self.plan(window);
+        if self.turn.admission.is_some() && !self.payload_io.sets().has_room(self.set()) {
+            return Err(plan.bytes);
+        }
         let room = self.turn.at_once(plan.bytes).ok_or(plan.bytes)?;
         self.begin(plan, room);
         Ok(())
@@ -470,6 +477,8 @@ impl PayloadReader {
         let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
         // Those that are not counted on any more, whatever is known of their drives.
         let mut overdue = ShardSet::EMPTY;
+        // On an overloaded set, shards that are only late are replaced if the budget for extra requests allows it.
+        let mut is_paid = false;
         let mut insists = false;
         loop {
             while let Some((drive, reply)) = reading.asked.try_next() {
@@ -490,9 +499,15 @@ impl PayloadReader {
             let needs_more = expected.len() < needed && !others.is_empty();
             if !lacking.is_empty() && (needs_more || !can_rebuild(lacking)) {
                 let more = self.likeliest(others, needed.saturating_sub(expected.len()));
-                self.ask_for_rebuild(reading, lacking, more);
-                since = self.payload_io.runtime().now();
-                continue;
+                let sets = self.payload_io.sets();
+                let is_optional =
+                    lacking.is_subset(coming - overdue) && sets.is_overloaded(self.set());
+                is_paid = is_paid || !is_optional || sets.may_ask_extra(more.len());
+                if is_paid {
+                    self.ask_for_rebuild(reading, lacking, more);
+                    since = self.payload_io.runtime().now();
+                    continue;
+                }
             }
             if coming.is_empty() {
                 if reading.away.is_empty() || std::mem::replace(&mut insists, true) {
@@ -509,6 +524,9 @@ impl PayloadReader {
             let now = self.payload_io.runtime().now();
             match answer {
                 Some((drive, reply)) => self.take(reading, drive, reply),
+                None if now >= ends && self.payload_io.sets().is_overloaded(self.set()) => {
+                    return Err(Error::Overloaded);
+                }
                 None if now >= ends => return Err(unreadable),
                 // No request is outstanding.
                 None if now < until => {
@@ -520,10 +538,11 @@ impl PayloadReader {
                     let late_after = self.payload_io.sets().late_after(&reading.asked);
                     // One read may be stuck while its drive answers all others.
                     let waited = now.since(began);
-                    if waited >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, HUNG_AFTER) {
+                    let hung_after = self.payload_io.sets().timeout(self.set(), HUNG_AFTER);
+                    if waited >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, hung_after) {
                         overdue |= coming;
                     }
-                    if waited >= HUNG_AFTER {
+                    if waited >= hung_after {
                         self.payload_io.sets().note_hung_reads(&reading.asked);
                     }
                     (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));

@@ -2,6 +2,7 @@
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
+use basalt_net::effect::Effect;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
@@ -20,9 +21,12 @@ impl Registers {
     ) -> LocalBoxFuture<'a, bool> {
         Box::pin(async move {
             let is_replaced = async || self.is_replaced(set, key, slot, record).await == Ok(true);
-            is_replaced().await
-                || self.payload_io().may_acknowledge(key, record, has_copy).await
-                || is_replaced().await
+            let was_replaced = is_replaced().await;
+            let has_shards =
+                !was_replaced && self.payload_io().may_acknowledge(key, record, has_copy).await;
+            // A later write may have freed the shards while they were counted.
+            let is_replaced = was_replaced || (!has_shards && is_replaced().await);
+            Effect::of_decided(has_shards, is_replaced) == Effect::Done
         })
     }
 

@@ -4,6 +4,7 @@
 use basalt_engine::record::Record;
 use basalt_engine::request::Digest;
 use basalt_engine::units::{Key, SetIndex, Slot};
+use basalt_net::effect::Effect;
 use basalt_net::proposer::ProposalContext;
 use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
@@ -17,9 +18,7 @@ use crate::handle::KeyScope;
 pub(super) enum MovedWrite {
     /// The move was rolled back, so the write continues on the old set.
     Resume(ProposalContext),
-    Written,
-    /// The record is not in the key's log, and never will be.
-    NotWritten,
+    Ended(Effect),
 }
 
 impl Registers {
@@ -59,7 +58,7 @@ impl Registers {
                     .iter()
                     .all(|drive| digests.get(&drive).is_some_and(has_nothing))
                 {
-                    return Ok(MovedWrite::NotWritten);
+                    return Ok(MovedWrite::Ended(Effect::NotDone));
                 }
                 // The tombstone below would hide a key that is still only in MinIO's files. Write
                 // it only if no such files remain, which is proven by a decommission that older
@@ -78,28 +77,22 @@ impl Registers {
                 at_home.write_after(home, key, tombstone.clone(), read.found, if_absent).await?;
                 read = at_home.read_key(home, key).await?;
             }
-            let mut last = read.head().cloned().ok_or(Error::Busy)?;
-            if last.1.operation() == tombstone.operation() {
-                return Ok(MovedWrite::NotWritten);
+            let head = read.head().cloned().ok_or(Error::Busy)?;
+            if head.1.operation() == tombstone.operation() {
+                return Ok(MovedWrite::Ended(Effect::NotDone));
             }
-            if last.0 > slot {
+            let mut last_moved = None;
+            if head.0 > slot {
                 let there = self.for_records().read_key_here(set, key).await?;
-                let forwarded = there.head().and_then(|(_, record)| sealed(record));
-                // The new set is past `slot`, so use the last head of the old log, which the
-                // forwarding record contains. That proves nothing for a key's first slot: the new
-                // set may have started a log of its own without taking this one over.
-                last = forwarded
-                    .filter(|one| one.head.0 <= slot && slot.sequence > 1)
-                    .ok_or(Error::Busy)?
-                    .head;
+                last_moved = there.head().and_then(|(_, record)| sealed(record)).map(|it| it.head);
             }
-            if last.1.operation() != own.operation() {
-                return Ok(MovedWrite::NotWritten);
+            let mut effect =
+                Effect::of_moved_log((slot, own.operation()), &head, last_moved.as_ref());
+            if effect == Effect::Done {
+                let has_shards = self.payload_io().may_acknowledge(key, own, has_copy).await;
+                effect = Effect::of_decided(has_shards, false);
             }
-            if !self.payload_io().may_acknowledge(key, own, has_copy).await {
-                return Err(Error::Unreadable { set, short_by: 1 });
-            }
-            Ok(MovedWrite::Written)
+            Ok(MovedWrite::Ended(effect))
         })
     }
 }

@@ -105,11 +105,12 @@ impl Turn<'_> {
                 self.ticket = Some((drive, ticket));
                 let request = || Request::TakeTurn { key: key.clone(), ticket };
                 let asked_at = clock.now();
-                match sets.poll(set, DriveSet::one(drive), HUNG_AFTER, request).await[..] {
+                let hung_after = sets.timeout(set, HUNG_AFTER);
+                match sets.poll(set, DriveSet::one(drive), hung_after, request).await[..] {
                     [(_, Reply::Done)] => return,
                     [(_, Reply::Queued)] => {}
                     [] => {
-                        if clock.now().since(asked_at) >= HUNG_AFTER {
+                        if clock.now().since(asked_at) >= hung_after {
                             sets.note_hung(set, DriveSet::one(drive));
                         }
                         silent |= sets.failure_domains(set).node_of(drive);

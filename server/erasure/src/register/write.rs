@@ -10,25 +10,24 @@ use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
+use basalt_net::effect::Effect;
 use basalt_net::exchange::Exchange;
 use basalt_net::lookup::FoundHead;
 use basalt_net::proposer::{ProposalError, Value};
 use basalt_net::reader::Head;
-use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
+use basalt_net::update::{Outcome, Update, WriteIntent};
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 
 use super::Registers;
-use super::expired_write::{CountedMachine, PossibleAccepts};
 use super::head::{KeyRead, certificate_of, live};
-use super::moved_write::MovedWrite;
 use super::noncurrent::keeps_versions;
 use super::turns::Turn;
 use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
 use crate::format::overflow;
 use crate::sets::maps::MAPS_MAX;
-use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE, Waiter};
+use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE};
 use crate::sets::uncommitted::UncommittedPayloads;
 
 /// A write rereads its key after this long, since the generation may have changed unnoticed. It is
@@ -171,7 +170,7 @@ type SharedIntent = Rc<dyn Fn(Option<&Head>) -> WriteIntent>;
 impl Registers {
     /// Recovers from the error that ended a proposal. A lack of drives is tolerated once: the next
     /// step waits for drives that may return shortly.
-    async fn recover_from(
+    pub(super) async fn recover_from(
         &self,
         set: SetIndex,
         key: &Key,
@@ -210,7 +209,7 @@ impl Registers {
             let result = this.write_to_end(set, write).await;
             // Keep the payload after a move, because the caller may copy it to the new set.
             if let Err(error) = &result
-                && is_certain(error)
+                && error.effect() == Effect::NotDone
                 && *error != Error::Moved
             {
                 for (payload, drives) in payloads {
@@ -385,115 +384,6 @@ impl Registers {
         Err(Error::Busy)
     }
 
-    /// Runs a write until its outcome is known. If it is interrupted while drives may hold its
-    /// record, it resumes in the same slot: on a newer map, and once with drives that may return
-    /// shortly.
-    async fn run_write<J>(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        update: &mut Update<J>,
-        uncommitted: &mut UncommittedPayloads,
-    ) -> Result<(Outcome, DriveQuery)>
-    where
-        J: Fn(Option<&Head>) -> WriteIntent,
-    {
-        // After any failure from here on, the write may have happened.
-        let unknown = |_| Error::unknown(set);
-        let (mut waiter, mut has_waited) = (Waiter::Client, false);
-        let mut exposure = PossibleAccepts::new(
-            update.operation(),
-            self.sets().epoch(set),
-            self.sets().generation(set),
-        );
-        for _ in 0..MAPS_MAX {
-            let epoch = self.sets().epoch(set);
-            let ran =
-                self.sets().run(set, waiter, &mut CountedMachine(update, &mut exposure)).await;
-            if exposure.has_raced {
-                self.note_contention(key);
-            }
-            match ran {
-                (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
-                    exposure.keep(asked);
-                    if update.met_full() {
-                        return Err(Error::Unknown { set, is_full: true });
-                    }
-                    if ended == ProposalError::Unknown
-                        && update.short_of_shards().is_some()
-                        && self
-                            .may_acknowledge(set, key, update.proposed(), update.has_copy())
-                            .await
-                    {
-                        let written = Outcome::Written(update.proposed().0);
-                        return Ok((written, self.sets().ask(set, Vec::new())));
-                    }
-                    // Drives that switched to a newer map meanwhile are not offline, so allow
-                    // another wait.
-                    has_waited &= self.sets().epoch(set) == epoch;
-                    let opened = match update.met_closed() {
-                        true => Box::pin(self.reopen_bucket(key)).await,
-                        false => Err(Error::BucketClosing),
-                    };
-                    match opened {
-                        Ok(()) => {}
-                        // Nothing can be decided in a bucket after its deletion.
-                        Err(Error::NoSuchBucket) => return Err(Error::NoSuchBucket),
-                        Err(error) => {
-                            tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
-                            self.recover_from(set, key, ended, &mut has_waited)
-                                .await
-                                .map_err(unknown)?;
-                        }
-                    }
-                    let mut context = match self.proposal_context(set, key).await {
-                        Err(Error::Moved) => match self
-                            .resolve_moved_write(set, key, update.proposed(), update.has_copy())
-                            .await
-                            .map_err(unknown)?
-                        {
-                            MovedWrite::Resume(context) => context,
-                            MovedWrite::Written => {
-                                return Ok((
-                                    Outcome::Written(update.proposed().0),
-                                    self.sets().ask(set, Vec::new()),
-                                ));
-                            }
-                            MovedWrite::NotWritten => return Err(Error::Moved),
-                        },
-                        context => context.map_err(unknown)?,
-                    };
-                    if update.has_expired(&context) {
-                        let fate =
-                            Box::pin(self.resolve_expired_write(set, key, update, &mut exposure))
-                                .await;
-                        let nothing = self.sets().ask(set, Vec::new());
-                        match fate.map_err(unknown)? {
-                            RereadOutcome::GoesOn => {}
-                            RereadOutcome::NotWritten => {
-                                return Ok((
-                                    Outcome::Ended(ProposalError::OtherGeneration),
-                                    nothing,
-                                ));
-                            }
-                            RereadOutcome::NothingToDo => return Ok((Outcome::Nothing, nothing)),
-                            RereadOutcome::Unknown => return Err(Error::unknown(set)),
-                        }
-                        context = self.proposal_context(set, key).await.map_err(unknown)?;
-                    }
-                    self.confirm_bucket(set, key, update.proposed().1).await.map_err(unknown)?;
-                    self.claim(set, (key, update.proposed().1), uncommitted, context.epoch)
-                        .await
-                        .map_err(unknown)?;
-                    update.resume(context);
-                    waiter = Waiter::Insistent;
-                }
-                ended => return Ok(ended),
-            }
-        }
-        Err(Error::unknown(set))
-    }
-
     pub fn end_replaced_null_in_background(&self, set: SetIndex, key: Key, slot: Slot) {
         let this = self.clone();
         self.runtime().spawn(async move {
@@ -602,11 +492,6 @@ impl Registers {
 /// Whether the key's log continues on another set.
 fn is_forwarded(head: Option<&Head>) -> bool {
     head.is_some_and(|(_, record)| record.kind() == Kind::Moved)
-}
-
-/// Whether the error means that the write did not happen and never will.
-fn is_certain(error: &Error) -> bool {
-    !matches!(error, Error::Unknown { .. })
 }
 
 /// The staged payloads that a failed write would orphan: those of a new PUT. The parts of a

@@ -12,7 +12,7 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::backoff::{Backoff, full_jitter};
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
@@ -27,6 +27,7 @@ use basalt_net::quorum::Quorums;
 use smallvec::{SmallVec, smallvec};
 
 use super::ErasureSets;
+use super::overload::SetLoad;
 use crate::api::StorageClass;
 
 /// How long drives may take to answer one step of the protocol.
@@ -70,6 +71,7 @@ pub(crate) struct DriveLatencies {
     /// By set.
     paces: RefCell<Vec<SetLatency>>,
     lags: RefCell<Vec<Lag>>,
+    pub(super) loads: Vec<Rc<SetLoad>>,
     budget: RefCell<HedgeBudget>,
 }
 
@@ -82,6 +84,7 @@ impl DriveLatencies {
         let paces = quorums.iter().map(|quorums| SetLatency::new(*quorums)).collect();
         let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
         Rc::new(Self {
+            loads: quorums.iter().map(|it| SetLoad::new(clock.clone(), it.drives)).collect(),
             clock,
             queueing_delay,
             paces: RefCell::new(paces),
@@ -113,6 +116,7 @@ impl DriveLatencies {
     }
 
     fn begin(&self, question: &BatchInfo) {
+        self.loads[usize::from(question.set.0)].sent(question);
         if question.work.is_read() {
             self.lag(question.set).asked(question.open, question.sent);
         }
@@ -126,11 +130,13 @@ impl ReplyObserver for DriveLatencies {
         }
         let BatchInfo { set, work, sent, .. } = *question;
         self.with(set, |pace, now| {
+            self.loads[usize::from(set.0)].answered_at(question, drive, now);
             pace.answered(drive, work, now.since(sent), now);
             match reply {
                 Reply::Accepted { .. } => pace.wrote(drive, work, now.since(sent), now),
                 Reply::Done => pace.staged(drive, work, now.since(sent), now),
-                Reply::Failed(DriveError::Full { .. }) => pace.full(drive, now),
+                Reply::Failed(DriveError::Full { .. })
+                | Reply::Refused { refusal: Refusal::Full, .. } => pace.full(drive, now),
                 _ => {}
             }
         });
@@ -141,6 +147,7 @@ impl ReplyObserver for DriveLatencies {
     }
 
     fn unanswered(&self, question: &BatchInfo, drive: DriveIndex) {
+        self.loads[usize::from(question.set.0)].unanswered(question, drive);
         if question.work.is_read() {
             self.lag(question.set).failed(drive);
         }
@@ -239,6 +246,20 @@ impl ErasureSets {
         next.inspect(|(drive, _)| asked.open.remove(*drive))
     }
 
+    /// As [`Self::next_answer`], for a `deadline` that ends the timeout `usual`. It is later on a congested set.
+    pub(crate) async fn next_required(
+        &self,
+        asked: &mut DriveQuery,
+        deadline: Moment,
+        usual: Duration,
+    ) -> Option<(DriveIndex, Reply)> {
+        if let Some(answer) = asked.try_next() {
+            return Some(answer);
+        }
+        let next = self.next_extended((asked.set, &mut asked.replies), deadline, usual).await;
+        next.inspect(|(drive, _)| asked.open.remove(*drive))
+    }
+
     /// The next reply; `None` when there are no more or the deadline passed.
     pub async fn next_before(
         &self,
@@ -307,6 +328,11 @@ impl ErasureSets {
         self.state.latencies.with(set, |pace, now| pace.backed_off(now))
     }
 
+    /// The drives that new payloads of this core avoid, because they would delay a write.
+    pub fn slow_drives(&self, set: SetIndex) -> DriveSet {
+        self.drive_states(set).slow
+    }
+
     pub(crate) fn drive_states(&self, set: SetIndex) -> DriveStates {
         self.state.latencies.with(set, |pace, now| pace.states(now))
     }
@@ -316,7 +342,7 @@ impl ErasureSets {
     pub(crate) fn hung_at(&self, set: SetIndex, drives: DriveSet, sent: Moment) -> Moment {
         let wait = match drives.is_subset(self.drive_states(set).hung) {
             true => self.hedge_delay(set, LatencyClass::Step),
-            false => HUNG_AFTER,
+            false => self.timeout(set, HUNG_AFTER),
         };
         let now = self.runtime().now();
         now.plus(wait.max(now.since(sent)))
@@ -513,7 +539,9 @@ impl ErasureSets {
         let only_backed_off =
             waiter == Waiter::Client && asked.open.is_subset(self.backed_off(asked.set));
         let deadline = match *until {
-            WaitUntil::Answered(limit) => limit,
+            WaitUntil::Answered(limit) => {
+                return self.next_required(asked, limit, STEP_DEADLINE).await;
+            }
             WaitUntil::Hung { at, .. } => at,
             // What has come is taken, and nothing waited for.
             WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_backed_off => {
@@ -531,7 +559,7 @@ impl ErasureSets {
             {
                 let late = asked.sent.plus(LAST_RESORT);
                 *until = WaitUntil::OthersAreAsked(late, 0);
-                self.next_answer(asked, late).await
+                self.next_required(asked, late, LAST_RESORT).await
             }
             WaitUntil::Hung { at, drives, .. }
                 if answer.is_none() && self.runtime().now() >= at =>

@@ -6,7 +6,7 @@
 //! rebuilt from the unsealed shards of the other drives. Durability does not depend on the bookkeeping here: a drive seals
 //! only a shard of which it has written every run.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -22,6 +22,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 
 use super::Stager;
+use super::long_writes::LongWrite;
 use crate::error::Error;
 use crate::payload::rebuild::rebuild_run;
 
@@ -41,11 +42,14 @@ pub(crate) struct Recipients {
     runs_sent: Cell<u64>,
     /// The runs that were sent before a drive came back, and are not rebuilt yet.
     gaps: RefCell<BTreeMap<DriveIndex, Range<u64>>>,
+    /// Set while the body of several windows arrives.
+    published: OnceCell<LongWrite>,
 }
 
 impl Recipients {
     pub(crate) fn new(drives: DriveSet) -> Self {
-        Self { alive: Cell::new(drives), runs_sent: Cell::new(0), gaps: RefCell::default() }
+        let (runs_sent, gaps, published) = Default::default();
+        Self { alive: Cell::new(drives), runs_sent, gaps, published }
     }
 
     pub(crate) fn alive(&self) -> DriveSet {
@@ -54,10 +58,18 @@ impl Recipients {
 
     pub(crate) fn add(&self, drives: DriveSet) {
         self.alive.update(|alive| alive | drives);
+        self.publish();
     }
 
     pub(crate) fn remove(&self, drives: DriveSet) {
         self.alive.update(|alive| alive - drives);
+        self.publish();
+    }
+
+    fn publish(&self) {
+        if let Some(published) = self.published.get() {
+            published.update(self.complete(self.alive()));
+        }
     }
 
     pub(crate) fn note_run_sent(&self) {
@@ -81,6 +93,8 @@ impl Recipients {
         let mut gaps = self.gaps.borrow_mut();
         gaps.entry(drive).and_modify(|gap| gap.start = run + 1);
         gaps.retain(|_, gap| !gap.is_empty());
+        drop(gaps);
+        self.publish();
     }
 }
 
@@ -97,6 +111,8 @@ impl Target<'_> {
     /// Runs beside the writer, and is dropped when the body has ended.
     pub(crate) async fn catch_up_forever(&self) -> Infallible {
         let clock = self.stager.runtime();
+        let writes = self.stager.state.long_writes.borrow().clone();
+        self.recipients.published.get_or_init(|| writes.add(self.layout, self.recipients.alive()));
         let mut backoff = BTreeMap::<DriveIndex, (u32, Moment)>::new();
         let (mut runs_seen, mut seen_at) = (0, clock.now());
         let (mut has_rebuilt, mut renewed) = (false, clock.now());
@@ -153,7 +169,7 @@ impl Target<'_> {
         let (key, operation) = (self.key, self.operation);
         let open = Request::StageOpen { payload, key: key.clone(), operation, length_blocks };
         let mut online = drives;
-        self.ask(drives, open, |drive, reply| match reply {
+        ask(self.stager, (self.set(), drives), open, |drive, reply| match reply {
             Reply::Done => {
                 let gap = 0..self.recipients.runs_sent.get();
                 self.recipients.gaps.borrow_mut().insert(drive, gap);
@@ -178,37 +194,7 @@ impl Target<'_> {
     }
 
     async fn without_shard(&self, drives: DriveSet) -> DriveSet {
-        let (payload, mut without) = (self.layout.payload, DriveSet::EMPTY);
-        // Drives list unsealed shards among their orphans.
-        let request = Request::Orphans { after: payload.0.checked_sub(1).map(PayloadId), limit: 1 };
-        self.ask(drives, request, |drive, reply| {
-            if let Reply::Orphans { entries, .. } = reply
-                && entries.iter().all(|entry| entry.payload != payload)
-            {
-                without.insert(drive);
-            }
-        })
-        .await;
-        without
-    }
-
-    async fn ask(
-        &self,
-        drives: DriveSet,
-        request: Request,
-        mut take: impl FnMut(DriveIndex, Reply),
-    ) {
-        if drives.is_empty() {
-            return;
-        }
-        let requests = drives.iter().map(|drive| (drive, request.clone())).collect();
-        let mut replies = self.stager.sets().mailbox().send(self.set(), requests);
-        let deadline = self.stager.runtime().now().plus(DEADLINE);
-        while let Some((drive, reply)) =
-            self.stager.sets().next_before(&mut replies, deadline).await
-        {
-            take(drive, reply);
-        }
+        unsealed_on(self.stager, self.layout, drives).await.1
     }
 
     /// Returns whether a gap has become smaller, or its drive has dropped out again.
@@ -231,5 +217,41 @@ impl Target<'_> {
             has_progressed = true;
         }
         has_progressed
+    }
+}
+
+/// Those of `drives` that have an unfinished shard of the payload, and those that answer that they have none.
+pub(super) async fn unsealed_on(
+    stager: &Stager,
+    layout: &Layout,
+    drives: DriveSet,
+) -> (DriveSet, DriveSet) {
+    let (payload, mut with, mut without) = (layout.payload, DriveSet::EMPTY, DriveSet::EMPTY);
+    // Drives list unsealed shards among their orphans.
+    let request = Request::Orphans { after: payload.0.checked_sub(1).map(PayloadId), limit: 1 };
+    ask(stager, (SetIndex(layout.set), drives), request, |drive, reply| {
+        if let Reply::Orphans { entries, .. } = reply {
+            let has_shard = entries.iter().any(|entry| entry.payload == payload);
+            if has_shard { &mut with } else { &mut without }.insert(drive);
+        }
+    })
+    .await;
+    (with, without)
+}
+
+async fn ask(
+    stager: &Stager,
+    (set, drives): (SetIndex, DriveSet),
+    request: Request,
+    mut take: impl FnMut(DriveIndex, Reply),
+) {
+    if drives.is_empty() {
+        return;
+    }
+    let requests = drives.iter().map(|drive| (drive, request.clone())).collect();
+    let mut replies = stager.sets().mailbox().send(set, requests);
+    let deadline = stager.runtime().now().plus(DEADLINE);
+    while let Some((drive, reply)) = stager.sets().next_before(&mut replies, deadline).await {
+        take(drive, reply);
     }
 }

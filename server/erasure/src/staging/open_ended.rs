@@ -72,7 +72,7 @@ fn write<'a>(
         let window = windows.shortened(&layout).fill(intake, &mut hash, room).await?;
         intake.end().await?;
         let mut shards = shards.shortened(&layout);
-        shards.write_last_window(window.expect("its bytes are buffered"));
+        shards.write_last_window(window.expect("its bytes are buffered")).await;
         let (durable, _room) = shards.seal().await?;
         Ok((layout.clone(), durable, hash.finish().await))
     })

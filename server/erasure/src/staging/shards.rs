@@ -127,7 +127,8 @@ impl<'a> Shards<'a> {
     }
 
     pub(crate) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<Durable> {
-        let durable = self.gather(self.send(Step::Small(shards))).await?;
+        let sent = self.send_data(Step::Small(shards)).await;
+        let durable = self.gather(sent).await?;
         Ok(self.outcome(durable))
     }
 
@@ -137,7 +138,7 @@ impl<'a> Shards<'a> {
         shards: Vec<SharedBuffer>,
         hash: &mut BodyHash,
     ) -> Result<Durable> {
-        let sent = self.send(Step::Whole(shards));
+        let sent = self.send_data(Step::Whole(shards)).await;
         hash.go_ahead_if_alone().await;
         let durable = self.gather(sent).await?;
         Ok(self.outcome(durable))
@@ -186,7 +187,7 @@ impl<'a> Shards<'a> {
     /// Sends a window; waits only while too many are in flight.
     pub(crate) async fn write_window(&mut self, window: Window, hash: &mut BodyHash) -> Result<()> {
         let Window { run, shards, room, body_end } = window;
-        let sent = self.send(Step::Write { run, shards });
+        let sent = self.send_data(Step::Write { run, shards }).await;
         self.recipients.note_run_sent();
         self.in_flight.push_back(InFlight { sent, body_end, room });
         if body_end < self.layout.bytes {
@@ -199,8 +200,11 @@ impl<'a> Shards<'a> {
     }
 
     /// Sends the window with which the shards end, whatever length they were opened with.
-    pub(crate) fn write_last_window(&mut self, Window { run, shards, room, body_end }: Window) {
-        let sent = self.send(Step::Last { run, shards });
+    pub(crate) async fn write_last_window(
+        &mut self,
+        Window { run, shards, room, body_end }: Window,
+    ) {
+        let sent = self.send_data(Step::Last { run, shards }).await;
         self.recipients.note_run_sent();
         self.in_flight.push_back(InFlight { sent, body_end, room });
     }
@@ -218,6 +222,11 @@ impl<'a> Shards<'a> {
         self.recipients.remove(self.alive() - self.recipients.complete(self.alive()));
         let durable = self.gather(self.send(Step::Seal)).await?;
         Ok((self.outcome(durable), room))
+    }
+
+    async fn send_data(&self, step: Step) -> SentStep {
+        self.stager.sets().wait_for_room(self.set).await;
+        self.send(step)
     }
 
     fn send(&self, step: Step) -> SentStep {
@@ -261,7 +270,7 @@ impl<'a> Shards<'a> {
     async fn gather(&mut self, mut sent: SentStep) -> Result<DriveSet> {
         let (sets, clock) = (self.stager.sets(), self.stager.runtime());
         let began = clock.now();
-        let mut deadline = began.plus(STEP_DEADLINE);
+        let (mut deadline, mut timeout) = (began.plus(STEP_DEADLINE), STEP_DEADLINE);
         loop {
             while let Some((drive, reply)) = sent.asked.try_next() {
                 self.take(&mut sent, drive, &reply);
@@ -281,9 +290,14 @@ impl<'a> Shards<'a> {
                 break;
             }
             if self.can_do_with(self.alive() - open) {
-                deadline = deadline.min(sets.hung_at(self.set, open, began));
+                let hung_at = sets.hung_at(self.set, open, began);
+                // The first such time replaces the timeout, which congestion may have extended.
+                let limit = deadline.plus(sets.timeout(self.set, timeout) - timeout);
+                (deadline, timeout) = (limit.min(hung_at), Duration::MAX);
             }
-            if let Some((drive, reply)) = sets.next_answer(&mut sent.asked, deadline).await {
+            if let Some((drive, reply)) =
+                sets.next_required(&mut sent.asked, deadline, timeout).await
+            {
                 self.take(&mut sent, drive, &reply);
                 continue;
             }
@@ -296,7 +310,9 @@ impl<'a> Shards<'a> {
             (sent.unreached, sent.asked.open) = (sent.unreached | open, DriveSet::EMPTY);
         }
         let left = self.recipients.complete(self.alive());
-        match has_spare_shard(self.layout, left) || (is_readable(self.layout, left) && !self.full) {
+        // Full drives are left out like failed ones, unless the others are no write quorum.
+        let may_recode = is_readable(self.layout, left) && (!self.full || self.can_do_with(left));
+        match has_spare_shard(self.layout, left) || may_recode {
             true => Ok(left),
             false => Err(self.error(left)),
         }

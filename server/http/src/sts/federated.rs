@@ -1,7 +1,6 @@
 //! Issues temporary credentials to federated users, who have no access key and authenticate through
 //! an identity provider.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_iam::identity::{Holder, SESSION_TOKEN_BYTES_MAX, TemporaryCredentials};
@@ -18,12 +17,6 @@ use super::{
 };
 
 impl TokenService {
-    /// Keeps the access keys of LDAP users in sync with the directory while this core
-    /// `is_in_charge`.
-    pub async fn sync_ldap_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
-        self.identities.sync_ldap_forever(&self.directories, is_in_charge).await;
-    }
-
     /// Issues credentials to a user authenticated by an identity provider.
     pub(super) async fn let_in(
         &self,

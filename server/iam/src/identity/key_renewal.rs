@@ -10,6 +10,7 @@ use std::time::Duration;
 use basalt_config::stored::SecretCipher;
 use basalt_engine::drive_key::KEYS_OF_SECRETS as KEYS;
 use basalt_engine::seam::Clock;
+use basalt_store::wrapping::{RewrapReminder, RewrapStep};
 use futures_util::future::LocalBoxFuture;
 
 use super::keyring::{KEYS_MAX, WrappedKeyring};
@@ -22,29 +23,60 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an old key stays in the keyring, where nodes of earlier releases look for it.
 const SLOWEST_WRITE: Duration = Duration::from_secs(600);
 
-impl Identities {
-    /// Rotates the keyring once the drives are online; a keyring not yet protected by drive keys is
-    /// rotated when the upgrade ends. Returns when only the newest key remains, and logs any action
-    /// required of the operator.
-    pub async fn renew_keys_at_start(self) {
-        let mut reminder = self.wrapping.reminder();
-        loop {
-            let is_upgraded = self.store.values().uses_drive_keys();
-            let renewal = async {
-                let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
-                self.store.runtime().sleep(SLOWEST_WRITE).await;
-                self.retire_keys_before(newest).await.map(|()| false)
+/// Rotates the keyring once the drives are online; a keyring not yet protected by drive keys is
+/// rotated when the upgrade ends. It ends when only the newest key remains.
+pub struct KeyRenewal {
+    identities: Identities,
+    reminder: RewrapReminder,
+    /// The key whose predecessors the next step retires.
+    newest: Option<u32>,
+}
+
+impl KeyRenewal {
+    /// Logs any action required of the operator.
+    pub fn step(&mut self) -> LocalBoxFuture<'_, RewrapStep> {
+        Box::pin(async move {
+            let (failure, pause) = match self.advance().await {
+                Ok(pause) => (None, pause),
+                Err(Error::Store(error)) => {
+                    if self.reminder.is_due(&error) {
+                        tracing::warn!(%error, "user secrets cannot be checked or re-encrypted yet; if the root credentials or the master key changed, keep the _OLD variables until the log says that the secrets were re-encrypted");
+                    }
+                    (Some(error.to_string()), Some(RENEWAL_INTERVAL))
+                }
+                Err(error) => {
+                    tracing::error!("users cannot sign in: {error}");
+                    (Some(error.to_string()), None)
+                }
             };
-            match renewal.await {
-                Ok(true) => return,
-                Err(Error::Store(error)) if reminder.is_due(&error) => {
-                    tracing::warn!(%error, "user secrets cannot be checked or re-encrypted yet; if the root credentials or the master key changed, keep the _OLD variables until the log says that the secrets were re-encrypted");
-                }
-                Ok(false) | Err(Error::Store(_)) => {
-                    self.store.runtime().sleep(RENEWAL_INTERVAL).await
-                }
-                Err(error) => return tracing::error!("users cannot sign in: {error}"),
-            }
+            RewrapStep { failure, pause }
+        })
+    }
+
+    async fn advance(&mut self) -> Result<Option<Duration>> {
+        if let Some(newest) = self.newest.take() {
+            return self
+                .identities
+                .retire_keys_before(newest)
+                .await
+                .map(|()| Some(RENEWAL_INTERVAL));
+        }
+        let is_upgraded = self.identities.store.values().uses_drive_keys();
+        self.newest = self.identities.renew_keys().await?;
+        Ok(self.newest.map(|_| SLOWEST_WRITE).or((!is_upgraded).then_some(RENEWAL_INTERVAL)))
+    }
+}
+
+impl Identities {
+    pub fn key_renewal(self) -> KeyRenewal {
+        KeyRenewal { reminder: self.wrapping.reminder(), identities: self, newest: None }
+    }
+
+    /// Runs a [`KeyRenewal`] to its end, for callers without a worker.
+    pub async fn renew_keys_at_start(self) {
+        let (clock, mut renewal) = (self.store.runtime().clone(), self.key_renewal());
+        while let Some(pause) = renewal.step().await.pause {
+            clock.sleep(pause).await;
         }
     }
 

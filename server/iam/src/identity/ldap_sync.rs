@@ -5,9 +5,7 @@
 //! Invariants: an unreachable directory changes nothing. The sync never removes or enables a key.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
-use basalt_engine::seam::Clock;
 use basalt_store::lru::Lru;
 use basalt_store::shared_memory::Purpose;
 use futures_util::future::LocalBoxFuture;
@@ -17,36 +15,32 @@ use super::{Identities, IdentityUpdateError, Result};
 use crate::providers::ldap::Client;
 use crate::providers::{FederatedUser, Source};
 
-const ASKED_EVERY: Duration = Duration::from_secs(600);
+/// The result of one synchronisation.
+#[derive(Default)]
+pub struct LdapSynced {
+    /// The number of lookups that the directory has answered.
+    pub users: u64,
+    /// Why some users, or all, were left unchanged.
+    pub failure: Option<String>,
+}
 
 impl Identities {
-    /// Runs for the lifetime of the core, and queries the directory while the core `is_in_charge`.
-    pub async fn sync_ldap_forever(&self, client: &Client, is_in_charge: impl AsyncFn() -> bool) {
-        loop {
-            self.store.runtime().sleep(ASKED_EVERY).await;
-            if is_in_charge().await
-                && let Err(error) = self.sync_ldap(client).await
-            {
-                tracing::warn!(%error, "LDAP sync failed: access keys and sessions of users removed from the directory \
-                 stay valid until the next attempt");
-            }
-        }
-    }
-
     /// Boxed, so that it is compiled in this crate only.
-    fn sync_ldap<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<()>> {
+    pub fn sync_ldap<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<LdapSynced>> {
         Box::pin(self.follow_directory(client))
     }
 
-    async fn follow_directory(&self, client: &Client) -> Result<()> {
+    async fn follow_directory(&self, client: &Client) -> Result<LdapSynced> {
+        let mut synced = LdapSynced::default();
         let (providers, signed_in_users) = (self.providers().await?, self.signed_in_users().await?);
-        let Some(directory) = providers.checked_ldap()? else { return Ok(()) };
+        let Some(directory) = providers.checked_ldap()? else { return Ok(synced) };
         if !client.is_whole(directory).await {
             tracing::warn!(
                 "the LDAP server is unreachable or lacks a search base: access keys and sessions \
                  of users removed from the directory stay valid"
             );
-            return Ok(());
+            let failure = "the LDAP server is unreachable or lacks a search base";
+            return Ok(LdapSynced { failure: Some(failure.to_owned()), ..synced });
         }
         let mut people =
             Lru::<_, _, { u64::MAX }>::charged(&self.store.shared_memory(), Purpose::WorkerLists);
@@ -71,7 +65,9 @@ impl Identities {
             if people.get(user).is_none() {
                 let known = client.known(directory, user).await.inspect_err(|error| {
                     tracing::warn!(user, %error, "LDAP sync failed for a user, whose access keys and sessions are unchanged");
+                    synced.failure = Some(format!("{user}: {error}"));
                 });
+                synced.users += u64::from(known.is_ok());
                 let found = known.as_ref().ok().and_then(Option::as_ref);
                 let bytes = found.unwrap_or(was).memory_bytes();
                 people.insert_weighted(user.clone(), known, bytes);
@@ -93,7 +89,7 @@ impl Identities {
                 None => self.update_sign_in(was, now).await?,
             }
         }
-        Ok(())
+        Ok(synced)
     }
 
     /// Does nothing if the key has changed since it belonged to `was`.

@@ -3,6 +3,9 @@
 //!
 //! A core adds its own writes to the usage that drives last reported. Writes on other cores since
 //! that report can exceed the quota.
+//!
+//! The parts of unfinished uploads have a second allowance of the same size. They count towards the
+//! first only at their completion, when it is known which of them are used and what they replace.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,9 +13,11 @@ use std::time::Duration;
 
 use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, SetIndex};
+use futures_util::future::join_all;
 
 use super::Buckets;
+use super::parts::PartUsage;
 use crate::api::Versioning;
 use crate::api::bucket_config::Quota;
 use crate::error::{Error, Result};
@@ -26,6 +31,14 @@ const STALE: Duration = Duration::from_secs(5);
 /// Drives count a write once they have its certificate, which waits for a late drive.
 pub(super) const COUNTED_AFTER: Duration = Duration::from_millis(100);
 const BUCKETS_REMEMBERED_MAX: u64 = 10_000;
+/// A count of parts is trusted longer by this for each part, because it costs a listing.
+const FRESH_PER_PART: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Allowance {
+    Versions,
+    Parts,
+}
 
 /// This core's cached usage of buckets that have a quota.
 #[derive(Clone)]
@@ -44,6 +57,8 @@ struct QuotaUsage {
     /// When the last question began, and when the last one ended.
     asked: Option<Moment>,
     answered: Option<Moment>,
+    /// How much longer than usual the report is trusted.
+    extension: Duration,
     /// Of writes of this core that are under way, and of all that ended.
     under_way: u64,
     ended: u64,
@@ -108,16 +123,11 @@ impl QuotaCache {
         })
     }
 
-    fn claim(&self, Quota { bucket, bytes_max }: Quota, bytes: u64) -> Result<QuotaReservation> {
-        let bytes_max = bytes_max.unwrap_or(u64::MAX);
+    fn claim(&self, bucket: Incarnation, bytes: u64, bytes_max: u64) -> Option<QuotaReservation> {
         self.with(bucket, |used| {
-            if used.bytes().saturating_add(bytes) > bytes_max {
-                return Err(Error::QuotaExceeded { bytes_max });
-            }
-            used.under_way += bytes;
-            Ok(())
+            (used.bytes().saturating_add(bytes) <= bytes_max).then(|| used.under_way += bytes)
         })?;
-        Ok(QuotaReservation { known: self.clone(), bucket, bytes, is_written: false })
+        Some(QuotaReservation { known: self.clone(), bucket, bytes, is_written: false })
     }
 }
 
@@ -128,38 +138,72 @@ impl Buckets {
         quota: Quota,
         bytes: u64,
     ) -> Result<Option<QuotaReservation>> {
-        if quota.bytes_max.is_none() {
-            return Ok(None);
-        }
-        let now = self.runtime().now();
-        let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
-        let (asked, answered) =
-            self.state.quotas.with(quota.bucket, |used| (used.asked, used.answered));
+        self.reserve(Allowance::Versions, quota, bytes).await
+    }
+
+    pub(crate) async fn reserve(
+        &self,
+        allowance: Allowance,
+        quota: Quota,
+        bytes: u64,
+    ) -> Result<Option<QuotaReservation>> {
+        let Some(bytes_max) = quota.bytes_max else { return Ok(None) };
+        let (known, now) = (self.quota_cache(allowance), self.runtime().now());
+        let (asked, answered, extension) =
+            known.with(quota.bucket, |used| (used.asked, used.answered, used.extension));
+        let is_within =
+            |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit + extension);
         if !is_within(STALE, answered) {
-            self.ask_for_usage(quota.bucket).await;
+            Box::pin(self.ask_for_usage(allowance, quota.bucket)).await;
         } else if !is_within(FRESH, asked) {
             let this = self.clone();
-            self.runtime().spawn(async move { this.ask_for_usage(quota.bucket).await });
+            self.runtime().spawn(async move { this.ask_for_usage(allowance, quota.bucket).await });
         }
-        if let Ok(claimed) = self.state.quotas.claim(quota, bytes) {
+        // An upload may have a part that its completion leaves out, so one part may pass the limit.
+        let limit = bytes_max.saturating_add(if allowance == Allowance::Parts { bytes } else { 0 });
+        if let Some(claimed) = known.claim(quota.bucket, bytes, limit) {
             return Ok(Some(claimed));
         }
         // Objects may have been deleted since, so cached usage never rejects a write. The new report
         // must not miss the latest writes and deletes.
         self.runtime().sleep(COUNTED_AFTER).await;
-        self.ask_for_usage(quota.bucket).await;
-        self.state.quotas.claim(quota, bytes).map(Some)
+        Box::pin(self.ask_for_usage(allowance, quota.bucket)).await;
+        known.claim(quota.bucket, bytes, limit).map(Some).ok_or(match allowance {
+            Allowance::Versions => Error::QuotaExceeded { bytes_max },
+            Allowance::Parts => Error::PartsExceedQuota { bytes_max },
+        })
+    }
+
+    fn quota_cache(&self, allowance: Allowance) -> &QuotaCache {
+        match allowance {
+            Allowance::Versions => &self.state.quotas,
+            Allowance::Parts => &self.state.part_quotas,
+        }
     }
 
     /// Refreshes the usage. It stays unchanged if no drive reports it, as when all other nodes run
     /// an earlier release.
-    async fn ask_for_usage(&self, bucket: Incarnation) {
-        let known = &self.state.quotas;
-        let ended = known.ask(bucket, self.runtime().now());
-        let sets = self.usage_by_set(bucket).await.into_iter();
-        let bytes: Vec<_> = sets.map(|usage| Some(usage.ok()?.bytes)).collect();
+    async fn ask_for_usage(&self, allowance: Allowance, bucket: Incarnation) {
+        let known = self.quota_cache(allowance);
+        let (ended, mut parts) = (known.ask(bucket, self.runtime().now()), 0);
+        let bytes: Vec<_> = match allowance {
+            Allowance::Versions => {
+                let sets = self.usage_by_set(bucket).await.into_iter();
+                sets.map(|usage| Some(usage.ok()?.bytes)).collect()
+            }
+            Allowance::Parts => {
+                let on_set = async |set| match self.sets().is_in_use(set) {
+                    true => self.part_usage_on(set, bucket).await.ok(),
+                    false => Some(PartUsage::default()),
+                };
+                let sets = join_all((0..self.sets().count()).map(SetIndex).map(&on_set)).await;
+                parts = sets.iter().flatten().map(|usage| usage.parts).sum();
+                sets.into_iter().map(|usage| Some(usage?.bytes)).collect()
+            }
+        };
         known.with(bucket, |used| {
             used.answered = Some(self.runtime().now());
+            used.extension = FRESH_PER_PART.saturating_mul(parts.try_into().unwrap_or(u32::MAX));
             used.tell(&bytes, ended);
         });
     }

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PROBES_PER_KEY_TEST: u64 = 3;
 
 impl Keyring {
-    pub(super) async fn probe_forever(&self) {
+    pub async fn probe_forever(&self) {
         let services = self.state.services.borrow().clone();
         let (mut offline, counters) = (BTreeSet::new(), &services.counters);
         for round in 0.. {

@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Clock;
-use futures_util::future::join;
+use futures_util::future::LocalBoxFuture;
 
 use super::Keyring;
 use super::cache::Purpose;
 use super::wrapped::{self, KekName, NAMED_KEYS, ServiceWrapped, WrappedKek};
 use crate::error::{EncryptionError, Error, Result};
 use crate::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
+use crate::wrapping::{RewrapReminder, RewrapStep};
 
 /// Between two attempts, while drives or the service are offline or another node is at it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Between two checks for rotated keys: after a move was refused, and otherwise.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(60);
-const ROTATION_INTERVAL: Duration = Duration::from_secs(3600);
+pub const ROTATION_INTERVAL: Duration = Duration::from_secs(3600);
 /// The context of data keys that only test a key.
 pub(super) const TEST_CONTEXT: &[u8] = br#"{"basalt":"test"}"#;
 
@@ -39,38 +39,56 @@ struct Passes {
     has_announced: bool,
     /// The last error that was logged for each key, and for the steps that concern all keys.
     logged: BTreeMap<Option<KekName>, String>,
+    /// The last error of the current pass.
+    failure: Option<String>,
+}
+
+/// Rewraps the keys in steps, and logs any action that the operator must take. Without a key service
+/// it ends once the key-encryption key is under the current master key.
+pub struct Rewrapper {
+    keyring: Keyring,
+    reminder: RewrapReminder,
+    passes: Passes,
+}
+
+impl Rewrapper {
+    pub fn step(&mut self) -> LocalBoxFuture<'_, RewrapStep> {
+        Box::pin(async move {
+            if self.keyring.service().is_none() {
+                return self.rewrap_under_master_key().await;
+            }
+            let pause = Some(self.keyring.pass(&mut self.passes).await);
+            RewrapStep { failure: self.passes.failure.take(), pause }
+        })
+    }
+
+    async fn rewrap_under_master_key(&mut self) -> RewrapStep {
+        let rewrap = async {
+            self.keyring.move_keys(&KekName::Deployment).await?;
+            self.keyring.create_key_for_auto_encryption().await
+        };
+        let failure = rewrap.await.err();
+        let pause = match &failure {
+            None => None,
+            Some(Error::Encryption(fault)) => {
+                tracing::error!("encrypted objects need their master key: {fault}");
+                None
+            }
+            Some(error) => {
+                if self.reminder.is_due(error) {
+                    tracing::warn!(%error, "the key-encryption key cannot be checked or rewrapped yet; if the master key changed, keep BASALT_KMS_SECRET_KEY_OLD until the log says that it was rewrapped");
+                }
+                Some(RETRY_INTERVAL)
+            }
+        };
+        RewrapStep { failure: failure.map(|error| error.to_string()), pause }
+    }
 }
 
 impl Keyring {
-    /// Runs on one core of each node, and logs any action that the operator must take. Without a
-    /// key service it ends once the key-encryption key is under the current master key.
-    pub async fn rewrap_at_start(self) {
-        match self.service() {
-            Some(_) => drop(join(self.rewrap_forever(), self.probe_forever()).await),
-            None => self.rewrap_under_master_key().await,
-        }
-    }
-
-    async fn rewrap_under_master_key(&self) {
-        let mut reminder = self.wrapping().map(|keys| keys.reminder()).unwrap_or_default();
-        loop {
-            let rewrap = async {
-                self.move_keys(&KekName::Deployment).await?;
-                self.create_key_for_auto_encryption().await
-            };
-            match rewrap.await {
-                Ok(()) => return,
-                Err(Error::Encryption(fault)) => {
-                    return tracing::error!("encrypted objects need their master key: {fault}");
-                }
-                Err(error) => {
-                    if reminder.is_due(&error) {
-                        tracing::warn!(%error, "the key-encryption key cannot be checked or rewrapped yet; if the master key changed, keep BASALT_KMS_SECRET_KEY_OLD until the log says that it was rewrapped");
-                    }
-                    self.runtime().sleep(RETRY_INTERVAL).await;
-                }
-            }
-        }
+    pub fn rewrapper(self) -> Rewrapper {
+        let reminder = self.wrapping().map(|keys| keys.reminder()).unwrap_or_default();
+        Rewrapper { keyring: self, reminder, passes: Passes::default() }
     }
 
     /// Every write will need the key, also while it cannot be created for lack of a set.
@@ -78,14 +96,6 @@ impl Keyring {
         let Some(requested) = self.effective_encryption(None) else { return Ok(()) };
         let (_, name) = self.resolve(&requested)?;
         self.kek(&name, Purpose::Write).await.map(drop)
-    }
-
-    async fn rewrap_forever(&self) {
-        let mut passes = Passes::default();
-        loop {
-            let pause = self.pass(&mut passes).await;
-            self.runtime().sleep(pause).await;
-        }
     }
 
     /// Returns the time until the next pass.
@@ -297,6 +307,7 @@ impl Passes {
             self.logged.remove(&name.cloned());
             return ROTATION_INTERVAL;
         };
+        self.failure = Some(error.to_string());
         let Error::Encryption(error) = error else {
             tracing::debug!(?name, %error, "key-encryption key not checked yet");
             return RETRY_INTERVAL;

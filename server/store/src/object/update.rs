@@ -7,6 +7,7 @@ use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId};
+use basalt_net::effect::Effect;
 use bytes::Bytes;
 
 use super::routed::WritableKey;
@@ -63,6 +64,20 @@ impl WritableKey {
         (keeps_versions, takes_markers): (bool, bool),
         name: Option<VersionName>,
         change: impl Fn(&mut Fields, &Record) -> Result<()>,
+    ) -> Result<Option<VersionName>> {
+        let mut effect = Effect::NotDone;
+        let attempts =
+            self.attempt_update(key, (keeps_versions, takes_markers), name, change, &mut effect);
+        attempts.await.map_err(|error| error.reported(effect, self.place.set))
+    }
+
+    async fn attempt_update(
+        &self,
+        key: &Key,
+        (keeps_versions, takes_markers): (bool, bool),
+        name: Option<VersionName>,
+        change: impl Fn(&mut Fields, &Record) -> Result<()>,
+        effect: &mut Effect,
     ) -> Result<Option<VersionName>> {
         let place = self.place;
         // Drives that do not answer are not waited for once more.
@@ -133,7 +148,9 @@ impl WritableKey {
                 Err(Error::Busy) if is_marker => {}
                 // Other writes went first, and it is unknown whether this change took effect in
                 // between. The caller would only retry.
-                Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}
+                Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {
+                    *effect = effect.and(Effect::Unknown);
+                }
                 // A drive of the copies may have just failed. The next attempt chooses others.
                 Err(Error::Unavailable { .. })
                     if may_move_copies && self.runtime().now() < patience =>

@@ -2,12 +2,13 @@
 //! the object's record is proposed.
 //!
 //! Invariant: any caller that finds an upload in that state can finish it, and a repeated
-//! completion gets the same response.
+//! completion gets the same response. From that state on, a failure therefore has an unknown outcome.
 
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
+use basalt_net::effect::{Effect, Intent};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -70,37 +71,45 @@ impl Uploads {
         if self.minio().is_attached() {
             self.copy_minio_parts((bucket, key, id), parts).await?;
         }
-        for _ in 0..RACES_MAX {
-            let routed = self.with_scope(home.objects().scope());
-            match routed.complete_as_it_is(&home, &names, parts, &condition, outcome).await {
-                Err(Error::Conflict) => {}
-                Err(Error::Moved) => {
-                    (home, names) = self.upload_to_complete(bucket, key, id).await?
-                }
-                outcome => {
-                    self.replication_queue().catch_up_behind_write(bucket, names.revision, begun);
-                    return outcome;
+        let mut effect = Effect::NotDone;
+        let attempts = async {
+            for _ in 0..RACES_MAX {
+                let routed = self.with_scope(home.objects().scope());
+                let at = (&home, &names);
+                match routed.complete_as_it_is(at, parts, &condition, outcome, &mut effect).await {
+                    Err(Error::Conflict) => {}
+                    Err(Error::Moved) => {
+                        (home, names) = self.upload_to_complete(bucket, key, id).await?
+                    }
+                    outcome => return outcome,
                 }
             }
-        }
-        Err(Error::Busy)
+            Err(Error::Busy)
+        };
+        let completed = attempts.await;
+        self.replication_queue().catch_up_behind_write(bucket, names.revision, begun);
+        completed.map_err(|error| error.reported(effect, names.place.set))
     }
 
     /// Completes an upload from the state that it is in; a conflict where somebody else changes that.
     async fn complete_as_it_is(
         &self,
-        home: &WritableKey,
-        names: &UploadLocation,
+        (home, names): (&WritableKey, &UploadLocation),
         parts: &[PartName],
         condition: &Condition,
         outcome: Outcome<'_>,
+        effect: &mut Effect,
     ) -> Result<Written> {
         let (before, mut upload) = self.upload_value(names).await?;
         let mut room = None;
         let (record, base) = match &upload.state {
             State::Completed(record, slot) => return Ok(written(record, *slot)),
-            State::Completing(record, base) => (record.clone(), *base),
+            State::Completing(record, base) => {
+                *effect = effect.after(Intent::Found);
+                (record.clone(), *base)
+            }
             State::Open => {
+                *effect = effect.after(Intent::Withdrawn);
                 let chosen = match self.chosen_parts(names, &upload, parts).await {
                     Ok(chosen) => chosen,
                     Err(error) => {
@@ -121,7 +130,7 @@ impl Uploads {
                     home.objects().twin_of_upload(at, &head, upload.attributes.clone(), bytes);
                 if let Some((slot, twin)) = twin.await? {
                     self.end_upload(names, &before).await?;
-                    self.remove_parts(names, &[]).await?;
+                    leave_to_sweep(names, self.remove_parts(names, &[]).await);
                     return match outcome {
                         Outcome::InParts(_) => Ok(written(&twin, slot)),
                         // As a single PUT, whose caller then merges the attributes.
@@ -141,12 +150,14 @@ impl Uploads {
                 );
                 let base = binding(&names.object, &head);
                 upload.state = State::Completing(record.clone(), base);
-                self.write_upload(names, &before, &upload).await?;
-                (record, base)
+                let stored = self.write_upload(names, &before, &upload).await;
+                let written = stored.as_ref().map_or_else(Error::effect, |()| Effect::Done);
+                *effect = effect.after(Intent::Written(written));
+                stored.map(|()| (record, base))?
             }
         };
         let condition = Some(condition.clone());
-        let written = self.finish_completion(names, upload, record, base, condition).await?;
+        let written = self.finish(names, (upload, record, base), condition, effect).await?;
         if let Some(room) = room {
             room.written();
         }
@@ -160,10 +171,20 @@ impl Uploads {
     pub async fn finish_completion(
         &self,
         names: &UploadLocation,
-        mut upload: Upload,
-        mut record: Record,
-        mut base: Option<Certificate>,
+        upload: Upload,
+        record: Record,
+        base: Option<Certificate>,
         condition: Option<Condition>,
+    ) -> Result<Written> {
+        self.finish(names, (upload, record, base), condition, &mut Effect::Unknown).await
+    }
+
+    async fn finish(
+        &self,
+        names: &UploadLocation,
+        (mut upload, mut record, mut base): (Upload, Record, Option<Certificate>),
+        condition: Option<Condition>,
+        effect: &mut Effect,
     ) -> Result<Written> {
         let set = names.place.set;
         let (registers, mut overwritten) = (self.registers(), false);
@@ -200,7 +221,7 @@ impl Uploads {
                 if ends_what_is_kept || is_locked {
                     let condition = condition.as_ref().unwrap_or(&Condition::None);
                     (upload, record) =
-                        self.retry_completion(names, upload, &head, condition).await?;
+                        self.retry_completion(names, upload, &head, condition, effect).await?;
                     base = binding(&names.object, &head);
                     continue;
                 }
@@ -240,7 +261,7 @@ impl Uploads {
                     };
                     let head = Box::pin(turn.wait_after_loss(&head)).await?;
                     (upload, record) =
-                        self.retry_completion(names, upload, &head, condition).await?;
+                        self.retry_completion(names, upload, &head, condition, effect).await?;
                     base = binding(&names.object, &head);
                 }
                 Winner::Forgotten => {
@@ -256,13 +277,17 @@ impl Uploads {
         let (before, _) = self.upload_value(names).await?;
         let completed = Upload { state: State::Completed(record.clone(), slot), ..upload };
         self.write_upload(names, &before, &completed).await?;
-        let gone = overwritten
-            && !self.registers().version_exists(set, &names.object, slot, &record).await?;
-        let kept = match gone {
-            true => Vec::new(),
-            false => self.payload_io().parts_payloads(&names.object, &record).await?,
+        *effect = effect.after(Intent::Fulfilled);
+        let clean_up = async {
+            let gone = overwritten
+                && !self.registers().version_exists(set, &names.object, slot, &record).await?;
+            let kept = match gone {
+                true => Vec::new(),
+                false => self.payload_io().parts_payloads(&names.object, &record).await?,
+            };
+            self.remove_parts(names, &kept).await
         };
-        self.remove_parts(names, &kept).await?;
+        leave_to_sweep(names, clean_up.await);
         Ok(written(&record, slot))
     }
 
@@ -274,6 +299,7 @@ impl Uploads {
         upload: Upload,
         head: &KeyRead,
         condition: &Condition,
+        effect: &mut Effect,
     ) -> Result<(Upload, Record)> {
         let (before, present) = self.upload_value(names).await?;
         if present.state != upload.state {
@@ -297,6 +323,7 @@ impl Uploads {
         if let Err(failed @ (Error::PreconditionFailed | Error::NoSuchKey)) = allowed {
             // The upload is open again, its parts intact.
             self.write_upload(names, &before, &Upload { state: State::Open, ..upload }).await?;
+            *effect = effect.after(Intent::Withdrawn);
             return Err(failed);
         }
         let fields = allowed?;
@@ -318,6 +345,13 @@ impl Uploads {
         }
         self.end_upload(names, &before).await?;
         self.remove_parts(names, &[]).await
+    }
+}
+
+/// An upload has ended whether or not its parts were `removed`. The sweep removes those that remain.
+pub(super) fn leave_to_sweep(names: &UploadLocation, removed: Result<()>) {
+    if let Err(error) = removed {
+        tracing::debug!(key = ?names.upload, %error, "the parts of an ended upload remain for now");
     }
 }
 

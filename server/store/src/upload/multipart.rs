@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId, PayloadId, VersionId};
+use basalt_net::effect::Effect;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
-use super::completion::RACES_MAX;
+use super::completion::{RACES_MAX, leave_to_sweep};
 use super::{UploadLocation, Uploads, id_text, new_id};
 use crate::api::bucket_config::DefaultEncryption;
 use crate::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Versioning, Written};
-use crate::bucket::quota::{QuotaReservation, replaced_bytes};
+use crate::bucket::quota::{Allowance, QuotaReservation, replaced_bytes};
 use crate::encryption::envelope::{Envelope, ObjectKey};
 use crate::error::{Error, Result};
 use crate::format::envelope::enveloped;
@@ -45,6 +46,7 @@ pub(super) struct PreparedPart {
     pub before: KeyRead,
     object_key: Option<ObjectKey>,
     quota: Option<QuotaReservation>,
+    part_quota: Option<QuotaReservation>,
 }
 
 impl Uploads {
@@ -171,12 +173,19 @@ impl Uploads {
             let quota = routed.reserve_part_quota(&names, size).await?;
             let part = names.part(number);
             let before = routed.registers().read_key(names.place.set, &part).await?;
-            Ok((routed, PreparedPart { names, upload, part, before, object_key, quota }))
+            let added = size.saturating_sub(before.live().map_or(0, Record::size));
+            let part_quota = match added {
+                0 => None,
+                _ => self.buckets().reserve(Allowance::Parts, names.quota, added).await?,
+            };
+            Ok((
+                routed,
+                PreparedPart { names, upload, part, before, object_key, quota, part_quota },
+            ))
         }))
     }
 
-    /// Rejects a part that would exceed the quota even as the whole object. Only the completion
-    /// checks the sum of the parts.
+    /// Rejects a part that would exceed the quota even as the whole object.
     async fn reserve_part_quota(
         &self,
         names: &UploadLocation,
@@ -199,7 +208,8 @@ impl Uploads {
         etag: Etag,
     ) -> LocalBoxFuture<'a, Result<Written>> {
         Box::pin(async move {
-            let PreparedPart { names, upload, part, before, quota: _reserved, .. } = prepared;
+            let PreparedPart { names, upload, part, before, quota: _reserved, part_quota, .. } =
+                prepared;
             let fields = Fields {
                 operation: staged.operation,
                 version: VersionId(staged.operation.0),
@@ -224,16 +234,20 @@ impl Uploads {
             self.objects()
                 .commit_staged((bucket, names.object.name()), names.place.set, write)
                 .await?;
+            part_quota.into_iter().for_each(QuotaReservation::written);
             // A part that arrives after the upload has ended is removed by its own request.
             let check =
                 async |routed: &Self, names: &UploadLocation| match routed.open_upload(names).await
                 {
-                    Err(gone) if gone != Error::Moved => {
-                        routed.remove_part(names, &part, Kind::Tombstone).await.and(Err(gone))
+                    Err(Error::NoSuchUpload) => {
+                        routed.remove_part(names, &part, Kind::Tombstone).await.map(|()| false)
                     }
-                    open => open.map(drop),
+                    open => open.map(|_| true),
                 };
-            self.following_moves(bucket, &names, check).await?;
+            let is_open = self.following_moves(bucket, &names, check).await;
+            if !is_open.map_err(|error| error.reported(Effect::Unknown, names.place.set))? {
+                return Err(Error::NoSuchUpload);
+            }
             let checksums = staged.checksums;
             let Fields { etag, version, modified_ms, .. } = fields;
             let (tags, envelope) = (Vec::new(), upload.envelope);
@@ -273,7 +287,11 @@ impl Uploads {
                         let remove = async |routed: &Self, names: &UploadLocation| {
                             routed.remove_parts(names, &[]).await
                         };
-                        return routed.following_moves(bucket, &names, remove).await;
+                        leave_to_sweep(
+                            &names,
+                            routed.following_moves(bucket, &names, remove).await,
+                        );
+                        return Ok(());
                     }
                 }
             }

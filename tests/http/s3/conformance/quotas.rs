@@ -97,3 +97,32 @@ fn a_full_bucket_is_full_to_all_who_come_together_to_a_core_that_knows_nothing()
         refused(&world.end(pipe), 400, "XMinioAdminBucketQuotaExceeded");
     }
 }
+
+#[test]
+fn the_parts_of_unfinished_uploads_are_bounded_and_reported() {
+    let world = world();
+    let admin = |method, call: &str, body: &[u8]| {
+        answer(&world, ROOT, (method, &format!("{call}?bucket=bucket")), body)
+    };
+    let quota = format!(r#"{{"size":{},"quotatype":"hard"}}"#, 12 * MIB);
+    assert_eq!(admin("PUT", "set-bucket-quota", quota.as_bytes()).status, 200);
+    let part = |key, id: &str, number| put_part(&world, key, id, number, &vec![7; 5 * MIB]);
+    let [abandoned, wanted] = ["abandoned", "key"].map(|key| begin(&world, key, &[]));
+    assert_eq!([1, 2].map(|number| part("abandoned", &abandoned, number).status), [200, 200]);
+    let first = part("key", &wanted, 1);
+    refused(&part("key", &wanted, 2), 400, "XMinioAdminBucketQuotaExceeded");
+    assert_eq!(part("key", &wanted, 1).status, 200, "a part may be sent again");
+    let report = admin("GET", "unfinished-parts", b"");
+    assert_eq!(report.text(), format!(r#"{{"parts":3,"size":{}}}"#, 15 * MIB));
+
+    let abort = world.ask("DELETE", &format!("/bucket/abandoned?uploadId={abandoned}"), &[], b"");
+    assert_eq!(abort.status, 204);
+    let second = part("key", &wanted, 2);
+    let parts = [(1, first.header("etag")), (2, second.header("etag"))];
+    assert_eq!(complete(&world, "key", &wanted, &parts).status, 200);
+
+    // The bucket is nearly full now, and the same object still fits in place of itself.
+    let again = begin(&world, "key", &[]);
+    assert_eq!([1, 2].map(|number| part("key", &again, number).status), [200, 200]);
+    assert_eq!(complete(&world, "key", &again, &parts).status, 200);
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Spawn;
+use basalt_cluster::runner::{Ownership, Runner};
 use basalt_fixture::admin::{ROOT, answer, ask, put_sealed, put_text, send};
 use basalt_fixture::world::{Response, World};
 use basalt_iam::providers::ldap::testing::Entry;
@@ -242,7 +242,7 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("group", "cn=staff,ou=groups,dc=test"), "readonly").is_done();
-    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
+    world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     let her = "uid=ann,ou=people,dc=test";
     let ann = (her, "ann's word", vec![("uid", "ann")]);
     let other = ("uid=ben,ou=people,dc=test", "", vec![("uid", "ben")]);
@@ -287,7 +287,7 @@ fn a_session_ends_with_its_owner_though_her_name_was_spelled_anew() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "readonly").is_done();
-    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
+    world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     let session = Session::of(&sign_in_by(&world, "ann", "ann's word"));
     assert!(session.reads(&world, "key"));
     let staff = ("cn=staff,ou=groups,dc=test", "", Vec::new());
@@ -318,7 +318,7 @@ fn a_session_that_cannot_be_followed_is_short() {
 #[test]
 fn access_keys_follow_the_directory_while_it_answers() {
     let world = with_key();
-    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
+    world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     let later = || {
         let_a_round_pass(&world);
         read_by_key(&world)
@@ -488,7 +488,7 @@ fn a_directory_that_refuses_paging_is_searched_without() {
 #[test]
 fn access_keys_and_sessions_survive_a_new_address_of_the_directory() {
     let world = with_key();
-    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
+    world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     let session = Session::of(&sign_in_by(&world, "ann", "ann's word"));
     let set = |settings| put_text(&world, ("POST", "idp-config/ldap/_"), settings).is_done();
     set("server_addr=new.directory.test:3269 user_dn_search_base_dn=ou=people,dc=other");

@@ -1,6 +1,6 @@
 //! OpenID Connect as providers and SDKs use it: outages, tokens from files, long lists of groups, many tenants.
 
-use basalt_engine::seam::Spawn;
+use basalt_cluster::runner::{Ownership, Runner};
 use basalt_iam::identity::stored_settings::CURRENT;
 
 use super::*;
@@ -110,7 +110,7 @@ fn a_token_may_name_1000_groups() {
     assert_eq!(world.ask_as(key, "GET", "/bucket/key", &[], b"").status, 200);
     put_text(&world, ("POST", DEX.1), "enable=off").is_done();
     assert!(all.is_over(&world));
-    world.runtime.spawn(world.server().token_service().sync_ldap_forever(async || true));
+    world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     world.simulation.run_for(Duration::from_secs(23 * 3600));
     assert_eq!(signed_in_users(&world), 2);
     world.simulation.run_for(Duration::from_secs(8 * 3600));

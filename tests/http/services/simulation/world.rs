@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::positions::SetPositions;
-use basalt_cluster::runner::{Ownership, Runner, Scope, Setting};
-use basalt_cluster::workers::{SetWorkers, record_sync};
+use basalt_cluster::runner::{Ownership, Runner, Setting};
+use basalt_cluster::workers::{self, SetWorkers};
 use basalt_config::pacing::{ExpiryPace, UploadExpiry};
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
@@ -20,7 +20,6 @@ use basalt_fixture::world::{Response, adjust, plain};
 use basalt_http::server::Server;
 use basalt_net::reachability::Reachability;
 use basalt_s3::testing::TestRequest;
-use basalt_services::{events, lifecycle};
 use basalt_store::testing::DRIVES;
 use basalt_wire::date;
 use futures_util::FutureExt;
@@ -180,25 +179,10 @@ fn start_workers(server: &Server) {
             workers.finish_upgrade(reach.clone(), Box::new(|| FeatureLevel::NEWEST)).map(drop),
         );
         workers.start(Setting::fixed(UploadExpiry::default()));
-        server.replicator().start_for_set(&runner, set, Ownership::Local);
-        events::start(&runner, Ownership::Local, store, set, &server.notifier());
-        lifecycle::start(
-            &runner,
-            (Scope::Set(set), Ownership::Local),
-            store,
-            server.notifier(),
-            pace(),
-        );
+        server.start_set_workers(&runner, set, (Ownership::Local, Ownership::Local), pace());
     }
-    let owner = (&runner, Ownership::Local);
-    runtime.spawn(record_sync::task(owner, &records, reach, Box::new(|| FeatureLevel::NEWEST)));
-    server.site_replicator().start(&runner, Ownership::Local);
-    server.replicator().start_until_upgraded(&runner, Ownership::Local);
-    lifecycle::start(
-        &runner,
-        (Scope::Deployment, Ownership::Local),
-        store,
-        server.notifier(),
-        pace(),
-    );
+    let level = Box::new(|| FeatureLevel::NEWEST);
+    workers::start_for_records((&runner, Ownership::Local), store, reach, level);
+    server.start_node_workers(&runner);
+    server.start_deployment_workers(&runner, Ownership::Local, pace());
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_cluster::runner::{Ownership, Runner};
+use basalt_engine::seam::Clock;
 use basalt_fixture::admin::Signer;
 use basalt_fixture::world::{Response, World};
 use basalt_iam::identity::Holder;
@@ -174,7 +175,7 @@ fn each_site_looks_up_an_ldap_user_in_the_directory() {
     // Only the issuer sees the user leave the directory.
     let issuer = &sites.worlds[0];
     issuer.directory.set(vec![person("uid=cat,ou=people,dc=test", "cat")]);
-    issuer.runtime.spawn(issuer.server().token_service().sync_ldap_forever(async || true));
+    issuer.server().start_ldap_sync(&Runner::new(issuer.runtime.clone()), Ownership::Local);
     sites.worlds.iter().for_each(|world| world.simulation.run_for(Duration::from_secs(601)));
     sites.settle();
     assert_eq!(session.get(&sites, "/bucket/key"), [INVALID; 3]);

@@ -16,7 +16,7 @@ use crate::verdict::Verdict;
 
 const BUCKET: &str = "kill";
 const KEYS: usize = 512;
-const READY_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const READY_LIMIT: Duration = Duration::from_secs(5);
 const FIRST_WRITE_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(
@@ -64,7 +64,7 @@ fn run_cycles(launch: &Launch, field: &Field<'_>, seed: u64, cycles: u32) -> Res
     server.await_ready(Duration::from_secs(30)).context("the first start")?;
     make_bucket(launch, BUCKET)?;
     for cycle in 1..=cycles {
-        kill_under_load(field, &mut server, seed, cycle, &mut random)?;
+        kill_under_load(field, &mut server, (seed, cycle), &mut random, || Ok(()))?;
         // Now and then once more, in the midst of its recovery.
         if random.one_in(4) {
             server = launch.start()?;
@@ -86,12 +86,13 @@ fn run_cycles(launch: &Launch, field: &Field<'_>, seed: u64, cycles: u32) -> Res
     Ok(slowest)
 }
 
-fn kill_under_load(
+/// `before_kill` runs while the load goes on.
+pub(super) fn kill_under_load(
     field: &Field<'_>,
     server: &mut Server,
-    seed: u64,
-    cycle: u32,
+    (seed, cycle): (u64, u32),
     random: &mut Random,
+    before_kill: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let failures = Failures::default();
     let before = total(&field.register.tally.acknowledged);
@@ -106,6 +107,7 @@ fn kill_under_load(
         }
         thread::sleep(moment);
         server.ensure_alive()?;
+        before_kill()?;
         server.kill()
     });
     killed.with_context(|| format!("in cycle {cycle}"))?;

@@ -29,6 +29,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("clusters", 12, "every_seed_of_a_cluster_holds_the_invariants"),
     store("besieged", 6, "a_besieged_cluster_holds_the_invariants"),
     store("node-faults", 12, "no_client_notices_the_failure_of_another_node"),
+    store("checked-restarts", 6, "no_client_notices_restarts_that_health_checks_allow"),
     store("contention", 4, "no_writer_of_a_contended_key_fails"),
     store("lost-drives", 4, "no_acknowledged_object_needs_its_parity_drives"),
     store("growing", 6, "a_growing_deployment_holds_the_invariants"),

@@ -26,6 +26,8 @@ const PURPOSES: Record<string, string> = {
   events: "Delivers queued bucket events",
   healing: "Rebuilds missing and corrupt shards",
   iceberg: "Finishes transactions and exports catalogs",
+  "key-rewrap": "Moves encryption keys under the current master key or key service",
+  "ldap-sync": "Makes access keys and sessions follow the LDAP directory",
   lifecycle: "Expires and transitions objects",
   "orphan-sweep": "Frees the shards of unfinished writes",
   overflow: "Returns data that was written while another pool was full",
@@ -37,9 +39,11 @@ const PURPOSES: Record<string, string> = {
   restore: "Restores objects from tiers",
   revocations: "Finishes revocations made during an outage",
   scrub: "Verifies checksums and counts corrupt shards",
+  "secret-rewrap": "Re-encrypts secrets after the root credentials change",
   "site-sync": "Exchanges identities and buckets with sites",
   "table-maintenance": "Expires snapshots and finishes table purges",
   "upload-sweep": "Aborts idle multipart uploads",
+  "usage-scanner": "Counts objects by size and versions for the metrics",
 };
 
 /** A row shows the first of these that any of its instances is in. */

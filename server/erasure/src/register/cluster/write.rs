@@ -9,6 +9,7 @@ use basalt_engine::backoff::{Backoff, full_jitter};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, OperationId, SetIndex};
 use basalt_net::cross_set::{Ballot, Change, Copies, CopyState, Expected, Members, Verdict};
+use basalt_net::effect::Effect;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -217,13 +218,8 @@ impl Writer {
                 break error;
             }
         };
-        Err(match error {
-            Error::Unavailable { set, .. } | Error::Unknown { set, .. } if self.has_proposed() => {
-                Error::unknown(set)
-            }
-            _ if self.has_proposed() => UNKNOWN,
-            error => error,
-        })
+        let effect = if self.has_proposed() { Effect::Unknown } else { Effect::NotDone };
+        Err(error.reported(effect, SetIndex(0)))
     }
 
     fn has_proposed(&self) -> bool {

@@ -7,7 +7,7 @@ use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Keyspace, SetIndex};
-use basalt_net::mailbox::Replies;
+use basalt_net::mailbox::{Mailbox, Replies};
 
 use super::{Range, ShowForwarded};
 use crate::error::{Error, Result};
@@ -88,12 +88,14 @@ impl Range {
             let whole = leader == Some(drive);
             (drive, if whole { Request::List(request) } else { Request::Fingerprint(request) })
         });
-        let mut replies = registers.sets().mailbox().send(self.set, requests.collect());
+        let sets = registers.sets();
+        let mut replies = sets.send_listing(<dyn Mailbox>::send, self.set, requests.collect());
         let mut page: Option<ListPage> = None;
         let mut fingerprints: Vec<PageFingerprint> = Vec::with_capacity(needed);
         let deadline = registers.runtime().now().plus(AGREEMENT_DEADLINE);
         let mut open = drives;
-        while let Some((drive, reply)) = registers.sets().next_before(&mut replies, deadline).await
+        while let Some((drive, reply)) =
+            sets.next_extended((self.set, &mut replies), deadline, AGREEMENT_DEADLINE).await
         {
             open.remove(drive);
             match reply {
@@ -166,15 +168,16 @@ impl Range {
             let mut open = ask;
             let requests = ask.iter().map(|drive| (drive, request())).collect();
             replies = replies.and(match insists {
-                true => sets.mailbox().send_required(self.set, requests),
-                false => sets.mailbox().send(self.set, requests),
+                true => sets.send_listing(<dyn Mailbox>::send_required, self.set, requests),
+                false => sets.send_listing(<dyn Mailbox>::send, self.set, requests),
             });
             let is_last = untried.is_empty() && behind.is_empty();
-            let deadline =
-                clock.now().plus(if is_last { PAGE_DEADLINE } else { OPTIONAL_PAGE_DEADLINE });
+            let timeout = if is_last { PAGE_DEADLINE } else { OPTIONAL_PAGE_DEADLINE };
+            let deadline = clock.now().plus(timeout);
             while pages.len() < needed
                 && (is_last || !open.is_empty())
-                && let Some((drive, reply)) = sets.next_before(&mut replies, deadline).await
+                && let Some((drive, reply)) =
+                    sets.next_extended((self.set, &mut replies), deadline, timeout).await
             {
                 open.remove(drive);
                 let Reply::Listed(page) = reply else { continue };

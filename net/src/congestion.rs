@@ -1,0 +1,205 @@
+//! One core's estimate of how long requests queue at the drives of an erasure set, and the limit on
+//! outstanding requests that keeps this queue short.
+//!
+//! A set is congested if most of its drives reply slowly, whether the drives, the links or the cores
+//! are busy. A few slow or hung drives never make it so. There is no limit until then.
+//!
+//! Correctness does not depend on this module: it only delays requests and extends timeouts.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Moment;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX};
+use smallvec::SmallVec;
+
+use crate::latency::LatencyClass;
+
+/// The limit falls above this delay, and rises below half of it. Such a queue keeps hard disks busy,
+/// and is short beside the time after which a drive counts as hung.
+const TARGET: Duration = Duration::from_millis(400);
+/// The interval between two checks of the limit.
+pub const ADJUST_INTERVAL: Duration = Duration::from_millis(200);
+/// The lowest limit, in requests for each drive.
+const DEPTH_MIN: u32 = 2;
+/// The limit ends when no request has waited for this long.
+const LIMIT_LASTS: Duration = Duration::from_secs(10);
+/// A drive's latency shows the present load for twice its own length, within these bounds.
+const EVIDENCE_MIN: Duration = Duration::from_secs(1);
+const EVIDENCE_MAX: Duration = Duration::from_secs(5);
+/// On a congested set, a timeout is this many times the delay, up to `TIMEOUT_MAX`.
+const TIMEOUT_FACTOR: u32 = 4;
+const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub struct Congestion {
+    drives: Vec<DriveLoad>,
+    limit: Option<Limit>,
+    /// Until then some drive may have a delay above the target.
+    slow_until: Moment,
+    next_check: Moment,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct DriveLoad {
+    outstanding: u32,
+    /// For each class, a moving average of the last few replies, and when it expires.
+    latencies: [(Duration, Moment); LatencyClass::COUNT],
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    depth: u32,
+    /// Replies before then belong to requests that were sent under a higher limit.
+    shows_effect_at: Moment,
+    ends_at: Moment,
+}
+
+impl Congestion {
+    pub fn new(drives: usize) -> Self {
+        let (drives, never) = (vec![DriveLoad::default(); drives], Moment::default());
+        Self { drives, limit: None, slow_until: never, next_check: never }
+    }
+
+    pub fn sent(&mut self, drives: DriveSet) {
+        drives.iter().for_each(|drive| self.drives[usize::from(drive.0)].outstanding += 1);
+    }
+
+    pub fn answered(&mut self, drive: DriveIndex, class: LatencyClass, sent: Moment, now: Moment) {
+        self.failed(drive);
+        let (average, expires) = &mut self.drives[usize::from(drive.0)].latencies[class as usize];
+        let took = now.since(sent);
+        *average = if now < *expires { (*average + took) / 2 } else { took };
+        *expires = now.plus((*average * 2).clamp(EVIDENCE_MIN, EVIDENCE_MAX));
+        if *average > TARGET {
+            self.slow_until = self.slow_until.max(*expires);
+        }
+    }
+
+    /// Records that a request has ended without a latency that says anything about the load.
+    pub fn failed(&mut self, drive: DriveIndex) {
+        self.drives[usize::from(drive.0)].outstanding -= 1;
+    }
+
+    /// The latency that more than half of the drives have at least.
+    pub fn delay(&self, now: Moment) -> Duration {
+        self.of_majority(|drive| {
+            let current = drive.latencies.iter().filter(|(_, expires)| now < *expires);
+            current.map(|(average, _)| *average).max().unwrap_or_default()
+        })
+    }
+
+    /// Whether the set is congested, or only the limit prevents that.
+    pub fn is_overloaded(&self, now: Moment) -> bool {
+        self.limit.is_some_and(|limit| now < limit.ends_at) || self.is_congested(now)
+    }
+
+    /// Extends the timeout `usual` as far as the queues of the drives require.
+    pub fn timeout(&self, usual: Duration, now: Moment) -> Duration {
+        match self.is_congested(now) {
+            true => usual.max((self.delay(now) * TIMEOUT_FACTOR).min(TIMEOUT_MAX)),
+            false => usual,
+        }
+    }
+
+    /// Whether another request may be sent now.
+    pub fn has_room(&mut self, now: Moment) -> bool {
+        if self.limit.is_none() && now >= self.slow_until {
+            return true;
+        }
+        let depth = self.of_majority(|drive| drive.outstanding);
+        if now >= self.next_check {
+            self.next_check = now.plus(ADJUST_INTERVAL);
+            self.limit = self.next_limit(depth, now);
+        }
+        let Some(limit) = self.limit.as_mut().filter(|limit| depth >= limit.depth) else {
+            return true;
+        };
+        limit.ends_at = now.plus(LIMIT_LASTS);
+        false
+    }
+
+    fn next_limit(&self, depth: u32, now: Moment) -> Option<Limit> {
+        let (delay, limit) = (self.delay(now), self.limit.filter(|limit| now < limit.ends_at));
+        match limit {
+            Some(limit) if delay < TARGET / 2 => {
+                let was_reached = limit.ends_at.since(now) + ADJUST_INTERVAL >= LIMIT_LASTS;
+                let more = if was_reached { limit.depth.div_ceil(4) } else { 0 };
+                Some(Limit { depth: limit.depth.saturating_add(more), ..limit })
+            }
+            Some(limit) if now < limit.shows_effect_at => Some(limit),
+            _ if delay <= TARGET => limit,
+            _ => {
+                let before = limit.map_or(depth, |limit| limit.depth.min(depth));
+                let factor = TARGET.div_duration_f32(delay).clamp(0.25, 0.75);
+                Some(Limit {
+                    depth: ((before as f32 * factor) as u32).max(DEPTH_MIN),
+                    shows_effect_at: now.plus(delay * 2),
+                    ends_at: now.plus(LIMIT_LASTS),
+                })
+            }
+        }
+    }
+
+    fn is_congested(&self, now: Moment) -> bool {
+        now < self.slow_until && self.delay(now) > TARGET
+    }
+
+    /// The highest value that more than half of the drives reach.
+    fn of_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&DriveLoad) -> T) -> T {
+        let mut values: SmallVec<[T; SET_DRIVES_MAX]> = self.drives.iter().map(value).collect();
+        let Some(last) = values.len().checked_sub(1) else { return T::default() };
+        *values.select_nth_unstable(last / 2).1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const DRIVES: usize = 16;
+
+    /// A set with `depth` outstanding requests on each drive, of which `slow` have just replied after `took`.
+    fn loaded(depth: u32, slow: usize, took: Duration) -> (Congestion, Moment) {
+        let (mut set, sent) = (Congestion::new(DRIVES), Moment::default().plus(SECOND));
+        (0..=depth).for_each(|_| set.sent(DriveSet::all(DRIVES)));
+        let now = sent.plus(took);
+        for drive in DriveSet::all(DRIVES).iter() {
+            let sent = if usize::from(drive.0) < slow { sent } else { now };
+            set.answered(drive, LatencyClass::ReadSmall, sent, now);
+        }
+        (set, now)
+    }
+
+    #[test]
+    fn slow_drives_limit_nothing_and_extend_no_timeout_unless_they_are_a_majority() {
+        for (slow, is_congested) in [(0, false), (8, false), (9, true), (16, true)] {
+            let (mut set, now) = loaded(1_000, slow, 2 * SECOND);
+            assert_eq!(set.has_room(now), !is_congested, "{slow}");
+            assert_eq!(set.timeout(SECOND, now), if is_congested { 8 * SECOND } else { SECOND });
+        }
+    }
+
+    #[test]
+    fn an_idle_set_has_room_however_slow_it_was() {
+        let (mut set, now) = loaded(0, DRIVES, 20 * SECOND);
+        assert!(set.has_room(now));
+        assert_eq!(set.timeout(SECOND, now), TIMEOUT_MAX);
+        assert_eq!(set.timeout(SECOND, now.plus(EVIDENCE_MAX)), SECOND);
+    }
+
+    #[test]
+    fn requests_that_are_never_answered_do_not_block_a_set_for_good() {
+        let (mut set, now) = loaded(1_000, DRIVES, SECOND);
+        let opened = (0..100).find(|step| set.has_room(now.plus(ADJUST_INTERVAL * *step)));
+        assert!(opened.is_some_and(|step| step > 0), "{opened:?}");
+    }
+
+    #[test]
+    fn the_limit_ends_after_the_overload() {
+        let (mut set, now) = loaded(100, DRIVES, SECOND);
+        assert!(!set.has_room(now) && set.is_overloaded(now.plus(LIMIT_LASTS / 2)));
+        assert!(set.has_room(now.plus(LIMIT_LASTS)) && !set.is_overloaded(now.plus(LIMIT_LASTS)));
+    }
+}
