@@ -108,12 +108,17 @@ mod tests {
 
     /// In the environment of a child: `with` or `without` the watchdog.
     const ROLE: &str = "BASALT_TEST_WATCHDOG";
+    /// In the environment of a child: its preempt timer, in microseconds.
+    const TIMER: &str = "BASALT_TEST_PREEMPT_TIMER";
     const NAME: &str = "runtime::watchdog::tests::lost_wakeups_happen_and_the_kick_cures_them";
     /// A child without the watchdog that runs longer counts as hung. Its work takes 0.1 s.
     const HANGS_AFTER: Duration = Duration::from_secs(4);
     /// Children that run concurrently.
     const BATCH: usize = 10;
     const BATCHES_WITH: usize = 2;
+    /// The test takes the first preempt timer that provokes the defect. With a much shorter one, a slow
+    /// machine loses every wake-up, also the one after the signal.
+    const TIMERS_MICROS: [u64; 11] = [160, 110, 80, 56, 40, 28, 20, 14, 10, 7, 5];
     /// The defect is a race, so batches run until it has occurred.
     const BATCHES_WITHOUT_MAX: usize = 30;
 
@@ -131,15 +136,19 @@ mod tests {
             let skipped = b"SKIPPED: the watchdog's cure of glommio. It needs io_uring.\n";
             return std::io::Write::write_all(&mut std::io::stdout(), skipped).unwrap();
         }
-        for _ in 0..BATCHES_WITH {
-            assert_eq!(count_hung("with", HANG_TIMEOUT), 0, "the watchdog missed a lost wake-up");
-        }
-        let is_provoked = (0..BATCHES_WITHOUT_MAX).any(|_| count_hung("without", HANGS_AFTER) > 0);
+        let hung_without = |timer| count_hung(("without", timer), HANGS_AFTER);
+        let timer = TIMERS_MICROS.into_iter().find(|timer| hung_without(*timer) >= BATCH / 2);
+        let is_provoked = timer.is_some() || (0..BATCHES_WITHOUT_MAX).any(|_| hung_without(10) > 0);
         assert!(is_provoked, "the defect was not provoked: this test shows nothing");
+        for _ in 0..BATCHES_WITH {
+            let hung = count_hung(("with", timer.unwrap_or(10)), HANG_TIMEOUT);
+            assert_eq!(hung, 0, "the watchdog missed a lost wake-up");
+        }
     }
 
     fn short_bursts(watchdog: bool) {
-        let preempt_timer = Duration::from_micros(10);
+        let micros = std::env::var(TIMER).expect("a timer").parse().expect("a number");
+        let preempt_timer = Duration::from_micros(micros);
         let options = Options { preempt_timer, watchdog, ..Options::new(1, 1 << 20) };
         let running = start(&options, |runtime| async move {
             for _ in 0..60 {
@@ -154,7 +163,7 @@ mod tests {
     }
 
     #[expect(clippy::disallowed_methods, reason = "a time-out for other processes")]
-    fn count_hung(role: &str, limit: Duration) -> usize {
+    fn count_hung(role: (&str, u64), limit: Duration) -> usize {
         let children: Vec<Child> = (0..BATCH).map(|_| child(role)).collect();
         let started = Instant::now();
         children
@@ -163,10 +172,11 @@ mod tests {
             .sum()
     }
 
-    fn child(role: &str) -> Child {
+    fn child((role, timer): (&str, u64)) -> Child {
         Command::new(std::env::current_exe().expect("this test"))
             .args(["--exact", NAME, "--test-threads", "1"])
             .env(ROLE, role)
+            .env(TIMER, timer.to_string())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
