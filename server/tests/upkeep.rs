@@ -61,6 +61,7 @@ fn a_failed_drive_keeps_no_file_open() {
     cluster.drives = (0..4).map(|drive| format!("d{drive}")).collect();
     cluster.start(&[]);
     await_state(&cluster, 0, "healthy");
+    #[expect(clippy::disallowed_methods, reason = "the test moves its own drive")]
     fs::rename(cluster.path("d1"), cluster.path("pulled")).unwrap();
     await_state(&cluster, 0, "degraded");
     cluster.wait_until("the files are closed", || !has_open_files(&cluster, 0, "pulled"));
