@@ -52,7 +52,10 @@ pub(crate) fn run(seed: u64) -> Ran {
 
 /// Every fifth seed has a single node. `confirms_own_clock` is a canary.
 pub(crate) fn run_clocks(seed: u64, confirms_own_clock: bool) -> Ran {
-    let change = |setting| if seed.is_multiple_of(5) { on_one_node(setting) } else { setting };
+    let change = |setting| {
+        let setting = Setting { upload_expiry: Some(clocks::UPLOAD_EXPIRY), ..setting };
+        if seed.is_multiple_of(5) { on_one_node(setting) } else { setting }
+    };
     simulate_clocks(seed, change, confirms_own_clock, clocks::run)
 }
 

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_config::pacing::UploadExpiry;
 use basalt_engine::seam::Clock;
 use basalt_store::DAY_MS;
 use basalt_store::warnings::Warning;
@@ -16,6 +17,9 @@ use super::cluster::Cluster;
 use super::objects::Objects;
 
 const RETENTION_DAYS: u64 = 3;
+/// The sweep of idle uploads runs during each `EXPOSURE`. Only a wrong clock makes an upload this old.
+pub(super) const UPLOAD_EXPIRY: UploadExpiry =
+    UploadExpiry { age: Duration::from_millis(30 * DAY_MS), interval: Duration::from_secs(60) };
 const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
     <DefaultRetention><Mode>COMPLIANCE</Mode><Days>3</Days></DefaultRetention></Rule>\
     </ObjectLockConfiguration>";

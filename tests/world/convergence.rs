@@ -22,8 +22,9 @@ const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
 /// be a transient read error, so the drive is first read again after 10, 30 and 70 s.
 const EXCHANGE_AFTER: Duration = Duration::from_secs(30);
 const EXCHANGE_DAMAGED_AFTER: Duration = Duration::from_secs(90);
-/// The most tasks in a converged cluster, per drive and per node (I20).
-const TASKS_MAX: (usize, usize) = (8, 32);
+/// The most tasks in a converged cluster, per drive and per node (I20). A node runs each worker of
+/// a set once, so those count per drive where it has one drive of each set.
+const TASKS_MAX: (usize, usize) = (10, 32);
 /// The number of tasks per peer connection, at both ends together.
 const TASKS_OF_LANE: usize = 3;
 /// How long the task count may exceed its limit. This is shorter than the product's timeouts, so

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_cluster::supervisor::Sizes;
 use basalt_cluster::workers::eviction::Limits;
+use basalt_config::pacing::UploadExpiry;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation, WallSkew};
@@ -63,6 +64,8 @@ pub struct Setting {
     /// Whether tasks take next to no virtual time.
     pub has_instant_processors: bool,
     pub lost_after: Duration,
+    /// With `None`, an upload is aborted after a day without a request.
+    pub upload_expiry: Option<UploadExpiry>,
     pub first_level: FeatureLevel,
     pub purge_pause: Option<Duration>,
     pub syncs_records: bool,
@@ -92,6 +95,7 @@ impl Default for Setting {
             latency: Latency::default(),
             has_instant_processors: false,
             lost_after: Duration::from_secs(6 * 3600),
+            upload_expiry: None,
             first_level: FeatureLevel::Initial,
             purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
             syncs_records: true,
@@ -162,7 +166,7 @@ pub fn tell<T: 'static>(
         syncs_records: setting.syncs_records && setting.purge_pause.is_some(),
         eviction: setting.eviction,
         lost_after: setting.lost_after,
-        upload_expiry: None,
+        upload_expiry: setting.upload_expiry,
         growth,
         has_several_pools: split.is_some(),
     };
