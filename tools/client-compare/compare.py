@@ -19,7 +19,7 @@ from pathlib import Path
 import promises
 from cases import VERBS, Case
 from differences import differences
-from state import Entry, Outcome
+from state import Entry, Outcome, files
 from stores import KINDS, Store, counterpart
 from twin import Twin
 
@@ -53,6 +53,13 @@ class Comparison:
     def is_different(self, path: str) -> bool:
         return self.mc.state.get(path) != self.basalt.state.get(path)
 
+    def is_permanent(self, path: str) -> bool:
+        """Whether mc has left a folder object that cannot be deleted: in SeaweedFS it has files, or in MinIO a lock."""
+        if not path.startswith("near/") or not path.endswith("/") or path in self.basalt.state:
+            return False
+        is_locked = self.options.store == "minio" and bool(self.mc.state["/".join(path.split("/")[:2])].attributes)
+        return is_locked or (self.options.store == "seaweedfs" and bool(files(self.basalt.state, path)))
+
     def faults(self, mc: Outcome, basalt: Outcome) -> list[str]:
         faults = [f"{path} breaks the promise: {promise}" for path, promise in promises.broken(basalt).items()]
         reasons = [(difference, difference.reason()) for difference in differences(mc, basalt)]
@@ -76,6 +83,8 @@ class Comparison:
                 has_passed = False
                 self.report(seed, number, faults, mc, basalt)
             paths = sorted(filter(self.is_different, mc.after | basalt.after))
+            if any(map(self.is_permanent, paths)):
+                break
             self.write({path: basalt.after.get(path) for path in paths}, log)
         for twin in (self.mc, self.basalt):
             twin.clear()

@@ -141,14 +141,15 @@ def needs_update(command: Command, source: Entry, target: Entry) -> bool:
     """Whether the command must not pass over a target of equal content."""
     if not {"--preserve", "--overwrite"} <= set(command.flags):
         return False
+    surplus = {name for name in target.attributes if name.startswith(META)} - source.attributes.keys() - promises.requested(command).keys()
     if not all(map(is_remote, command.paths)):
-        return mode(source) not in (None, mode(target))
-    names = [name for name in source.attributes.keys() - promises.requested(command) if promises.is_kept(name)]
-    return any(source.attributes[name] != target.attributes.get(name) for name in names)
+        return mode(source) not in (None, mode(target)) or bool(surplus - {PRESERVED})
+    names = [name for name in (source.attributes.keys() | surplus) - promises.requested(command).keys() if promises.is_kept(name)]
+    return any(source.attributes.get(name) != target.attributes.get(name) for name in names)
 
 
 def updates_attributes(difference: Difference) -> bool:
-    """`mirror --overwrite --preserve` replaces a copy that lacks an attribute or the mode of its source."""
+    """`mirror --overwrite --preserve` replaces a copy that lacks an attribute or the mode of its source, or has other metadata."""
     pair = difference.pair(difference.basalt)
     is_skipped = difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
     command = difference.command
@@ -159,9 +160,10 @@ def updates_attributes(difference: Difference) -> bool:
 
 
 def finds_other_content(difference: Difference) -> bool:
-    """`mirror --overwrite` and `diff` find other content of the same size, whatever the times say."""
+    """`mirror --overwrite` and `diff` find other content of the same size, whatever the times say. For `mirror`, a link is no copy."""
     pair, transfer = difference.pair(difference.basalt), difference.transfer()
-    if not pair or not transfer or pair[0].content == pair[1].content:
+    is_link = bool(pair) and difference.command.verb == "mirror" and difference.basalt.before[difference.path].kind == "link"
+    if not pair or not transfer or (pair[0].content == pair[1].content and not is_link):
         return False
     if difference.name == RESULT:
         return difference.expected is None
@@ -169,8 +171,10 @@ def finds_other_content(difference: Difference) -> bool:
 
 
 def keeps_attributes(difference: Difference) -> bool:
-    """A copy of an object keeps attributes that mc drops or resets."""
+    """A copy keeps the attributes of an object, and gets the requested ones, where mc drops or resets them."""
     transfer = difference.transfer()
+    if transfer and difference.expected is None and not difference.is_untouched and difference.name in promises.requested(difference.command):
+        return is_remote(difference.path) and promises.requested(difference.command)[difference.name] == difference.found
     if not transfer or not difference.is_attribute or not is_remote(transfer.source) or difference.found is None:
         return False
     is_requested = difference.name in promises.requested(difference.command) or (difference.name == STORAGE_CLASS and difference.expected)
@@ -205,19 +209,28 @@ def keeps_modes(difference: Difference) -> bool:
 
 
 def keeps_leading_slashes(difference: Difference) -> bool:
-    """A copy between buckets keeps a key's leading slash, where mc shortens the key or fails."""
+    """A copy between buckets keeps a key's leading slash, where mc shortens the key."""
     command = difference.command
-    if difference.name not in (ENTRY, STATUS) or not command.is_copy or not all(map(is_remote, command.paths)):
+    if difference.name != ENTRY or not command.is_copy or not all(map(is_remote, command.paths)):
         return False
     odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
     exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
-    if difference.name == STATUS:
-        failures = [line for line in difference.mc.errors.splitlines() if "<ERROR>" in line]
-        keys = [one.source.partition("/")[2] for one in exact]
-        return difference.found == "0" and bool(failures) and all(any(f"/{key}`" in line for key in keys) for line in failures)
     is_stray = difference.found is None and difference.path not in difference.basalt.before
     is_moved = command.verb == "mv" and difference.found is None and any(difference.path == one.source for one in exact)
     return is_moved or any(is_stray or plain(difference.path) in one.places for one in odd)
+
+
+def copies_what_mc_cannot(difference: Difference) -> bool:
+    """mc fails on a key with a leading slash, and on a folder object in SeaweedFS. The client does the whole work."""
+    mc, transfer = difference.mc, difference.transfer()
+    failures = [line for line in mc.errors.splitlines() if "<ERROR>" in line]
+    if not failures or not all(re.search(r"Failed to copy `http://[^`]*(//[^`]*`\. Object name cannot|/`\. Copy Source must)", one) for one in failures):
+        return False
+    if difference.name == STATUS:
+        return difference.found == "0"
+    is_left_out = mc.before.get(difference.path) == mc.after.get(difference.path)
+    is_removed = not transfer and "--remove" in mc.command.flags and difference.path not in difference.basalt.after
+    return is_left_out and (is_removed or bool(transfer and not difference.is_untouched and promises.has_arrived(difference.basalt, transfer)))
 
 
 def tells_spellings_apart(difference: Difference) -> bool:
@@ -248,15 +261,13 @@ def mirrors_the_spelling(difference: Difference) -> bool:
 
 
 def handles_every_folder(difference: Difference) -> bool:
-    """On SeaweedFS, mc takes a folder of a versioned bucket for an object, and cannot copy a folder object. The client does the work."""
+    """On SeaweedFS, mc takes a folder of a versioned bucket for an object. The client does the work."""
     command, before, errors = difference.command, difference.basalt.before, difference.mc.errors
     if command.verb not in ("diff", "mirror") or difference.mc.status == 0 or difference.basalt.status != 0:
         return False
     refused = [path for path in command.paths if is_remote(path) and f"`{path}` is not a folder" in errors]
-    failures = [line for line in errors.splitlines() if "<ERROR>" in line]
-    is_uncopied = bool(failures) and all("/`. Copy Source must mention" in line for line in failures)
     if not any(path not in before and files(before, path) for path in refused):
-        return is_uncopied and difference.name == STATUS
+        return False
     transfer = difference.transfer()
     is_copied = transfer is not None and promises.has_arrived(difference.basalt, transfer)
     is_removed = "--remove" in command.flags and difference.found is None
@@ -277,9 +288,13 @@ def copies_folder_objects(difference: Difference) -> bool:
 
 
 def keeps_to_the_folder(difference: Difference) -> bool:
-    """If the folder `docs/` exists, `--recursive PATH/docs` leaves `docs.html` alone."""
-    source, before = difference.command.paths[0], difference.basalt.before
-    if "--recursive" not in difference.command.flags or not files(before, source) or is_within(difference.path, source):
+    """If the folder `docs/` exists, `--recursive PATH/docs` and `find PATH/docs` leave `docs.html` alone."""
+    source, before = difference.command.paths[0].removeprefix("./"), difference.basalt.before
+    if not files(before, source) or is_within(difference.path, source):
+        return False
+    if difference.command.verb == "find":
+        return difference.name == RESULT and difference.found is None and difference.path.startswith(source)
+    if "--recursive" not in difference.command.flags:
         return False
     names = [path.removeprefix(posixpath.dirname(source)) for path in before if path.startswith(source) and not is_within(path, source)]
     return difference.is_untouched and any(difference.path.endswith(name) or f"{posixpath.basename(difference.path)}/" in name for name in names)
@@ -302,16 +317,19 @@ def keeps_what_would_be_renamed(difference: Difference) -> bool:
     refused = re.findall(r"cannot (?:move|copy) `([^`]*//[^`]*)` to [^\n]*\ncause: the target keeps this key and", errors)
     if difference.name == STATUS:
         return difference.basalt.status != 0 and bool(refused) and len(refused) == errors.count("error: cannot")
-    return difference.is_untouched and difference.path in refused
+    # SeaweedFS makes a folder object of the part before the empty segment.
+    is_folder = difference.path.endswith("/") and bool(refused) and f" to `{difference.path}/" in errors
+    return difference.is_untouched and (difference.path in refused or is_folder)
 
 
 def refuses_to_unlock(difference: Difference) -> bool:
-    """A copy fails if the target cannot keep a retention or hold. `mv` and `--preserve` also insist on tags."""
+    """A copy fails if the target cannot keep a retention or hold. `--preserve` also insists on tags, and `mv` on tags and encryption."""
     is_strict = difference.command.verb == "mv" or "--preserve" in difference.command.flags
     is_refused = difference.basalt.status != 0 and any(words in difference.basalt.errors for words in ["the copy needs its", "is stored without its"])
     if not is_refused:
         return False
     required = {LOCK_MODE, HOLD, TAGS} if is_strict else {LOCK_MODE, HOLD}
+    required |= {ENCRYPTION} if difference.command.verb == "mv" else set()
     protected = [one for one in promises.transfers(difference.basalt) if one.entry.attributes.keys() & required]
     return bool(protected) if difference.name == STATUS else difference.is_untouched and difference.transfer() in protected
 
@@ -402,6 +420,7 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     adds_no_metadata,
     keeps_modes,
     keeps_leading_slashes,
+    copies_what_mc_cannot,
     tells_spellings_apart,
     mirrors_the_spelling,
     handles_every_folder,

@@ -130,6 +130,15 @@ def new_objects(outcome: Outcome) -> Iterator[tuple[Transfer, str, Entry]]:
                     yield transfer, path, copy
 
 
+def spellings_stay_apart(outcome: Outcome) -> Iterator[str]:
+    """If the source has both `/a` and `a`, neither gets the content of the other."""
+    written = [(transfer, path) for transfer, path, _ in new_objects(outcome)]
+    for _, path in written:
+        namesakes = [one for one in transfers(outcome) if plain(path) in one.places and ("//" in one.source) == ("//" in path)]
+        if namesakes and not any((one, path) in written for one in namesakes):
+            yield path
+
+
 def is_kept(attribute: str) -> bool:
     return attribute.startswith(META) or attribute in (TAGS, LOCK_MODE, LOCK_DATE, HOLD)
 
@@ -137,13 +146,15 @@ def is_kept(attribute: str) -> bool:
 def attributes_are_kept(outcome: Outcome) -> Iterator[str]:
     """A copy of an object keeps its metadata, tags, retention, legal hold and encryption, or says that it did not."""
     replaced = requested(outcome.command)
+    verdicts: dict[str, list[bool]] = {}
     for transfer, path, copy in new_objects(outcome):
         original = transfer.entry.attributes
         names = [name for name in original if is_kept(name)]
         is_changed = any(name not in replaced and copy.attributes.get(name) != original[name] for name in names)
         is_exposed = ENCRYPTION in original and ENCRYPTION not in copy.attributes
-        if (is_changed or is_exposed) and not outcome.errors:
-            yield path
+        verdicts.setdefault(path, []).append(is_changed or is_exposed)
+    # `a` and `SOURCE/a` may have the same content and a place in common.
+    yield from (path for path, is_broken in verdicts.items() if all(is_broken) and not outcome.errors)
 
 
 def requested(command: Command) -> Fields:
@@ -187,6 +198,7 @@ PROMISES: list[Callable[[Outcome], Iterator[str]]] = [
     source_survives,
     others_are_untouched,
     only_overwrite_replaces,
+    spellings_stay_apart,
     attributes_are_kept,
     requests_are_met,
     diff_is_right,

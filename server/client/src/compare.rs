@@ -10,6 +10,7 @@ use crate::error::{Context, Result};
 use crate::listing::{Entry, Listing};
 use crate::location::Location;
 use crate::transfer::attributes::Attributes;
+use crate::verified::Verified;
 use content::Pair;
 
 /// The entries whose contents are compared together, and the threads that do so.
@@ -38,6 +39,8 @@ pub(crate) struct Purpose<'a> {
     pub(crate) verifies: bool,
     /// `None` if attributes do not count.
     pub(crate) attributes: Option<&'a Attributes>,
+    /// What earlier runs have found equal.
+    pub(crate) verified: Option<&'a Verified>,
 }
 
 /// A difference, or the source's entry and the target's if only their contents can tell.

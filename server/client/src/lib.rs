@@ -29,6 +29,7 @@ mod session;
 mod transfer;
 mod units;
 mod variables;
+mod verified;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -28,6 +28,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use indicatif::ProgressBar;
 
@@ -35,6 +36,7 @@ use crate::aliases::Aliases;
 use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
+use crate::verified::{Verified, is_settled};
 use attributes::{Attributes, Headers, Stored, Strictness};
 use partial::{Model, Partial};
 use parts::Parts;
@@ -57,6 +59,8 @@ pub(crate) struct Job {
     pub(crate) is_move: bool,
     /// A later run would take the copy for complete, even if it lacks an attribute that it needs.
     pub(crate) is_trusted_later: bool,
+    /// Where the copy is recorded, so that a later run need not read it.
+    pub(crate) verified: Option<Arc<Verified>>,
 }
 
 impl Job {
@@ -69,6 +73,7 @@ impl Job {
             is_named: false,
             is_move: false,
             is_trusted_later: false,
+            verified: None,
         }
     }
 
@@ -116,6 +121,8 @@ struct Transfer<'a> {
     bar: &'a ProgressBar,
     /// The bytes that this job has added to the bar.
     counted: AtomicU64,
+    /// The file or object that this job has written last.
+    written: Mutex<Option<Entry>>,
 }
 
 impl Transfer<'_> {
@@ -125,10 +132,20 @@ impl Transfer<'_> {
     }
 
     fn run(&self) -> Result<()> {
-        if !self.job.is_move {
-            return self.copy();
+        let Job { source, entry, target, name, is_move, verified, .. } = self.job;
+        if *is_move {
+            return moving::run(self.job, &|| self.copy());
         }
-        moving::run(self.job, &|| self.copy())
+        let verified = verified.as_ref().filter(|_| is_settled((source, entry)));
+        self.copy()?;
+        if let Some((verified, copy)) = verified.zip(self.written().take()) {
+            verified.add((source, entry), (target, &Entry { name: name.clone(), ..copy }));
+        }
+        Ok(())
+    }
+
+    fn written(&self) -> MutexGuard<'_, Option<Entry>> {
+        self.written.lock().expect("not poisoned")
     }
 
     fn copy(&self) -> Result<()> {
@@ -183,7 +200,9 @@ impl Transfer<'_> {
         let stored = stored.inspect_err(|error| partial.abandon(error))?;
         let is_kept = self.job.is_move || self.attributes.preserve;
         let model = stored.mode.map(|_| Model { path: Path::new(from.path()), is_kept });
-        partial.commit(self.job.entry.time_of_copy(), model, self.attributes.to_restore(&stored))
+        let (time, restored) = (self.job.entry.time_of_copy(), self.attributes.to_restore(&stored));
+        *self.written() = partial.commit(time, model, restored)?;
+        Ok(())
     }
 
     fn to_object(&self, from: &Location, target: &RemotePath) -> Result<()> {
@@ -207,10 +226,21 @@ impl Transfer<'_> {
             Source::Object(object) if is_copied_by_store => Some(object),
             _ => None,
         };
-        let write = |stored, write: &dyn Fn(&Headers) -> Result<()>| {
+        let write = |stored, write: &dyn Fn(&Headers) -> Result<String>| {
             let stored = self.complete(&source, stored, target)?;
             let wanted = self.attributes.of_copy(target, stored, self.strictness);
-            self.findings.buckets.write(target, wanted, self.job.is_trusted_later, self.warn, write)
+            self.findings.buckets.write(
+                target,
+                wanted,
+                self.job.is_trusted_later,
+                self.warn,
+                |it| {
+                    let etag = write(it)?.trim_matches('"').to_owned();
+                    *self.written() =
+                        (!etag.is_empty()).then(|| Entry { etag, ..Entry::default() });
+                    Ok(())
+                },
+            )
         };
         match (source.parts()?, object) {
             (Some(parts), _) => {
@@ -253,14 +283,14 @@ impl Transfer<'_> {
         Ok(stored)
     }
 
-    /// The store copies the parts of `object`.
+    /// The store copies the parts of `object`. Returns the ETag.
     fn send_parts(
         &self,
         (source, object): (&Source, Option<&Object>),
         parts: Parts,
         target: &RemotePath,
         headers: &Headers,
-    ) -> Result<()> {
+    ) -> Result<String> {
         let resumable = Some((self.aliases, parts));
         let upload = multipart::Upload::begin(target, headers, resumable, object.is_none())?;
         let sent = parts.run(|number, range| {

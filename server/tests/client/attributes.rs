@@ -250,3 +250,21 @@ fn the_file_that_replaces_a_link_to_a_private_file_is_private() {
         stat -Lc %a out/key");
     assert_eq!(mode, "600\n");
 }
+
+#[test]
+fn a_newer_copy_without_a_checksum_is_replaced_if_its_first_or_last_bytes_differ() {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell.ok("basalt mb s/source s/copy");
+    let with = |at: usize| Vec::from_iter((0..200_000).map(|it| u8::from(it == at)));
+    let put = |path: &str, body: &[u8]| {
+        let encrypted = [("x-amz-server-side-encryption", "AES256")];
+        assert_eq!(shell.cluster.client(0).ask("PUT", path, &encrypted, body).status, 200);
+    };
+    put("/source/key", &with(usize::MAX));
+    for at in [0, 199_999] {
+        put("/copy/key", &with(at));
+        shell.ok("basalt mirror --overwrite s/source s/copy | grep 'Copied 1 file'");
+    }
+    put("/copy/key", &with(usize::MAX));
+    shell.ok("basalt mirror --overwrite s/source s/copy | grep 'Copied 0 files'");
+}

@@ -343,14 +343,23 @@ fn mv_trusts_no_store_that_only_repeats_the_spelling_of_a_key() {
 #[test]
 fn a_mirror_leaves_no_object_that_lacks_its_encryption() {
     let shell = Shell::new(None);
-    let heads = mock(&shell, |head| match head.contains("list-type") {
-        true => page(&[], ""),
-        false => (200, String::new()),
+    static HAS_OBJECT: AtomicBool = AtomicBool::new(false);
+    let heads = mock(&shell, |head| {
+        let has_object = HAS_OBJECT.fetch_or(head.starts_with("PUT"), Ordering::SeqCst);
+        match head.contains("list-type") {
+            true => page(if has_object { &["a"] } else { &[] }, ""),
+            false if head.starts_with("HEAD /bucket/a") && !has_object => (404, String::new()),
+            false => (200, String::new()),
+        }
     });
-    let mirror =
-        "mkdir in; touch in/{a,b}; basalt mirror --max-workers 1 --enc-s3 m/bucket in m/bucket";
+    shell.ok("mkdir in; touch in/{a,b}");
+    let mirror = "basalt mirror --overwrite --max-workers 1 --enc-s3 m/bucket in m/bucket";
+    let writes = || ["PUT", "DELETE /bucket/a"].map(|it| requests(&heads, it).len());
     shell.fails(mirror, 1, "removed again");
-    assert_eq!(["PUT", "DELETE /bucket/a"].map(|it| requests(&heads, it).len()), [1, 1]);
+    assert_eq!(writes(), [1, 1]);
+    // The store still lists it, and a replacement is the only copy there.
+    shell.fails(mirror, 1, "Remove it");
+    assert_eq!(writes(), [2, 1]);
 }
 
 #[test]
@@ -616,4 +625,18 @@ fn a_copy_that_keeps_the_tags_of_its_source_gets_the_requested_ones_or_fails() {
     assert!(requests(&heads, "DELETE").is_empty());
     shell.ok("basalt cp --tags new= m/source/k m/mends/k");
     assert!(IS_RETAGGED.load(Ordering::Relaxed));
+}
+
+#[test]
+fn mv_deletes_an_object_that_is_listed_with_another_etag() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head.contains("list-type") {
+        true => {
+            let entry = "<Key>empty/</Key><Size>0</Size><ETag>listed</ETag>";
+            (200, format!("<ListBucketResult><Contents>{entry}</Contents></ListBucketResult>"))
+        }
+        false => (200, "etag: other\r\n\r\n".to_owned()),
+    });
+    shell.ok("basalt mv -r m/bucket/ ./out/; [ -d out/empty ]");
+    assert_eq!(requests(&heads, "DELETE /bucket/empty/").len(), 1);
 }

@@ -226,3 +226,40 @@ fn called_as_mc_a_copy_replaces_a_link_and_leaves_its_file_alone() {
         { mc cp file for-mc; basalt cp file for-basalt; } >&2; cat one two for-mc");
     assert_eq!(contents, "old\nnew\nnew\n");
 }
+
+#[test]
+fn an_old_file_replaces_a_newer_copy_of_its_size_also_after_both_were_equal() {
+    Shell::with_server().ok(r#"
+        mkdir in other; basalt mb s/bucket
+        for folder in in other; do for size in 100000 17000000; do
+            head -c $size /dev/urandom > $folder/$size
+        done; done
+        touch -d @86400 in/* other/*
+        for target in s/bucket ./out; do for round in 1 2; do
+            basalt cp other/* $target/
+            basalt mirror --overwrite in $target | grep 'Copied 2 files'
+            basalt mirror --overwrite in $target | grep 'Copied 0 files'
+        done; done
+    "#);
+}
+
+#[test]
+fn a_mirror_asks_nothing_about_a_file_that_it_has_copied_or_verified() {
+    Shell::with_server().ok(r#"
+        mkdir in; basalt mb s/bucket; head -c 17000000 /dev/urandom > in/large
+        # The times of a file must be in the past, or another change could leave them as they are.
+        until [ $(($(date +%s) - $(stat -c %Z in/large))) -gt 2 ]; do sleep 0.1; done
+        requests() { basalt --debug mirror --overwrite in s/bucket 2>&1 | grep -c 'bucket/large' || true; }
+        basalt mirror in s/bucket; [ $(requests) = 0 ]
+        rm -r .*/mirrors; [ $(requests) != 0 ]; [ $(requests) = 0 ]
+    "#);
+}
+
+#[test]
+fn a_preserving_mirror_removes_metadata_that_the_source_lacks() {
+    Shell::with_server().ok("
+        echo 1 > file; basalt mb s/source s/copy
+        basalt cp file s/source; basalt cp --attr note=surplus file s/copy
+        basalt mirror --preserve --overwrite s/source s/copy | grep 'Copied 1 file'
+        basalt mirror --preserve --overwrite s/source s/copy | grep 'Copied 0 files'");
+}

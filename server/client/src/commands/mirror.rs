@@ -7,6 +7,8 @@ mod blocked;
 mod buckets;
 mod extra;
 
+use std::sync::Arc;
+
 use clap::Args;
 use serde_json::json;
 use wildmatch::WildMatch;
@@ -24,6 +26,7 @@ use crate::transfer::overlap::Overlap;
 use crate::transfer::queue::{self, Queue};
 use crate::transfer::spelling::is_stored_plainly;
 use crate::units::AgeFilter;
+use crate::verified::Verified;
 use blocked::Blocked;
 use extra::Extra;
 
@@ -87,7 +90,10 @@ impl Mirror {
                 }
             }
         }
-        let list = |queue: &Queue<'_>| self.queue_differences(session, queue, (&source, &target));
+        let verified = Verified::open(&session.aliases).map(Arc::new);
+        let list = |queue: &Queue<'_>| {
+            self.queue_differences(session, queue, (&source, &target), verified)
+        };
         let overlap = Overlap::new(std::slice::from_ref(&source), &target, true);
         queue::run(session, &self.options, overlap, list, |extra| match extra {
             _ if !self.remove => Ok(()),
@@ -143,7 +149,9 @@ impl Mirror {
         session: &Session,
         queue: &Queue<'_>,
         (source, target): (&Location, &Location),
+        record: Option<Arc<Verified>>,
     ) -> Option<Extra> {
+        let verified = record.as_deref();
         let is_included = |entry: &Entry| !entry.name.is_empty() && !self.excludes(&entry.name);
         let is_wanted = |entry: &Entry| is_included(entry) && self.age.allows(entry.modified_ms);
         let mut extra = self.remove.then(Extra::new);
@@ -156,7 +164,7 @@ impl Mirror {
                 .is_some_and(|it| has_other_attributes(it, &source.join(name), &target.join(name)))
         };
         let mut blocked = Blocked::default();
-        let purpose = Purpose { overwrites: self.overwrite, verifies: false, attributes };
+        let purpose = Purpose { overwrites: self.overwrite, verifies: false, attributes, verified };
         compare(sides.0, sides.1, is_wanted, purpose, |difference| {
             if let (Ok(Difference::OnlyInSource(entry)), Some(extra)) = (&difference, &mut extra) {
                 extra.keep_other_spellings(target, &entry.name);
@@ -206,8 +214,11 @@ impl Mirror {
                 }
             };
             let name = entry.name.clone();
-            let job =
-                Job { is_trusted_later, ..Job::new(source.clone(), entry, target.clone(), name) };
+            let job = Job {
+                is_trusted_later,
+                verified: record.clone(),
+                ..Job::new(source.clone(), entry, target.clone(), name)
+            };
             if self.dry_run {
                 queue::print_copy(session, &job, 0);
                 return true;

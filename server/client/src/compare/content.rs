@@ -1,22 +1,23 @@
 //! Decides whether two entries of one name and size have the same content and attributes.
 //!
-//! Checksums decide where both sides have one. Times decide only whether a mirror reads a large file,
-//! and what counts as changed where no checksum is known.
+//! Checksums decide where both sides have one. Otherwise the times and the first and last bytes do. A mirror
+//! does not read again what it has verified or copied, as long as neither side has changed.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 
 use super::Purpose;
+use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::Location;
 use crate::transfer::attributes::Attributes;
 use crate::transfer::checksum::{Expected, is_encrypted, is_md5};
 use crate::transfer::outdated::has_other_attributes;
+use crate::transfer::{Range, read};
+use crate::verified::{Item, Verified, is_settled};
 
-/// A file, or an object without a checksum, up to this size is read whatever its times are.
+/// A download, or an object without a checksum, up to this size is read whatever its times are.
 const SMALL_BYTES: u64 = 64 << 10;
-
-/// A folder and one of its entries.
-type Item<'a> = (&'a Location, &'a Entry);
 
 pub(super) struct Pair<'a> {
     source: Item<'a>,
@@ -25,13 +26,14 @@ pub(super) struct Pair<'a> {
     attributes: Option<&'a Attributes>,
     overwrites: bool,
     verifies: bool,
+    verified: Option<&'a Verified>,
 }
 
 impl<'a> Pair<'a> {
     pub(super) fn new(
         source: Item<'a>,
         target: Item<'a>,
-        Purpose { overwrites, verifies, attributes }: Purpose<'a>,
+        Purpose { overwrites, verifies, attributes, verified }: Purpose<'a>,
     ) -> Self {
         Self {
             source,
@@ -39,6 +41,7 @@ impl<'a> Pair<'a> {
             attributes: attributes.filter(|_| !source.1.is_folder()),
             overwrites,
             verifies,
+            verified,
         }
     }
 
@@ -53,14 +56,14 @@ impl<'a> Pair<'a> {
         let (from, to) = (self.source.1, self.target.1);
         match (self.source.0.is_local(), self.target.0.is_local()) {
             _ if from.size == 0 => true,
-            (false, false) => !from.etag.is_empty() && from.etag == to.etag,
+            (false, false) if !from.etag.is_empty() && from.etag == to.etag => true,
+            _ if self.verified.is_some_and(|it| it.contains(self.source, self.target)) => true,
             _ if self.verifies || from.size <= SMALL_BYTES => false,
-            (true, false) => !self.is_source_newer(),
-            // A reproducible build gives every release of a file the same modification time.
-            (true, true) if from.changed_ms > to.changed_ms => false,
             // Release 0.4.0 and some file systems keep no microseconds.
-            (_, true) if to.modified_micros == 0 => from.modified_ms == to.modified_ms,
-            (_, true) => from.time_of_copy() == to.time_of_copy(),
+            (false, true) if to.modified_micros == 0 => from.modified_ms == to.modified_ms,
+            // The time of a download names its object's ETag, also on a machine without the record.
+            (false, true) => from.time_of_copy() == to.time_of_copy(),
+            _ => false,
         }
     }
 
@@ -74,10 +77,45 @@ impl<'a> Pair<'a> {
     /// It reads files, and may ask the stores for checksums.
     pub(super) fn differs(&self) -> bool {
         let [source, target] = [self.source, self.target].map(|(folder, it)| folder.join(&it.name));
-        let has_other_content =
-            || self.are_equal().map_or_else(|| self.is_source_newer(), |it| !it);
         self.attributes.is_some_and(|it| has_other_attributes(it, &source, &target))
-            || (!self.looks_equal() && has_other_content())
+            || (!self.looks_equal() && self.has_other_content())
+    }
+
+    fn has_other_content(&self) -> bool {
+        let verified = self.verified.filter(|_| is_settled(self.source) && is_settled(self.target));
+        let look_equal =
+            || if self.is_source_newer() { Some(false) } else { self.have_same_ends().ok() };
+        // A key that may only list and write has nothing but the times.
+        let Some(are_equal) = self.are_equal().or_else(look_equal) else { return false };
+        if let Some(verified) = verified.filter(|_| are_equal) {
+            verified.add(self.source, self.target);
+        }
+        !are_equal
+    }
+
+    fn have_same_ends(&self) -> Result<bool> {
+        let size = self.source.1.size;
+        let head = 0..size.min(SMALL_BYTES);
+        let tail = size.saturating_sub(SMALL_BYTES).max(head.end)..size;
+        let ends = |(folder, entry): Item<'_>| {
+            let mut bytes = Vec::new();
+            for range in [head.clone(), tail.clone()].into_iter().filter(|it| !it.is_empty()) {
+                match folder.join(&entry.name) {
+                    Location::Local(_) => {
+                        let mut piece = vec![0; (range.end - range.start) as usize];
+                        let file = open((folder, entry)).ok_or_else(Error::not_found)?;
+                        file.read_exact_at(&mut piece, range.start)?;
+                        bytes.extend(piece);
+                    }
+                    object => read(&object, None, Range::Of(range), &mut |piece| {
+                        bytes.extend(piece);
+                        Ok(())
+                    })?,
+                }
+            }
+            Ok::<_, Error>(bytes)
+        };
+        Ok(ends(self.source)? == ends(self.target)?)
     }
 
     fn are_equal(&self) -> Option<bool> {

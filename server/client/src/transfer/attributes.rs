@@ -20,7 +20,7 @@ use crate::units::now_ms;
 
 pub(super) type Headers = Vec<(String, String)>;
 
-const USER_PREFIX: &str = "x-amz-meta-";
+pub(super) const USER_PREFIX: &str = "x-amz-meta-";
 /// `mc` keeps a file's mode, owner and times here, as `NAME:VALUE` with slashes between.
 const FILE_HEADER: &str = "x-amz-meta-mc-attrs";
 pub(super) const LOCK_MODE: &str = "x-amz-object-lock-mode";

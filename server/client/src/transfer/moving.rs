@@ -12,6 +12,7 @@ use super::spelling::{is_merged, plain_spelling};
 use super::{Job, special};
 use crate::deletion;
 use crate::error::{Error, Result};
+use crate::listing::{Entry, Listing};
 use crate::location::{Location, RemotePath};
 
 /// Of the times that a store lists.
@@ -58,13 +59,20 @@ fn check(job: &Job) -> Result<()> {
 
 fn check_unchanged(job: &Job) -> Result<()> {
     let (source, listed) = (job.source_path(), &job.entry);
-    let is_unchanged = source.file(None)?.is_some_and(|now| match source.is_local() {
+    let is_same = |now: Entry| match source.is_local() {
         true => {
             (now.inode, now.size, now.modified_ms)
                 == (listed.inode, listed.size, listed.modified_ms)
         }
         false => (&now.etag, now.size) == (&listed.etag, listed.size),
-    });
+    };
+    // MinIO lists an encrypted folder object with another ETag than it has.
+    let is_listed_alike = || {
+        let own = |it: &Result<Entry>| it.as_ref().map_or(true, |it| it.name.is_empty());
+        Listing::default().of(&source).find(own).transpose().map(|it| it.is_some_and(is_same))
+    };
+    let is_unchanged =
+        source.file(None)?.is_some_and(is_same) || listed.is_folder() && is_listed_alike()?;
     if !is_unchanged {
         let cause = "the source changed while it was copied, and is kept";
         return Err(Error::new(cause, "run the command again once it is complete"));

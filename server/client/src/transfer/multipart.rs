@@ -174,13 +174,13 @@ impl<'a> Upload<'a> {
         Ok(Part { number, etag: result["ETag"].text().to_owned(), crc: None })
     }
 
-    /// Completes the upload. After an error it is aborted, unless a later run can continue it.
-    pub(super) fn finish(self, parts: Result<Vec<Part>>) -> Result<()> {
+    /// Completes the upload, and returns the ETag. After an error it is aborted, unless a later run can continue it.
+    pub(super) fn finish(self, parts: Result<Vec<Part>>) -> Result<String> {
         let outcome = parts.and_then(|parts| self.complete(parts));
         match &outcome {
             Err(error) if error.is_transient() && self.state_file.is_some() => return outcome,
             Err(_) => self.abort(),
-            Ok(()) => {}
+            Ok(_) => {}
         }
         if let Some(StateFile(_, path)) = &self.state_file {
             // A later run would find that the upload has ended.
@@ -189,7 +189,7 @@ impl<'a> Upload<'a> {
         outcome
     }
 
-    fn complete(&self, mut parts: Vec<Part>) -> Result<()> {
+    fn complete(&self, mut parts: Vec<Part>) -> Result<String> {
         parts.sort_unstable_by_key(|part| part.number);
         let listed = parts.iter().map(|Part { number, etag, crc }| {
             let crc = crc.filter(|_| self.state.has_crc).map(|crc| crc64_base64(crc.value));
@@ -204,7 +204,7 @@ impl<'a> Upload<'a> {
             call =
                 call.header(CRC64_HEADER, crc64_base64(crc)).header(FULL_OBJECT.0, FULL_OBJECT.1);
         }
-        self.target.remote.document(&call).map(drop)
+        Ok(self.target.remote.document(&call)?["ETag"].text().to_owned())
     }
 
     fn abort(&self) {

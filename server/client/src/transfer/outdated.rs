@@ -9,7 +9,9 @@ use basalt_bench::s3::Answer;
 use basalt_wire::{date, percent};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 
-use super::attributes::{Attributes, LOCK_MODE, Stored, Strictness, is_metadata, restored_mode};
+use super::attributes::{
+    Attributes, LOCK_MODE, Stored, Strictness, USER_PREFIX, is_metadata, restored_mode,
+};
 use super::lock;
 use super::protection::{Kind, Need, Protection, tags_of};
 use crate::error::{Error, Result};
@@ -49,7 +51,13 @@ fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> R
         (attributes.of_copy(copy, stored, Strictness::default()), head(copy)?);
     let metadata = BTreeMap::from_iter(headers.into_iter().filter(|(name, _)| is_metadata(name)));
     let is_shown = metadata.iter().all(|(name, value)| shows(&actual, name, value));
-    wanted.iter().try_fold(is_shown, |all, it| Ok(all && is_kept(it, copy, &actual)?))
+    let has_surplus = actual.headers().any(|(name, _)| {
+        name.to_ascii_lowercase().starts_with(USER_PREFIX)
+            && !metadata.keys().any(|it| it.eq_ignore_ascii_case(name))
+    });
+    wanted
+        .iter()
+        .try_fold(is_shown && !has_surplus, |all, it| Ok(all && is_kept(it, copy, &actual)?))
 }
 
 fn is_kept(protection: &Protection, copy: &RemotePath, head: &Answer) -> Result<bool> {

@@ -25,6 +25,7 @@ use super::rights;
 use super::source::Source;
 use crate::deletion;
 use crate::error::{Error, Result};
+use crate::listing::Entry;
 use crate::listing::{PARTIAL_SUFFIX, is_partial};
 
 const SLOT_BYTES: u64 = 8;
@@ -224,12 +225,13 @@ impl Partial {
     }
 
     /// With the source's time, a later comparison finds any newer version.
+    /// Returns the new file, unless another program has already changed it.
     pub(super) fn commit(
         self,
         modified_micros: u64,
         model: Option<Model<'_>>,
         attributes: Option<&str>,
-    ) -> Result<()> {
+    ) -> Result<Option<Entry>> {
         let commit = || {
             self.file
                 .set_modified(SystemTime::UNIX_EPOCH + Duration::from_micros(modified_micros))?;
@@ -252,7 +254,10 @@ impl Partial {
             let restore =
                 if model.is_some() { attributes::restore_time } else { attributes::restore };
             attributes.map_or(Ok(()), |attributes| restore(&self.file, attributes))?;
-            deletion::replace_requested(&self.path, &self.target)
+            let modified = self.file.metadata()?.modified()?;
+            deletion::replace_requested(&self.path, &self.target)?;
+            let named = self.file.metadata().ok().filter(|it| it.modified().ok() == Some(modified));
+            Ok::<_, io::Error>(named.map(|it| Entry::of_file(String::new(), &it)))
         };
         commit().map_err(Error::from).inspect_err(|error| self.abandon(error))
     }

@@ -167,9 +167,13 @@ impl Buckets {
         }
         let is_late = |it: &Protection| it.kind == Kind::Lock && lock::is_default_unknown(target);
         let (late, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_late);
-        // A lock that is refused after the write must not cost the target the copy that it had.
+        // What is refused or ignored after the write must not leave the target without a copy.
+        let is_untried = |it: &&Protection| self.known(target, it.kind) != Some(true);
         let is_replacement = is_trusted_later
-            && late.iter().any(|it| it.need != Need::Optional)
+            && late
+                .iter()
+                .chain(wanted.iter().filter(is_untried))
+                .any(|it| it.need != Need::Optional)
             && !matches!(target.head(None), Ok(None));
         let mut write_without = |left_out: u32| {
             let sent = wanted.iter().enumerate().filter(|(at, _)| left_out & (1 << at) == 0);

@@ -171,6 +171,7 @@ impl Run<'_> {
             warn,
             bar,
             counted: 0.into(),
+            written: None.into(),
         };
         let outcome = transfer.run();
         bar.inc(job.entry.size.saturating_sub(transfer.counted.into_inner()));

@@ -20,6 +20,7 @@ use super::protection::Buckets;
 use super::source::Object;
 use crate::error::{Error, Result};
 use crate::location::RemotePath;
+use crate::output::Field;
 use crate::remote::call::{Call, Data};
 
 /// The parts of a stream that are uploaded at the same time.
@@ -63,13 +64,13 @@ pub(super) fn may_refuse_crc(error: &Error) -> bool {
         && matches!(error.code(), "InvalidArgument" | "InvalidRequest" | "NotImplemented")
 }
 
-/// `check` runs once the checksums are known.
+/// `check` runs once the checksums are known. Returns the ETag.
 pub(super) fn put(
     target: &RemotePath,
     headers: &Headers,
     chunk: &Chunk,
     check: &dyn Fn() -> Result<()>,
-) -> Result<()> {
+) -> Result<String> {
     let (remote, verifies_crc) = (&target.remote, target.remote.verifies_crc.get().copied());
     let checksums = Checksums::of(chunk, verifies_crc != Some(true))?;
     check()?;
@@ -81,16 +82,17 @@ pub(super) fn put(
         answer => answer,
     }?;
     remote.verifies_crc.get_or_init(|| answer.header(CRC64_HEADER).is_some());
-    Ok(())
+    Ok(answer.etag)
 }
 
 /// Unless `attributes` change them, the store takes the metadata from the version that it copies.
+/// Returns the ETag.
 pub(super) fn copy(
     source: &Object,
     target: &RemotePath,
     headers: &Headers,
     attributes: &Attributes,
-) -> Result<()> {
+) -> Result<String> {
     let mut call = target.call("PUT").headers(headers).headers(&source.copy_headers());
     // Some stores leave this header out when they copy the metadata.
     if attributes.has_metadata() || headers.iter().any(|(name, _)| name == "expires") {
@@ -99,7 +101,7 @@ pub(super) fn copy(
     if attributes.replaces_tags() || headers.iter().any(|(name, _)| name == "x-amz-tagging") {
         call = call.header("x-amz-tagging-directive", "REPLACE");
     }
-    target.remote.document(&call).map(drop)
+    Ok(target.remote.document(&call)?["ETag"].text().to_owned())
 }
 
 /// Uploads a stream of unknown length, and returns that length.
@@ -127,7 +129,7 @@ fn send_stream(
     let mut stream = Stream { input, part_bytes, parts: 0, bytes: 0, has_ended: false };
     let (_, first) = stream.next()?.expect("even an empty stream has a part");
     if stream.has_ended {
-        return put(target, headers, &first, &|| Ok(())).map(|()| stream.bytes);
+        return put(target, headers, &first, &|| Ok(())).map(|_| stream.bytes);
     }
     let upload = Upload::begin(target, headers, None, true)?;
     let (first, stream) = (Mutex::new(Some((1, first))), Mutex::new(stream));
