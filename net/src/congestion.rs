@@ -1,11 +1,13 @@
 //! One core's estimate of how long requests queue at the drives of an erasure set, and the limit on
 //! outstanding requests that keeps this queue short.
 //!
-//! A set is congested if most of its drives reply slowly, whether the drives, the links or the cores
-//! are busy. A few slow or hung drives never make it so. There is no limit until then.
+//! A set is congested if its drives reply slowly on average, whether the drives, the links or the cores
+//! are busy. There is no limit until then. Queues at equal drives differ by chance, so the long ones
+//! count too, but only up to a multiple of the majority's: a few slow or hung drives congest no set.
 //!
 //! Correctness does not depend on this module: it only delays requests and extends timeouts.
 
+use std::ops::Mul;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
@@ -27,9 +29,11 @@ const LIMIT_LASTS: Duration = Duration::from_secs(10);
 /// A drive's latency shows the present load for twice its own length, within these bounds.
 const EVIDENCE_MIN: Duration = Duration::from_secs(1);
 const EVIDENCE_MAX: Duration = Duration::from_secs(5);
-/// On a congested set, a timeout is this many times the delay, up to `TIMEOUT_MAX`.
+/// On an overloaded set, a timeout is this many times the delay, or twice that of the busiest drive.
 const TIMEOUT_FACTOR: u32 = 4;
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// No drive counts with more than this many times the latency or the queue of the majority.
+const OUTLIER_FACTOR: u32 = 8;
 
 #[derive(Clone, Debug)]
 pub struct Congestion {
@@ -81,9 +85,13 @@ impl Congestion {
         self.drives[usize::from(drive.0)].outstanding -= 1;
     }
 
-    /// The latency that more than half of the drives have at least.
+    /// The mean latency of the drives.
     pub fn delay(&self, now: Moment) -> Duration {
-        self.of_majority(|drive| {
+        self.latencies(now).sum::<Duration>() / self.drives.len().max(1) as u32
+    }
+
+    fn latencies(&self, now: Moment) -> impl Iterator<Item = Duration> {
+        self.without_outliers(move |drive| {
             let current = drive.latencies.iter().filter(|(_, expires)| now < *expires);
             current.map(|(average, _)| *average).max().unwrap_or_default()
         })
@@ -96,10 +104,11 @@ impl Congestion {
 
     /// Extends the timeout `usual` as far as the queues of the drives require.
     pub fn timeout(&self, usual: Duration, now: Moment) -> Duration {
-        match self.is_congested(now) {
-            true => usual.max((self.delay(now) * TIMEOUT_FACTOR).min(TIMEOUT_MAX)),
-            false => usual,
+        if !self.is_overloaded(now) {
+            return usual;
         }
+        let longest = self.latencies(now).max().unwrap_or_default();
+        usual.max((self.delay(now) * TIMEOUT_FACTOR).max(longest * 2).min(TIMEOUT_MAX))
     }
 
     /// Whether another request may be sent now.
@@ -107,7 +116,8 @@ impl Congestion {
         if self.limit.is_none() && now >= self.slow_until {
             return true;
         }
-        let depth = self.of_majority(|drive| drive.outstanding);
+        let outstanding: u32 = self.without_outliers(|drive| drive.outstanding).sum();
+        let depth = outstanding / self.drives.len().max(1) as u32;
         if now >= self.next_check {
             self.next_check = now.plus(ADJUST_INTERVAL);
             self.limit = self.next_limit(depth, now);
@@ -145,11 +155,16 @@ impl Congestion {
         now < self.slow_until && self.delay(now) > TARGET
     }
 
-    /// The highest value that more than half of the drives reach.
-    fn of_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&DriveLoad) -> T) -> T {
+    /// Each drive's value, cut off at a multiple of the highest one that more than half of them reach.
+    fn without_outliers<T: Ord + Copy + Default + Mul<u32, Output = T>>(
+        &self,
+        value: impl Fn(&DriveLoad) -> T,
+    ) -> impl Iterator<Item = T> {
         let mut values: SmallVec<[T; SET_DRIVES_MAX]> = self.drives.iter().map(value).collect();
-        let Some(last) = values.len().checked_sub(1) else { return T::default() };
-        *values.select_nth_unstable(last / 2).1
+        let middle =
+            values.len().checked_sub(1).map(|last| *values.select_nth_unstable(last / 2).1);
+        let most = middle.unwrap_or_default() * OUTLIER_FACTOR;
+        values.into_iter().map(move |it| it.min(most))
     }
 }
 
@@ -177,8 +192,19 @@ mod tests {
         for (slow, is_congested) in [(0, false), (8, false), (9, true), (16, true)] {
             let (mut set, now) = loaded(1_000, slow, 2 * SECOND);
             assert_eq!(set.has_room(now), !is_congested, "{slow}");
-            assert_eq!(set.timeout(SECOND, now), if is_congested { 8 * SECOND } else { SECOND });
+            let mean = 2 * SECOND * slow as u32 / DRIVES as u32;
+            assert_eq!(set.timeout(SECOND, now), if is_congested { 4 * mean } else { SECOND });
         }
+    }
+
+    #[test]
+    fn long_queues_at_a_few_drives_of_a_busy_set_are_limited_and_awaited() {
+        let (mut set, now) = loaded(100, 3, 2 * SECOND);
+        for drive in DriveSet::all(DRIVES).iter().skip(3) {
+            set.answered(drive, LatencyClass::Step, Moment(now.0 - 250_000_000), now);
+        }
+        assert!(!set.has_room(now));
+        assert_eq!(set.timeout(SECOND, now), 4 * SECOND);
     }
 
     #[test]

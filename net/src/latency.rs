@@ -37,8 +37,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const SLOW_WRITE: Duration = Duration::from_millis(200);
 /// How long a drive counts as slow or hung without new evidence. Its node fences a hung one sooner.
 const EVIDENCE_LASTS: Duration = Duration::from_secs(60);
-/// How long a drive counts as full after it has refused data.
-const FULL_LASTS: Duration = Duration::from_secs(5);
+/// How often a drive that has refused data is asked for its free space.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of replies after which the usual latency is recomputed.
 const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
@@ -97,7 +97,7 @@ pub struct DriveStates {
     pub slow: DriveSet,
     /// A request has timed out, and they have written nothing since.
     pub hung: DriveSet,
-    /// They have just refused data for lack of space. That alone causes no back-off.
+    /// They have refused data for lack of space, and have shown none since. That alone causes no back-off.
     pub full: DriveSet,
 }
 
@@ -123,7 +123,7 @@ struct DriveLatency {
     takes: [P95; LatencyClass::COUNT],
     backoff_until: Moment,
     slow_until: Moment,
-    full_until: Moment,
+    check_space_at: Moment,
     /// The length of its last back-off.
     rest: Duration,
 }
@@ -200,15 +200,25 @@ impl SetLatency {
 
     pub fn full(&mut self, drive: DriveIndex, now: Moment) {
         self.states.full.insert(drive);
-        self.drives[usize::from(drive.0)].full_until = now.plus(FULL_LASTS);
+        self.drives[usize::from(drive.0)].check_space_at = now.plus(FULL_CHECK_INTERVAL);
+    }
+
+    /// The full drives whose free space the caller is to ask for.
+    pub fn take_full_to_check(&mut self, now: Moment) -> DriveSet {
+        let is_due = |drive: &DriveIndex| now >= self.drives[usize::from(drive.0)].check_space_at;
+        let due: DriveSet = self.states.full.iter().filter(is_due).collect();
+        due.iter().for_each(|drive| self.full(drive, now));
+        due
+    }
+
+    pub fn has_space(&mut self, drive: DriveIndex) {
+        self.states.full.remove(drive);
     }
 
     pub fn states(&self, now: Moment) -> DriveStates {
         let is_recent = |drive: &DriveIndex| now < self.drives[usize::from(drive.0)].slow_until;
         let slow = self.states.slow.iter().filter(is_recent).collect();
-        let is_full = |drive: &DriveIndex| now < self.drives[usize::from(drive.0)].full_until;
-        let full = self.states.full.iter().filter(is_full).collect();
-        DriveStates { slow, full, hung: self.states.hung & slow, ..self.states }
+        DriveStates { slow, hung: self.states.hung & slow, ..self.states }
     }
 
     /// Records that these drives did not reply in the time waited. Backed-off drives were not

@@ -56,6 +56,26 @@ fn a_drive_is_taken_offline_and_closed_unless_that_costs_a_quorum() {
 }
 
 #[test]
+fn concurrent_commands_never_close_more_drives_than_the_set_can_spare() {
+    let mut cluster = cluster_of(4);
+    cluster.drives = (0..4).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();
+    cluster.start_nodes(&[0, 1, 2, 3], &[]);
+    (0..4).for_each(|node| await_state(&cluster, node, "healthy"));
+    let alias = format!("http://{USER}:{SECRET}@{}", cluster.addresses[0]);
+    let commands = [1, 2, 3].map(|node| {
+        let mut command = std::process::Command::new(server_program!());
+        command.args(["admin", "drive", "offline", "store", &cluster.drives[node]]);
+        command.env_clear().env("HOME", cluster.path("")).env("MC_HOST_store", &alias);
+        (node, command.spawn().unwrap())
+    });
+    let outcomes = commands.map(|(node, mut it)| (node, it.wait().unwrap().success()));
+    assert!(outcomes.iter().filter(|(_, is_done)| *is_done).count() <= 1, "{outcomes:?}");
+    for (node, _) in outcomes.iter().filter(|(_, is_done)| !is_done) {
+        assert!(has_open_files(&cluster, *node, &format!("d{node}")), "{outcomes:?}");
+    }
+}
+
+#[test]
 fn a_failed_drive_keeps_no_file_open() {
     let mut cluster = cluster_of(1);
     cluster.drives = (0..4).map(|drive| format!("d{drive}")).collect();
@@ -81,11 +101,12 @@ fn the_only_drive_is_not_taken_offline() {
 fn a_certificate_that_expires_is_reported_until_it_is_replaced() {
     let mut cluster = cluster_of(1);
     let (folder, key) = (cluster.path("certs"), rcgen::KeyPair::generate().unwrap());
-    let issue = |year| {
+    let certificate = |year| {
         let mut parameters = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         parameters.not_after = rcgen::date_time_ymd(year, 2, 3);
-        fs::write(folder.join("public.crt"), parameters.self_signed(&key).unwrap().pem()).unwrap();
+        parameters.self_signed(&key).unwrap().pem()
     };
+    let issue = |year| fs::write(folder.join("public.crt"), certificate(year)).unwrap();
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("private.key"), key.serialize_pem()).unwrap();
     issue(2020);
@@ -98,6 +119,8 @@ fn a_certificate_that_expires_is_reported_until_it_is_replaced() {
         text(&cluster.run(&arguments, &[("MC_HOST_store", &alias)]).stdout)
     };
     cluster.wait_until("the warning", || info().contains("valid only until 2020-02-03"));
+    fs::write(folder.join("public.crt"), certificate(2999) + &certificate(2021)).unwrap();
+    cluster.wait_until("that of the chain", || info().contains("valid only until 2021-02-03"));
     issue(2999);
     cluster.wait_until("its end", || {
         Some(info()).is_some_and(|it| !it.is_empty() && !it.contains("valid only"))

@@ -244,7 +244,7 @@ impl World {
             format!("I6: {slot:?} follows {last:?} against its condition")
         });
         self.demand(!self.failed.borrow().contains(&record), || {
-            format!("I19: {record:?} is decided after it has failed")
+            format!("I21: {record:?} is decided after it has failed")
         });
         log.push(Some((slot, record)));
     }
@@ -370,7 +370,7 @@ impl World {
     fn report(&self, record: Record, effect: Effect) {
         if effect == Effect::NotDone {
             let is_decided = self.log.borrow().iter().flatten().any(|(_, it)| *it == record);
-            self.demand(!is_decided, || format!("I19: {record:?} fails after it was decided"));
+            self.demand(!is_decided, || format!("I21: {record:?} fails after it was decided"));
             self.failed.borrow_mut().push(record);
         }
     }

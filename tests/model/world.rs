@@ -363,11 +363,11 @@ impl World {
         }
     }
 
-    /// Checks that no write is decided which was reported as not done (I19).
+    /// Checks that no write is decided which was reported as not done (I21).
     pub(crate) fn judge_failures(&mut self) {
         let failed = self.decided.all().find(|(_, operation)| self.failed >> operation & 1 == 1);
         if let Some((slot, operation)) = failed {
-            self.violated(|| format!("I19: op{operation} has failed, and is decided in {slot:?}"));
+            self.violated(|| format!("I21: op{operation} has failed, and is decided in {slot:?}"));
         }
     }
 

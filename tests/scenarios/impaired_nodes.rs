@@ -119,3 +119,18 @@ fn a_download_survives_an_overwrite_and_the_stop_of_any_other_node() {
         });
     }
 }
+
+#[test]
+fn a_full_node_and_a_further_full_drive_fail_no_later_write() {
+    tell(5, four_by_four(), async |cluster| {
+        let full = cluster.machine.places_of(3).chain(cluster.machine.places_of(2).take(1));
+        full.filter_map(|place| place.disk()).for_each(|disk| disk.limit_free(Some(0)));
+        // The drives use up the space that they have, and the first refusal may fail a write.
+        let mut failures = 0;
+        for number in 0..150 {
+            failures += u32::from(cluster.put(&number.to_string(), 2 * MIB).await.is_err());
+            cluster.pass(SECOND / 2).await;
+        }
+        assert!(failures <= 1, "{failures}");
+    });
+}

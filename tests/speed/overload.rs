@@ -46,7 +46,8 @@ struct Case {
     fault: Fault,
     /// The number of clients that saturate the cluster.
     clients: usize,
-    /// The length of the warm-up, and of the measurement.
+    /// The length of the measurement at the highest load. It must span many requests of each client,
+    /// because clients that start together finish together.
     period: Duration,
 }
 
@@ -69,12 +70,12 @@ fn nvme(name: &'static str, work: Work, clients: usize) -> Case {
         work,
         fault: Fault::None,
         clients,
-        period: 150 * MS,
+        period: 320 * MS,
     }
 }
 
 fn slow_links(name: &'static str, work: Work, clients: usize) -> Case {
-    Case { link_bytes_per_second: 12_500_000, period: 60 * SECOND, ..nvme(name, work, clients) }
+    Case { link_bytes_per_second: 125_000_000, period: 16 * SECOND, ..nvme(name, work, clients) }
 }
 
 async fn perform(client: &Client, work: Work, name: String) -> Result<(), Error> {
@@ -117,7 +118,7 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
         for number in 0..clients {
             let (counts, client) =
                 (counts.clone(), load.client(cluster, number % NODES, number / NODES));
-            // All clients start within a hundredth of the warm-up.
+            // All clients start within a hundredth of the period.
             client.repeat(
                 case.period / 100 * number as u32 / clients as u32,
                 async move |it, turn| match perform(it, case.work, format!("new/{number}/{turn}"))
@@ -137,8 +138,9 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
                 },
             );
         }
-        for step in 0..200 {
-            if step == 100 {
+        // The first half of a period is the warm-up.
+        for step in 0..150 {
+            if step == 50 {
                 counts.take();
             }
             cluster.pass(case.period / 100).await;
@@ -152,7 +154,12 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
 }
 
 fn sweep(case: &Case) {
-    let rates = FACTORS.map(|factor| measure(case.clone(), case.clients * factor));
+    let rates = FACTORS.map(|factor| {
+        // Healing has phases, so each load must meet the same ones.
+        let share = if case.fault == Fault::Healing { 16 } else { factor.max(4) as u32 };
+        let period = case.period * share / 16;
+        measure(Case { period, ..case.clone() }, case.clients * factor)
+    });
     let [.., [last, refused]] = rates;
     let served = rates.map(|[served, _]| served);
     let share = last / served.into_iter().fold(0.0, f64::max);
@@ -196,17 +203,17 @@ fn mixed_requests_while_a_hard_disk_is_healed() {
 
 #[test]
 fn gets_on_nvme() {
-    sweep(&nvme("GET on NVMe", Work::Get, 64));
+    sweep(&nvme("GET on NVMe", Work::Get, 32));
 }
 
 #[test]
 fn puts_on_nvme() {
-    sweep(&nvme("PUT on NVMe", Work::Put(2 * MIB), 64));
+    sweep(&Case { period: 160 * MS, ..nvme("PUT on NVMe", Work::Put(2 * MIB), 16) });
 }
 
 #[test]
 fn gets_with_little_memory() {
-    let case = nvme("GET with little memory", Work::Get, 64);
+    let case = nvme("GET with little memory", Work::Get, 32);
     sweep(&Case { setting: Setting { admitted_bytes_max: 4 << 20, ..case.setting }, ..case });
 }
 
@@ -222,5 +229,6 @@ fn puts_over_slow_links() {
 
 #[test]
 fn listings_over_slow_links() {
-    sweep(&Case { period: 5 * SECOND, ..slow_links("LIST over slow links", Work::List, 64) });
+    let case = slow_links("LIST over slow links", Work::List, 64);
+    sweep(&Case { link_bytes_per_second: 12_500_000, period: 2 * SECOND, ..case });
 }

@@ -578,6 +578,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
                 }
                 return probed.map_err(|error| error.to_string());
             }
+            stalls.note_transfers(self.set_position(), self.meter.take_queued_transfers());
             if stalls.goes_on(self.set_position(), slept, self.runtime.now()) {
                 break;
             }

@@ -66,7 +66,7 @@ pub enum Error {
     #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
     QuotaExceeded { bytes_max: u64 },
     #[error(
-        "the parts of the bucket's unfinished uploads exceed its quota of {bytes_max} bytes; \
+        "the parts of the bucket's unfinished uploads exceed twice its quota of {bytes_max} bytes; \
          complete or abort other uploads, or raise the quota"
     )]
     PartsExceedQuota { bytes_max: u64 },
@@ -203,6 +203,19 @@ impl Error {
     /// What this error says of the write that it has ended.
     pub fn effect(&self) -> Effect {
         if matches!(self, Self::Unknown { .. }) { Effect::Unknown } else { Effect::NotDone }
+    }
+
+    /// The error of a request that has changed something in an earlier step. An outage is then no
+    /// proof that nothing was done.
+    #[must_use]
+    pub fn after_change(self) -> Self {
+        match self {
+            Self::Unavailable { set, .. } | Self::Unreadable { set, .. } | Self::Full { set } => {
+                self.reported(Effect::Unknown, set)
+            }
+            Self::Overloaded | Self::Conflict => self.reported(Effect::Unknown, SetIndex(0)),
+            refusal => refusal,
+        }
     }
 
     /// The error that a write on `set` reports, if this one has stopped it with that `effect`.

@@ -30,6 +30,7 @@ mod certify;
 pub mod changes;
 mod copy_record;
 mod feature;
+pub mod full_drives;
 pub mod idle;
 mod incarnations;
 pub mod maps;

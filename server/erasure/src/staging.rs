@@ -7,7 +7,7 @@ use std::rc::Rc;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::OperationId;
+use basalt_engine::units::{OperationId, SetIndex};
 use basalt_net::latency::DriveStates;
 
 use crate::api::StorageClass;
@@ -139,15 +139,29 @@ impl Stager {
     ) -> Result<LayoutParams> {
         let (parity, states) =
             (self.sets().parity(place.set, class), self.sets().drive_states(place.set));
-        // Otherwise the payload would be coded twice. With more full drives, the set counts as full.
+        // Otherwise the payload would be coded twice, or fail.
         let without_full = DriveStates { failed: states.failed | states.full, ..states };
-        if (1..=parity.into()).contains(&states.full.len())
+        if self.avoids_full_drives(place.set, states.full)
             && let Ok(params) =
                 self.layout_params_for(place, parity, answered - states.full, &without_full)
         {
             return Ok(params);
         }
         self.layout_params_for(place, parity, answered, &states)
+    }
+
+    /// A node whose drives are all full counts as a dead one. If more of the other drives are full than
+    /// there is parity, the set counts as full.
+    fn avoids_full_drives(&self, set: SetIndex, full: DriveSet) -> bool {
+        if full.is_empty() {
+            return false;
+        }
+        self.sets().recheck_full_drives(set);
+        let nodes = self.sets().failure_domains(set);
+        let whole_node =
+            full.iter().map(|drive| nodes.node_of(drive)).find(|it| it.is_subset(full));
+        let others = full - whole_node.unwrap_or_default();
+        others.len() <= self.sets().parity(set, StorageClass::Standard).into()
     }
 
     fn layout_params_for(
@@ -181,6 +195,7 @@ impl Stager {
             let short_by = offline.len() as u32;
             return Err(Error::Unavailable { set, action: "code objects again", short_by });
         }
+        self.sets().recheck_full_drives(set);
         let impaired = states.slow | states.full;
         if !impaired.is_empty() {
             return Err(Error::slow_or_full(set, impaired.len()));

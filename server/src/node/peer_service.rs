@@ -12,7 +12,7 @@ use std::sync::Arc;
 use basalt_admin::freeze::FreezeControl;
 use basalt_admin::stream_source::ActivityFeed;
 use basalt_cluster::activation;
-use basalt_cluster::drive_control::DriveOrder;
+use basalt_cluster::drive_control::{self, DriveOrder};
 use basalt_cluster::drives::Drive;
 use basalt_cluster::drives::location::LocalDriveLocation;
 use basalt_cluster::format::initialize::BootstrapRound;
@@ -142,6 +142,10 @@ impl Service for RunningPeerService {
             }
             Call::Report { name } if name.starts_with(peer_check::WRITES_REPORT) => {
                 peer_check::report_writes(self.store.clone(), name).boxed_local()
+            }
+            Call::Report { name } if name == drive_control::LEAVING_REPORT => {
+                std::future::ready(CallAnswer::Report(drive_control::report_leaving()))
+                    .boxed_local()
             }
             Call::Report { name } if let Some(order) = DriveOrder::of_report(&name) => {
                 let (store, overview) = (self.store.clone(), self.reshaper.overview.clone());

@@ -110,9 +110,12 @@ impl Certificates {
         let (provider, others) = (provider(), self.subdirectories().unwrap_or_default());
         let of = |directory: &PathBuf| {
             let Pair(pair) = Pair::load(directory, &provider).ok()?;
-            Validity::of(directory.join(CERTIFICATE), pair.end_entity_cert().ok()?)
+            // Clients refuse the chain as soon as one of its certificates has expired.
+            let chain =
+                pair.cert.iter().filter_map(|it| Validity::of(directory.join(CERTIFICATE), it));
+            Some(Vec::from_iter(chain))
         };
-        [&self.directory].into_iter().chain(&others).filter_map(of).collect()
+        [&self.directory].into_iter().chain(&others).filter_map(of).flatten().collect()
     }
 
     /// For connections to other nodes. They are trusted if an authority of `CAs`, of this machine, or

@@ -3,23 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::request::DriveStatus;
 use basalt_net::node::NodeIndex;
 use basalt_store::Store;
+use basalt_store::sets::full_drives::is_full;
 use basalt_store::warnings::Warning;
 
 use super::SetState;
 use crate::layout::DeploymentInventory;
 
-/// A drive is full if it has less free space than a hundredth of its capacity, and than this.
-const FULL_BYTES: u64 = 1 << 30;
-/// Consecutive polls that must find a slow drive or a missing link. A restart causes both for a moment.
-const POLLS: u32 = 10;
+/// A poll that finds a slow drive or a missing link adds this to its score, and any other takes one off.
+/// A restart causes both for a moment, and a slow link comes and goes.
+const POINTS: u32 = 3;
+/// The highest score, at which the warning begins. It ends below the second.
+const RAISE_AT: u32 = 10 * POINTS;
+const CLEAR_BELOW: u32 = RAISE_AT - 8;
 
 #[derive(Default)]
 pub(super) struct Impairments {
-    /// The text of each, and the number of consecutive polls that have found it.
-    found: BTreeMap<String, u32>,
+    /// By the text of the warning.
+    scores: BTreeMap<String, u32>,
+    raised: BTreeSet<String>,
 }
 
 impl Impairments {
@@ -47,29 +50,38 @@ impl Impairments {
                 }
             }
         }
-        lasting.extend(missing_links.iter().map(|(_, to)| {
+        lasting.extend(missing_links.iter().map(|(from, to)| {
+            let (from, to) = (name(*from), name(*to));
             format!(
-                "Node {} runs, but another node cannot reach it. Check DNS, firewalls and the MTU.",
-                name(*to)
+                "Node {to} runs, but node {from} cannot reach it. Check DNS, firewalls and the MTU."
             )
         }));
-        let polls = |text: &String| self.found.get(text).map_or(1, |polls| POLLS.min(polls + 1));
-        let lasting = lasting.into_iter().map(|text| (polls(&text), text));
-        let found = full.into_iter().map(|text| (POLLS, text)).chain(lasting);
-        let found = BTreeMap::from_iter(found.map(|(polls, text)| (text, polls)));
-        let warnings = store.sets().warnings();
-        for ended in self.found.keys().filter(|text| !found.contains_key(*text)) {
+        self.scores.retain(|text, score| {
+            *score -= u32::from(!lasting.contains(text));
+            *score > 0
+        });
+        for text in lasting {
+            let score = self.scores.entry(text).or_default();
+            *score = RAISE_AT.min(*score + POINTS);
+        }
+        let is_shown = |(text, score): &(&String, &u32)| {
+            **score >= if self.raised.contains(*text) { CLEAR_BELOW } else { RAISE_AT }
+        };
+        full.extend(self.scores.iter().filter(is_shown).map(|(text, _)| text.clone()));
+        let (warnings, before) =
+            (store.sets().warnings(), std::mem::replace(&mut self.raised, full));
+        for ended in before.difference(&self.raised) {
             warnings.clear(Warning::Impaired, ended);
         }
-        for (cause, _) in found.iter().filter(|(_, polls)| **polls == POLLS) {
+        for cause in &self.raised {
             if warnings.raise(Warning::Impaired, cause, cause.clone()) {
                 tracing::warn!(cause, "a node is impaired, and requests avoid its drives");
             }
         }
-        self.found = found;
     }
-}
 
-fn is_full(status: &DriveStatus) -> bool {
-    status.free_bytes < FULL_BYTES.min(status.capacity_bytes / 100)
+    /// Whether further polls are needed to forget a slow drive or a missing link.
+    pub(super) fn has_scores(&self) -> bool {
+        !self.scores.is_empty()
+    }
 }

@@ -9,13 +9,15 @@
 
 use std::time::Duration;
 
+use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Key, SetIndex};
+use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{UNSETTLED_MAX, Unsettled};
 use basalt_store::Store;
 use basalt_store::set_name;
+use basalt_store::sets::full_drives::is_full;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::peer_check::{self, CallPeer};
@@ -36,6 +38,7 @@ const KEYS_AT_ONCE: usize = 16;
 pub enum MaintenanceBlocker {
     OnlyNode,
     Quorum(SetIndex),
+    Full(SetIndex),
     Shards(SetIndex),
     MinioFiles(SetIndex),
     TooMany(SetIndex),
@@ -53,6 +56,9 @@ impl MaintenanceBlocker {
         match self {
             Self::OnlyNode => "this is the only node".to_owned(),
             Self::Quorum(set) => format!("{} has no write quorum without {stopping}", name(set)),
+            Self::Full(set) => {
+                format!("{} has too few drives with free space without {stopping}", name(set))
+            }
             Self::Shards(set) => {
                 format!("objects of {} are pending heal and need {stopping}", name(set))
             }
@@ -114,6 +120,10 @@ async fn check_set(
     stopping: &dyn Fn(SetIndex) -> DriveSet,
 ) -> Result<(), MaintenanceBlocker> {
     let set = state.set;
+    // The outage of one pool does not hold up the repair of another.
+    if stopping(set).is_empty() && !state.state().can_write() {
+        return Ok(());
+    }
     let remaining = drives_to_check(state, stopping(set))?;
     let unsettled = async || match store.inspector().unsettled(set, remaining).await {
         Unsettled::Keys(keys) => Ok(keys),
@@ -137,6 +147,15 @@ fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Mai
     // A drive with unreadable index pages may lack any key.
     if !state.state_without(stopping | state.with(DriveState::PartlyDamaged)).can_write() {
         return Err(MaintenanceBlocker::Quorum(state.set));
+    }
+    let takes_data = |(at, status): &&(DriveIndex, DriveStatus)| {
+        state.drive_state(*at).is_online() && !is_full(status)
+    };
+    let with_space: DriveSet = state.drives.iter().filter(takes_data).map(|(at, _)| *at).collect();
+    // A set that is full anyway may still be maintained.
+    let quorum = state.quorums.accept;
+    if with_space.len() >= quorum && (with_space - stopping).len() < quorum {
+        return Err(MaintenanceBlocker::Full(state.set));
     }
     if let Some(minio) = state.minio
         && !stopping.is_subset(minio.without_files)
@@ -178,8 +197,6 @@ pub(super) fn drives_here(places: &DeploymentInventory, set: SetIndex) -> DriveS
 
 #[cfg(test)]
 mod tests {
-    use basalt_engine::units::DriveIndex;
-
     use super::*;
     use crate::health::testing::drawn;
 
@@ -195,5 +212,18 @@ mod tests {
         for drives in ["vvv-", "vvvd", "vvvj", "vvhh"] {
             assert_eq!(remaining(drives), Err(MaintenanceBlocker::Quorum(SetIndex(0))), "{drives}");
         }
+    }
+
+    #[test]
+    fn full_drives_do_not_count_unless_the_set_is_full_anyway() {
+        let may_stop = |full: &[u8], stopping| {
+            let mut state = drawn("vvvv");
+            for (position, status) in &mut state.drives {
+                status.free_bytes = if full.contains(&position.0) { 0 } else { 1 << 30 };
+            }
+            drives_to_check(&state, DriveSet::one(DriveIndex(stopping))).map(drop)
+        };
+        assert_eq!(may_stop(&[0], 1), Err(MaintenanceBlocker::Full(SetIndex(0))));
+        assert_eq!([may_stop(&[0], 0), may_stop(&[0, 2], 1)], [Ok(()), Ok(())]);
     }
 }

@@ -6,7 +6,8 @@
 //! The delay is compared with that of the set's other local drives, or of all local drives if the
 //! set has no others here. If most are equally slow, a shared volume, controller or machine is busy
 //! or has failed. Taking them all offline would not help, and reopening them would cost more than
-//! waiting, so they get [`SHARED_STALL_TIMEOUT`]. So does a node's only drive.
+//! waiting, so they get [`SHARED_STALL_TIMEOUT`]. So does a node's only drive, and one that
+//! keeps working off a long queue, in which its probe waits too.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 4;
 /// After this it is dead, however the others do.
 const SHARED_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// A drive is at work if it ends this many transfers in one step. A hard disk ends about thirty.
+const WORKING_TRANSFERS: u32 = 8;
 
 /// Sleeps in `naps` steps, so that a stalled core can process responses between steps.
 pub async fn sleep_in_steps(clock: &impl Clock, naps: u32) {
@@ -44,6 +47,8 @@ type Drives = BTreeMap<SetPosition, DriveStall>;
 struct DriveStall {
     /// Since the drive was asked.
     present: Duration,
+    /// The part of that after which it was last seen at work.
+    worked: Duration,
     /// What its last answer took.
     last: Duration,
     /// When that came.
@@ -64,8 +69,15 @@ impl StallDetector {
         let mut drives = self.drives();
         let silence = drives.entry(position).or_default();
         silence.present += now.since(slept).min(RESPONSE_POLL_STEP);
-        let present = silence.present;
-        present >= timeout(&drives, position, now)
+        let DriveStall { present, worked, .. } = *silence;
+        present >= timeout(&drives, position, now).max(worked + TIMEOUT).min(SHARED_STALL_TIMEOUT)
+    }
+
+    /// Records the transfers that the drive has ended in a step without a response.
+    pub fn note_transfers(&self, position: SetPosition, transfers: u32) {
+        if transfers >= WORKING_TRANSFERS {
+            self.drives().entry(position).and_modify(|it| it.worked = it.present);
+        }
     }
 
     /// Records a response. Returns the delay if it was long enough that the drive could have timed
@@ -73,7 +85,7 @@ impl StallDetector {
     pub fn ended(&self, position: SetPosition, now: Moment) -> Option<Duration> {
         let mut drives = self.drives();
         let silence = drives.entry(position).or_default();
-        silence.heard = now;
+        (silence.heard, silence.worked) = (now, Duration::ZERO);
         silence.last = std::mem::take(&mut silence.present);
         (silence.last >= TIMEOUT).then_some(silence.last)
     }

@@ -10,6 +10,8 @@ use basalt_engine::error::Class;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 
+use super::liveness::RESPONSE_POLL_STEP;
+
 /// Times are the means of this period and the one before it.
 const PERIOD: Duration = Duration::from_secs(30);
 
@@ -52,6 +54,7 @@ pub(super) struct Meter {
     waiting: Cell<u64>,
     failures: Cell<u64>,
     silences: Cell<u64>,
+    queued_transfers: Cell<u32>,
     /// By kind: of an even period, and of an odd one.
     times: RefCell<[[Times; 2]; Kind::NAMES.len()]>,
 }
@@ -96,6 +99,10 @@ impl Meter {
         AbortGuard::new(move || {
             self.waiting.update(|count| count - 1);
             let now = clock.now();
+            // A hung drive still answers from memory, but does so at once.
+            if matches!(kind, Kind::Read | Kind::Write) && now.since(began) >= RESPONSE_POLL_STEP {
+                self.queued_transfers.update(|count| count.saturating_add(1));
+            }
             let period = period(now);
             let times = &mut self.times.borrow_mut()[kind as usize][(period % 2) as usize];
             if times.period != period {
@@ -114,6 +121,11 @@ impl Meter {
             self.failures.update(|count| count + 1);
         }
         reply
+    }
+
+    /// The reads and writes that have ended after a wait, since the last call.
+    pub(super) fn take_queued_transfers(&self) -> u32 {
+        self.queued_transfers.take()
     }
 
     pub(super) fn count_timeout(&self) {

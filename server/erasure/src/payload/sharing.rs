@@ -7,8 +7,8 @@
 //! Windows are found by the record that a quorum has just returned and by the id of a payload, whose
 //! bytes never change. They hold what the drives store, so each request decrypts with its own key.
 //!
-//! Invariant: a download has no claim on a window. The oldest ones are evicted when memory is short,
-//! and a download that has lost its window reads from the drives. A slow client thus delays nobody.
+//! Invariant: no download waits for memory here. It reads from the drives if no window can be evicted
+//! for it, or if its window has expired. A slow client thus delays nobody.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -40,6 +40,8 @@ const LIFETIME: Duration = Duration::from_secs(10);
 const SHARING_LASTS: Duration = Duration::from_secs(2);
 /// The pool divided by this is the longest window, so that the share of the pool holds at least eight.
 const WINDOW_DIVISOR: u64 = 32;
+/// How many of the oldest windows are considered for an eviction.
+const EVICTION_CANDIDATES: usize = 64;
 /// The number of locks over which the objects are spread.
 const TABLES: usize = 64;
 
@@ -101,14 +103,17 @@ impl SharedReads {
         result
     }
 
-    /// The memory for a window. Evicts the oldest ones for it, but none that is still being read.
+    /// The memory for a window. Evicts the oldest ones for it, but none that is being read or awaited:
+    /// under overload, most windows would else be read twice.
     fn make_room(&self, bytes: u64) -> Option<Charge> {
         let mut memory = self.pool.charge(0);
         while !memory.try_grow(bytes) {
-            let is_read = |window: &mut Weak<SharedWindow>| {
-                window.upgrade().is_none_or(|window| window.pieces.get().is_some())
-            };
-            let oldest = lock(&self.by_age).pop_front_if(is_read)?;
+            // Its reading task and each download that is not done with it have a reference too.
+            let is_unused = |window: &Weak<SharedWindow>| window.weak_count() <= 1;
+            let mut by_age = lock(&self.by_age);
+            let at = by_age.iter().take(EVICTION_CANDIDATES).position(is_unused)?;
+            let oldest = by_age.remove(at)?;
+            drop(by_age);
             self.remove(&oldest);
         }
         Some(memory)
@@ -200,21 +205,18 @@ impl Download {
         may_read: bool,
     ) -> Option<SharedSlice> {
         let (payload, now) = (layout.payload, payload_io.runtime().now());
-        let (found, is_shared) = self.node.with_object(self.object, |object| {
+        let (found, gap) = self.node.with_object(self.object, |object| {
             let found = object.window_at(payload, ahead.start).map(|it| SharedSlice::of(it, ahead));
             let mut overlapping = object.downloads.iter().filter(|span| span.overlaps(self.span));
             if found.is_some() || overlapping.nth(1).is_some() {
                 object.shared_until = now.plus(SHARING_LASTS);
             }
-            (found, now < object.shared_until)
+            (found, (now < object.shared_until).then(|| object.gap(payload, ahead)))
         });
         if found.is_some() {
             payload_io.count_windows(|counts| counts.shared += 1);
         }
-        match found {
-            None if is_shared && may_read => self.start(payload_io, (key, layout), ahead),
-            found => found,
-        }
+        found.or_else(|| self.start(payload_io, (key, layout), gap.filter(|_| may_read)?))
     }
 
     fn start(

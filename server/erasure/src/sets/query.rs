@@ -93,7 +93,11 @@ impl DriveLatencies {
         })
     }
 
-    fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut SetLatency, Moment) -> T) -> T {
+    pub(super) fn with<T>(
+        &self,
+        set: SetIndex,
+        with: impl FnOnce(&mut SetLatency, Moment) -> T,
+    ) -> T {
         let (pace, now) = (&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now());
         pace.allow_for(self.queueing_delay.at(now));
         with(pace, now)

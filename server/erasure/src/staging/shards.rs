@@ -375,6 +375,9 @@ impl<'a> Shards<'a> {
         if self.full {
             return Error::Full { set: self.set };
         }
+        if !self.late.is_empty() && self.stager.sets().is_overloaded(self.set) {
+            return Error::Overloaded;
+        }
         let short_by = self.stager.sets().failure_domains(self.set).shortfall(self.layout, drives);
         let (action, short_by) = ("store the object's data", short_by.max(1) as u32);
         Error::Unavailable { set: self.set, action, short_by }

@@ -296,11 +296,12 @@ impl Identities {
             let written = self.known.revision_writer.replace(&records).await;
             if self.revoking.as_ref().is_some_and(|call| call.met_restriction.get()) {
                 records.await_restrictions().await;
-                if records.restrictions().await?.ids().next().is_some() {
+                if records.restrictions().await.map_err(Error::after_change)?.ids().next().is_some()
+                {
                     return Err(Error::RevocationPending.into());
                 }
             }
-            written?;
+            written.map_err(Error::after_change)?;
             self.known.forget();
             self.store.runtime().sleep(PUBLISHED_AFTER).await;
             match self.revoking.as_ref().and_then(|call| call.unconfirmed.take()) {

@@ -569,3 +569,15 @@ fn the_newest_sessions_are_noted_and_all_are_good() {
         );
     });
 }
+
+#[test]
+fn a_stored_change_that_cannot_be_published_has_an_unknown_outcome() {
+    let world = TestStore::new(1, NOW_MS);
+    let (core, mailbox) = (core(&world), world.mailbox.clone());
+    world.simulation.block_on(&world.runtime, async move {
+        set(&core, "alice", Some(user("alice-secret"))).await;
+        mailbox.off.borrow_mut().extend((0..4).map(DriveIndex));
+        let unknown = basalt_store::Error::unknown(SetIndex(0));
+        assert_eq!(core.publish().await, Err(unknown.into()));
+    });
+}

@@ -4,7 +4,8 @@
 //! A core adds its own writes to the usage that drives last reported. Writes on other cores since
 //! that report can exceed the quota.
 //!
-//! The parts of unfinished uploads have a second allowance of the same size. They count towards the
+//! The parts of unfinished uploads have a second allowance of twice the size, so that an upload still
+//! fits beside an abandoned attempt, and a part beside its retry. They count towards the
 //! first only at their completion, when it is known which of them are used and what they replace.
 
 use std::cell::RefCell;
@@ -160,14 +161,21 @@ impl Buckets {
             self.runtime().spawn(async move { this.ask_for_usage(allowance, quota.bucket).await });
         }
         // An upload may have a part that its completion leaves out, so one part may pass the limit.
-        let limit = bytes_max.saturating_add(if allowance == Allowance::Parts { bytes } else { 0 });
+        let limit = match allowance {
+            Allowance::Versions => bytes_max,
+            Allowance::Parts => bytes_max.saturating_mul(2).saturating_add(bytes),
+        };
         if let Some(claimed) = known.claim(quota.bucket, bytes, limit) {
             return Ok(Some(claimed));
         }
         // Objects may have been deleted since, so cached usage never rejects a write. The new report
         // must not miss the latest writes and deletes.
         self.runtime().sleep(COUNTED_AFTER).await;
-        Box::pin(self.ask_for_usage(allowance, quota.bucket)).await;
+        let (asked, extension) = known.with(quota.bucket, |used| (used.asked, used.extension));
+        // A flood of refused parts must not cost a listing each.
+        if asked.is_none_or(|at| self.runtime().now().since(at) >= extension) {
+            Box::pin(self.ask_for_usage(allowance, quota.bucket)).await;
+        }
         known.claim(quota.bucket, bytes, limit).map(Some).ok_or(match allowance {
             Allowance::Versions => Error::QuotaExceeded { bytes_max },
             Allowance::Parts => Error::PartsExceedQuota { bytes_max },

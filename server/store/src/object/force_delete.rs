@@ -1,7 +1,8 @@
 //! Forced deletion of a bucket or folder, including all versions and delete markers.
 //!
 //! Each version is deleted as by a separate request. An interrupted call leaves the remaining
-//! versions and can be repeated. Versions that the caller's `may_remove` refuses are kept.
+//! versions and can be repeated, so its error never says that nothing has changed.
+//! Versions that the caller's `may_remove` refuses are kept.
 
 use bytes::Bytes;
 
@@ -23,14 +24,17 @@ impl Objects {
         may_remove: &impl AsyncFn(&Deletion) -> bool,
         removed: OnDeleted<'_>,
     ) -> Result<()> {
-        for _ in 0..ATTEMPTS {
-            self.clear(name, Bytes::new(), |_| true, may_remove, removed).await?;
-            match self.buckets().delete(name).await {
-                Err(Error::BucketNotEmpty) => {}
-                deleted => return deleted,
+        let delete = async {
+            for _ in 0..ATTEMPTS {
+                self.clear(name, Bytes::new(), |_| true, may_remove, removed).await?;
+                match self.buckets().delete(name).await {
+                    Err(Error::BucketNotEmpty) => {}
+                    deleted => return deleted,
+                }
             }
-        }
-        Err(Error::BucketNotEmpty)
+            Err(Error::BucketNotEmpty)
+        };
+        delete.await.map_err(Error::after_change)
     }
 
     /// Deletes the object `name` and all objects under `name/`.
@@ -43,8 +47,10 @@ impl Objects {
     ) -> Result<()> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
         self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name, may_remove, removed)
-            .await?;
-        self.clear(bucket, Bytes::from([name, b"/"].concat()), |_| true, may_remove, removed).await
+            .await
+            .map_err(Error::after_change)?;
+        let folder = Bytes::from([name, b"/"].concat());
+        self.clear(bucket, folder, |_| true, may_remove, removed).await.map_err(Error::after_change)
     }
 
     /// Removes what is listed under `prefix`, as long as it `is_meant`.

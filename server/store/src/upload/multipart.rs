@@ -45,7 +45,6 @@ pub(super) struct PreparedPart {
     part: Key,
     pub before: KeyRead,
     object_key: Option<ObjectKey>,
-    quota: Option<QuotaReservation>,
     part_quota: Option<QuotaReservation>,
 }
 
@@ -170,7 +169,7 @@ impl Uploads {
                 Some(envelope) => Some(self.keyring().unwrap_key(envelope).await?),
                 None => None,
             };
-            let quota = routed.reserve_part_quota(&names, size).await?;
+            routed.check_part_quota(&names, size).await?;
             let part = names.part(number);
             let before = routed.registers().read_key(names.place.set, &part).await?;
             let added = size.saturating_sub(before.live().map_or(0, Record::size));
@@ -178,25 +177,18 @@ impl Uploads {
                 0 => None,
                 _ => self.buckets().reserve(Allowance::Parts, names.quota, added).await?,
             };
-            Ok((
-                routed,
-                PreparedPart { names, upload, part, before, object_key, quota, part_quota },
-            ))
+            Ok((routed, PreparedPart { names, upload, part, before, object_key, part_quota }))
         }))
     }
 
     /// Rejects a part that would exceed the quota even as the whole object.
-    async fn reserve_part_quota(
-        &self,
-        names: &UploadLocation,
-        size: u64,
-    ) -> Result<Option<QuotaReservation>> {
+    async fn check_part_quota(&self, names: &UploadLocation, size: u64) -> Result<()> {
         let mut replaced = 0;
         if names.quota.bytes_max.is_some() && names.versioning != Versioning::Enabled {
             let head = self.registers().read_key(names.place.set, &names.object).await?;
             replaced = replaced_bytes(names.versioning, head.live());
         }
-        self.buckets().reserve_quota(names.quota, size.saturating_sub(replaced)).await
+        self.buckets().reserve_quota(names.quota, size.saturating_sub(replaced)).await.map(drop)
     }
 
     pub(super) fn commit_part<'a>(
@@ -208,8 +200,7 @@ impl Uploads {
         etag: Etag,
     ) -> LocalBoxFuture<'a, Result<Written>> {
         Box::pin(async move {
-            let PreparedPart { names, upload, part, before, quota: _reserved, part_quota, .. } =
-                prepared;
+            let PreparedPart { names, upload, part, before, part_quota, .. } = prepared;
             let fields = Fields {
                 operation: staged.operation,
                 version: VersionId(staged.operation.0),

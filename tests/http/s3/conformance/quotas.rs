@@ -109,11 +109,13 @@ fn the_parts_of_unfinished_uploads_are_bounded_and_reported() {
     let part = |key, id: &str, number| put_part(&world, key, id, number, &vec![7; 5 * MIB]);
     let [abandoned, wanted] = ["abandoned", "key"].map(|key| begin(&world, key, &[]));
     assert_eq!([1, 2].map(|number| part("abandoned", &abandoned, number).status), [200, 200]);
+    let second_attempt = begin(&world, "abandoned", &[]);
+    assert_eq!([1, 2].map(|number| part("abandoned", &second_attempt, number).status), [200, 200]);
     let first = part("key", &wanted, 1);
     refused(&part("key", &wanted, 2), 400, "XMinioAdminBucketQuotaExceeded");
     assert_eq!(part("key", &wanted, 1).status, 200, "a part may be sent again");
     let report = admin("GET", "unfinished-parts", b"");
-    assert_eq!(report.text(), format!(r#"{{"parts":3,"size":{}}}"#, 15 * MIB));
+    assert_eq!(report.text(), format!(r#"{{"parts":5,"size":{}}}"#, 25 * MIB));
 
     let abort = world.ask("DELETE", &format!("/bucket/abandoned?uploadId={abandoned}"), &[], b"");
     assert_eq!(abort.status, 204);
@@ -121,7 +123,8 @@ fn the_parts_of_unfinished_uploads_are_bounded_and_reported() {
     let parts = [(1, first.header("etag")), (2, second.header("etag"))];
     assert_eq!(complete(&world, "key", &wanted, &parts).status, 200);
 
-    // The bucket is nearly full now, and the same object still fits in place of itself.
+    // The bucket is nearly full now, and the same object still fits in place of itself and beside an
+    // abandoned attempt.
     let again = begin(&world, "key", &[]);
     assert_eq!([1, 2].map(|number| part("key", &again, number).status), [200, 200]);
     assert_eq!(complete(&world, "key", &again, &parts).status, 200);

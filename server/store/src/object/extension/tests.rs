@@ -385,3 +385,16 @@ fn nothing_is_stored_in_generation_zero_that_the_first_release_cannot_read() {
         }
     });
 }
+
+#[test]
+fn a_forced_deletion_that_an_outage_interrupts_has_an_unknown_outcome() {
+    use basalt_engine::units::{DriveIndex, SetIndex};
+    let world = TestStore::new(1, NOW_MS as i64).upgraded();
+    let off = world.mailbox.off.clone();
+    run_in(world, async move |store| {
+        plain(store).await;
+        let fail = |_: &Deletion, _| off.borrow_mut().extend((0..4).map(DriveIndex));
+        let deleted = store.objects().force_delete_bucket(BUCKET, &async |_| true, &fail).await;
+        assert_eq!(deleted, Err(Error::unknown(SetIndex(0))));
+    });
+}
