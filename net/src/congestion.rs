@@ -3,7 +3,8 @@
 //!
 //! A set is congested if its drives reply slowly on average, whether the drives, the links or the cores
 //! are busy. There is no limit until then. Queues at equal drives differ by chance, so the long ones
-//! count too, but only up to a multiple of the majority's: a few slow or hung drives congest no set.
+//! count too, but only up to a multiple of the majority's: a few slow or hung drives do not congest
+//! a set whose other drives are prompt.
 //!
 //! Correctness does not depend on this module: it only delays requests and extends timeouts.
 
@@ -174,6 +175,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
     const DRIVES: usize = 16;
+    /// The latency of the drives that are not slow.
+    const PROMPT: Duration = Duration::from_millis(50);
 
     /// A set with `depth` outstanding requests on each drive, of which `slow` have just replied after `took`.
     fn loaded(depth: u32, slow: usize, took: Duration) -> (Congestion, Moment) {
@@ -181,7 +184,11 @@ mod tests {
         (0..=depth).for_each(|_| set.sent(DriveSet::all(DRIVES)));
         let now = sent.plus(took);
         for drive in DriveSet::all(DRIVES).iter() {
-            let sent = if usize::from(drive.0) < slow { sent } else { now };
+            let sent = if usize::from(drive.0) < slow {
+                sent
+            } else {
+                Moment(now.0 - PROMPT.as_nanos() as u64)
+            };
             set.answered(drive, LatencyClass::ReadSmall, sent, now);
         }
         (set, now)
@@ -192,7 +199,7 @@ mod tests {
         for (slow, is_congested) in [(0, false), (8, false), (9, true), (16, true)] {
             let (mut set, now) = loaded(1_000, slow, 2 * SECOND);
             assert_eq!(set.has_room(now), !is_congested, "{slow}");
-            let mean = 2 * SECOND * slow as u32 / DRIVES as u32;
+            let mean = (2 * SECOND * slow as u32 + PROMPT * (DRIVES - slow) as u32) / DRIVES as u32;
             assert_eq!(set.timeout(SECOND, now), if is_congested { 4 * mean } else { SECOND });
         }
     }

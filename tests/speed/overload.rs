@@ -168,6 +168,7 @@ fn sweep(case: &Case) {
         case.name, case.clients
     );
     assert!(share >= 0.9);
+    assert!(served[0] >= 0.8 * last, "the first load does not saturate the cluster");
 }
 
 #[test]

@@ -19,7 +19,7 @@ from pathlib import Path
 import promises
 from cases import VERBS, Case
 from differences import differences
-from state import Entry, Outcome, files
+from state import BUCKET_LOCK, Entry, Outcome, files
 from stores import KINDS, Store, counterpart
 from twin import Twin
 
@@ -57,7 +57,7 @@ class Comparison:
         """Whether mc has left a folder object that cannot be deleted: in SeaweedFS it has files, or in MinIO a lock."""
         if not path.startswith("near/") or not path.endswith("/") or path in self.basalt.state:
             return False
-        is_locked = self.options.store == "minio" and bool(self.mc.state["/".join(path.split("/")[:2])].attributes)
+        is_locked = self.options.store == "minio" and BUCKET_LOCK in self.mc.state["/".join(path.split("/")[:2])].attributes
         return is_locked or (self.options.store == "seaweedfs" and bool(files(self.basalt.state, path)))
 
     def faults(self, mc: Outcome, basalt: Outcome) -> list[str]:
@@ -84,6 +84,7 @@ class Comparison:
                 self.report(seed, number, faults, mc, basalt)
             paths = sorted(filter(self.is_different, mc.after | basalt.after))
             if any(map(self.is_permanent, paths)):
+                print(f"seed {seed} ends after command {number}, because a folder object cannot be deleted")
                 break
             self.write({path: basalt.after.get(path) for path in paths}, log)
         for twin in (self.mc, self.basalt):

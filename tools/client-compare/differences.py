@@ -229,7 +229,8 @@ def copies_what_mc_cannot(difference: Difference) -> bool:
     if difference.name == STATUS:
         return difference.found == "0"
     is_left_out = mc.before.get(difference.path) == mc.after.get(difference.path)
-    is_removed = not transfer and "--remove" in mc.command.flags and difference.path not in difference.basalt.after
+    is_extra = not transfer and is_within(difference.path, mc.command.paths[-1])
+    is_removed = is_extra and "--remove" in mc.command.flags and difference.path not in difference.basalt.after
     return is_left_out and (is_removed or bool(transfer and not difference.is_untouched and promises.has_arrived(difference.basalt, transfer)))
 
 
@@ -329,7 +330,8 @@ def refuses_to_unlock(difference: Difference) -> bool:
     if not is_refused:
         return False
     required = {LOCK_MODE, HOLD, TAGS} if is_strict else {LOCK_MODE, HOLD}
-    required |= {ENCRYPTION} if difference.command.verb == "mv" else set()
+    if difference.command.verb == "mv" and "does not show that" in difference.basalt.errors and "without its encryption" in difference.basalt.errors:
+        required.add(ENCRYPTION)
     protected = [one for one in promises.transfers(difference.basalt) if one.entry.attributes.keys() & required]
     return bool(protected) if difference.name == STATUS else difference.is_untouched and difference.transfer() in protected
 

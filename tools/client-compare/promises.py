@@ -146,15 +146,17 @@ def is_kept(attribute: str) -> bool:
 def attributes_are_kept(outcome: Outcome) -> Iterator[str]:
     """A copy of an object keeps its metadata, tags, retention, legal hold and encryption, or says that it did not."""
     replaced = requested(outcome.command)
-    verdicts: dict[str, list[bool]] = {}
+    verdicts: dict[tuple[str, bool], list[bool]] = {}
     for transfer, path, copy in new_objects(outcome):
         original = transfer.entry.attributes
         names = [name for name in original if is_kept(name)]
         is_changed = any(name not in replaced and copy.attributes.get(name) != original[name] for name in names)
         is_exposed = ENCRYPTION in original and ENCRYPTION not in copy.attributes
-        verdicts.setdefault(path, []).append(is_changed or is_exposed)
+        verdicts.setdefault((path, ("//" in transfer.source) == ("//" in path)), []).append(is_changed or is_exposed)
     # `a` and `SOURCE/a` may have the same content and a place in common.
-    yield from (path for path, is_broken in verdicts.items() if all(is_broken) and not outcome.errors)
+    for (path, is_spelled_alike), is_broken in verdicts.items():
+        if all(is_broken) and not outcome.errors and (is_spelled_alike or (path, True) not in verdicts):
+            yield path
 
 
 def requested(command: Command) -> Fields:

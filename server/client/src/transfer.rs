@@ -36,7 +36,7 @@ use crate::aliases::Aliases;
 use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
-use crate::verified::{Verified, is_settled};
+use crate::verified::{Verdict, Verified, is_settled};
 use attributes::{Attributes, Headers, Stored, Strictness};
 use partial::{Model, Partial};
 use parts::Parts;
@@ -136,12 +136,15 @@ impl Transfer<'_> {
         if *is_move {
             return moving::run(self.job, &|| self.copy());
         }
-        let verified = verified.as_ref().filter(|_| is_settled((source, entry)));
-        self.copy()?;
-        if let Some((verified, copy)) = verified.zip(self.written().take()) {
-            verified.add((source, entry), (target, &Entry { name: name.clone(), ..copy }));
+        let was_settled = is_settled((source, entry));
+        let outcome = self.copy();
+        let verdict = if outcome.is_ok() { Verdict::Equal } else { Verdict::Faulty };
+        if let Some((verified, copy)) = verified.as_ref().zip(self.written().take())
+            && (was_settled || outcome.is_err())
+        {
+            verified.add((source, entry), (target, &Entry { name: name.clone(), ..copy }), verdict);
         }
-        Ok(())
+        outcome
     }
 
     fn written(&self) -> MutexGuard<'_, Option<Entry>> {

@@ -1,5 +1,7 @@
 //! Remembers which files and objects are known to equal their copies, so that a mirror reads them only once.
 //!
+//! It also remembers the copies that lack an attribute which they need, so that the next run fails too.
+//!
 //! The record is a hash table in a file of the configuration directory. It holds no names. A slot that
 //! is lost, torn or overwritten by another process costs only another comparison.
 
@@ -25,6 +27,12 @@ const TABLES: u32 = 10;
 /// A folder and one of its entries.
 pub(crate) type Item<'a> = (&'a Location, &'a Entry);
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Equal,
+    Faulty,
+}
+
 pub(crate) struct Verified {
     file: File,
     writing: Mutex<()>,
@@ -39,14 +47,15 @@ impl Verified {
         Some(Self { file, writing: Mutex::default() })
     }
 
-    pub(crate) fn contains(&self, source: Item<'_>, target: Item<'_>) -> bool {
-        let slot = slot(source, target);
-        self.find(&slot).is_some_and(|(_, found)| found == slot)
+    pub(crate) fn get(&self, source: Item<'_>, target: Item<'_>) -> Option<Verdict> {
+        let slot = slot(source, target)?;
+        let (_, found) = self.find(&slot)?;
+        [Verdict::Equal, Verdict::Faulty].into_iter().find(|it| with_verdict(slot, *it) == found)
     }
 
     /// The entries must be from before the contents were read.
-    pub(crate) fn add(&self, source: Item<'_>, target: Item<'_>) {
-        let slot = slot(source, target);
+    pub(crate) fn add(&self, source: Item<'_>, target: Item<'_>, verdict: Verdict) {
+        let Some(slot) = slot(source, target).map(|it| with_verdict(it, verdict)) else { return };
         let _writing = self.writing.lock().expect("not poisoned");
         if let Some((offset, _)) = self.find(&slot) {
             // The next run compares the contents again.
@@ -81,7 +90,16 @@ pub(crate) fn is_settled((folder, entry): Item<'_>) -> bool {
     !folder.is_local() || entry.changed_ms + step_ms < epoch_ms(SystemTime::now())
 }
 
-fn slot(source: Item<'_>, target: Item<'_>) -> [u8; SLOT_BYTES] {
+fn with_verdict(mut slot: [u8; SLOT_BYTES], verdict: Verdict) -> [u8; SLOT_BYTES] {
+    slot[SLOT_BYTES - 1] ^= verdict as u8;
+    slot
+}
+
+/// `None` for an object without an ETag, whose change would not show.
+fn slot(source: Item<'_>, target: Item<'_>) -> Option<[u8; SLOT_BYTES]> {
+    if [source, target].iter().any(|(folder, it)| !folder.is_local() && it.etag.is_empty()) {
+        return None;
+    }
     let path = |(folder, entry): Item<'_>| format!("{folder}\0{}\0", entry.name);
     let paths = path(source) + &path(target);
     let state = |it: &Entry| {
@@ -92,7 +110,7 @@ fn slot(source: Item<'_>, target: Item<'_>) -> [u8; SLOT_BYTES] {
     let copy = if target.0.is_local() { state(target.1) } else { target.1.etag.clone() };
     let states = [paths.as_str(), &state(source.1), &copy].concat();
     let hashes = [paths, states].map(|it| crc64_nvme(it.as_bytes()).to_le_bytes());
-    hashes.as_flattened().try_into().expect("two hashes")
+    hashes.as_flattened().try_into().ok()
 }
 
 #[cfg(test)]
@@ -113,12 +131,12 @@ mod tests {
         for (changed_ms, name) in
             [1, 2].into_iter().flat_map(|it| (0..25_000).map(move |n| (it, n)))
         {
-            record.add((&from, &entry(name, changed_ms)), (&to, &entry(name, 0)));
+            record.add((&from, &entry(name, changed_ms)), (&to, &entry(name, 0)), Verdict::Equal);
         }
         let record = Verified::open(&aliases).unwrap();
         for name in 0..25_000 {
-            let has = |ms| record.contains((&from, &entry(name, ms)), (&to, &entry(name, 0)));
-            assert_eq!([1, 2].map(has), [false, true], "{name}");
+            let has = |ms| record.get((&from, &entry(name, ms)), (&to, &entry(name, 0)));
+            assert_eq!([1, 2].map(has), [None, Some(Verdict::Equal)], "{name}");
         }
         assert!(record.file.metadata().unwrap().len() < 2 << 20);
     }

@@ -343,23 +343,14 @@ fn mv_trusts_no_store_that_only_repeats_the_spelling_of_a_key() {
 #[test]
 fn a_mirror_leaves_no_object_that_lacks_its_encryption() {
     let shell = Shell::new(None);
-    static HAS_OBJECT: AtomicBool = AtomicBool::new(false);
-    let heads = mock(&shell, |head| {
-        let has_object = HAS_OBJECT.fetch_or(head.starts_with("PUT"), Ordering::SeqCst);
-        match head.contains("list-type") {
-            true => page(if has_object { &["a"] } else { &[] }, ""),
-            false if head.starts_with("HEAD /bucket/a") && !has_object => (404, String::new()),
-            false => (200, String::new()),
-        }
+    let heads = mock(&shell, |head| match head.contains("list-type") {
+        true => page(&[], ""),
+        false => (200, String::new()),
     });
-    shell.ok("mkdir in; touch in/{a,b}");
-    let mirror = "basalt mirror --overwrite --max-workers 1 --enc-s3 m/bucket in m/bucket";
-    let writes = || ["PUT", "DELETE /bucket/a"].map(|it| requests(&heads, it).len());
+    let mirror =
+        "mkdir in; touch in/{a,b}; basalt mirror --max-workers 1 --enc-s3 m/bucket in m/bucket";
     shell.fails(mirror, 1, "removed again");
-    assert_eq!(writes(), [1, 1]);
-    // The store still lists it, and a replacement is the only copy there.
-    shell.fails(mirror, 1, "Remove it");
-    assert_eq!(writes(), [2, 1]);
+    assert_eq!(["PUT", "DELETE /bucket/a"].map(|it| requests(&heads, it).len()), [1, 1]);
 }
 
 #[test]
@@ -639,4 +630,31 @@ fn mv_deletes_an_object_that_is_listed_with_another_etag() {
     });
     shell.ok("basalt mv -r m/bucket/ ./out/; [ -d out/empty ]");
     assert_eq!(requests(&heads, "DELETE /bucket/empty/").len(), 1);
+}
+
+#[test]
+fn a_replacement_that_lacks_its_tags_stays_and_fails_each_run() {
+    static IS_REPLACED: AtomicBool = AtomicBool::new(false);
+    const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| {
+        match IS_REPLACED.fetch_or(head.starts_with("PUT"), Ordering::SeqCst) {
+            false if head.contains("list-type") => page(&["a"], ""),
+            true if head.contains("list-type") => page(
+                &[],
+                &format!(
+                    "<Contents><Key>a</Key><Size>0</Size><ETag>{MD5_OF_NOTHING}</ETag></Contents>"
+                ),
+            ),
+            _ if head.contains("?tagging") => {
+                (200, "<Tagging><TagSet></TagSet></Tagging>".to_owned())
+            }
+            _ => (200, format!("etag: {MD5_OF_NOTHING}\r\n\r\n")),
+        }
+    });
+    shell.ok("mkdir in; touch in/a");
+    for _ in 0..2 {
+        shell.fails("basalt mirror --overwrite --tags a=b in m/bucket", 1, "without its tags");
+    }
+    assert_eq!(requests(&heads, "DELETE").len(), 0);
 }

@@ -3,6 +3,7 @@
 //! Checksums decide where both sides have one. Otherwise the times and the first and last bytes do. A mirror
 //! does not read again what it has verified or copied, as long as neither side has changed.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -14,7 +15,7 @@ use crate::transfer::attributes::Attributes;
 use crate::transfer::checksum::{Expected, is_encrypted, is_md5};
 use crate::transfer::outdated::has_other_attributes;
 use crate::transfer::{Range, read};
-use crate::verified::{Item, Verified, is_settled};
+use crate::verified::{Item, Verdict, Verified, is_settled};
 
 /// A download, or an object without a checksum, up to this size is read whatever its times are.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -27,6 +28,10 @@ pub(super) struct Pair<'a> {
     overwrites: bool,
     verifies: bool,
     verified: Option<&'a Verified>,
+    /// What an earlier run has recorded.
+    verdict: Option<Verdict>,
+    /// A store has not said whether it has a checksum.
+    has_failed: Cell<bool>,
 }
 
 impl<'a> Pair<'a> {
@@ -42,6 +47,8 @@ impl<'a> Pair<'a> {
             overwrites,
             verifies,
             verified,
+            verdict: verified.and_then(|it| it.get(source, target)),
+            has_failed: false.into(),
         }
     }
 
@@ -55,9 +62,9 @@ impl<'a> Pair<'a> {
     fn looks_equal(&self) -> bool {
         let (from, to) = (self.source.1, self.target.1);
         match (self.source.0.is_local(), self.target.0.is_local()) {
+            _ if let Some(verdict) = self.verdict => verdict == Verdict::Equal,
             _ if from.size == 0 => true,
             (false, false) if !from.etag.is_empty() && from.etag == to.etag => true,
-            _ if self.verified.is_some_and(|it| it.contains(self.source, self.target)) => true,
             _ if self.verifies || from.size <= SMALL_BYTES => false,
             // Release 0.4.0 and some file systems keep no microseconds.
             (false, true) if to.modified_micros == 0 => from.modified_ms == to.modified_ms,
@@ -82,13 +89,16 @@ impl<'a> Pair<'a> {
     }
 
     fn has_other_content(&self) -> bool {
+        if self.verdict == Some(Verdict::Faulty) {
+            return true;
+        }
         let verified = self.verified.filter(|_| is_settled(self.source) && is_settled(self.target));
         let look_equal =
             || if self.is_source_newer() { Some(false) } else { self.have_same_ends().ok() };
         // A key that may only list and write has nothing but the times.
         let Some(are_equal) = self.are_equal().or_else(look_equal) else { return false };
-        if let Some(verified) = verified.filter(|_| are_equal) {
-            verified.add(self.source, self.target);
+        if let Some(verified) = verified.filter(|_| are_equal && !self.has_failed.get()) {
+            verified.add(self.source, self.target, Verdict::Equal);
         }
         !are_equal
     }
@@ -122,7 +132,7 @@ impl<'a> Pair<'a> {
         let (source, target) = (self.source, self.target);
         let (file, object) = match (source.0.is_local(), target.0.is_local()) {
             (false, false) => {
-                let (ones, others) = (stored_checksums(source), stored_checksums(target));
+                let (ones, others) = (self.stored_checksums(source), self.stored_checksums(target));
                 let listed =
                     ones.iter().find_map(|one| others.iter().find_map(|it| one.equals(it)));
                 return listed.or_else(|| match (ones.first(), others.first()) {
@@ -143,7 +153,7 @@ impl<'a> Pair<'a> {
         if is_md5(etag) && has(file, Expected::Md5(etag.clone()))? {
             return Some(true);
         }
-        match stored_checksums(object).into_iter().next() {
+        match self.stored_checksums(object).into_iter().next() {
             Some(checksum) => has(file, checksum),
             None if !self.is_download_touched() => None,
             // A new download costs as much as a comparison, and its time spares the next run both.
@@ -153,6 +163,13 @@ impl<'a> Pair<'a> {
                 checksum.matches_object(&object.0.join(&object.1.name)).ok()
             }
         }
+    }
+
+    fn stored_checksums(&self, (folder, entry): Item<'_>) -> Vec<Expected> {
+        let Location::Remote(path) = folder.join(&entry.name) else { return Vec::new() };
+        let head = path.head(None).ok().flatten();
+        self.has_failed.update(|before| before || head.is_none());
+        head.map(|head| Expected::all_of(&head)).unwrap_or_default()
     }
 
     /// A download has the time of its object, or an earlier one. Some file systems round it up to two seconds.
@@ -192,9 +209,4 @@ fn open((folder, entry): Item<'_>) -> Option<File> {
 
 fn has(file: Item<'_>, checksum: Expected) -> Option<bool> {
     checksum.matches(open(file)?).ok()
-}
-
-fn stored_checksums((folder, entry): Item<'_>) -> Vec<Expected> {
-    let Location::Remote(path) = folder.join(&entry.name) else { return Vec::new() };
-    path.head(None).ok().flatten().map(|head| Expected::all_of(&head)).unwrap_or_default()
 }

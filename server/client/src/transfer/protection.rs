@@ -167,8 +167,11 @@ impl Buckets {
         }
         let is_late = |it: &Protection| it.kind == Kind::Lock && lock::is_default_unknown(target);
         let (late, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_late);
-        // What is refused or ignored after the write must not leave the target without a copy.
-        let is_untried = |it: &&Protection| self.known(target, it.kind) != Some(true);
+        // What is refused or ignored after the write must not leave the target without a copy. Only
+        // plain text in place of an encrypted object never stays.
+        let is_untried = |it: &&Protection| {
+            it.kind != Kind::Encryption && self.known(target, it.kind) != Some(true)
+        };
         let is_replacement = is_trusted_later
             && late
                 .iter()
@@ -210,11 +213,11 @@ impl Buckets {
                 let mut what = format!("`{target}` is stored without its {}", kind.name());
                 if is_trusted_later {
                     ignores().extend((!target.key().ends_with('/')).then(|| key(target, kind)));
-                    what += match !is_replacement
+                    what += match (!is_replacement || kind == Kind::Encryption)
                         && target.remote.send(&target.call("DELETE")).is_ok()
                     {
                         true => ", and therefore removed again",
-                        false => ". Remove it, or the next run takes it for complete",
+                        false => ". Remove it, or a run on another machine takes it for complete",
                     };
                 }
                 return Err(Error { what, ..error });

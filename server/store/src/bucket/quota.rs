@@ -170,16 +170,28 @@ impl Buckets {
         }
         // Objects may have been deleted since, so cached usage never rejects a write. The new report
         // must not miss the latest writes and deletes.
-        self.runtime().sleep(COUNTED_AFTER).await;
-        let (asked, extension) = known.with(quota.bucket, |used| (used.asked, used.extension));
-        // A flood of refused parts must not cost a listing each.
-        if asked.is_none_or(|at| self.runtime().now().since(at) >= extension) {
-            Box::pin(self.ask_for_usage(allowance, quota.bucket)).await;
-        }
+        Box::pin(self.await_new_usage(allowance, quota.bucket)).await;
         known.claim(quota.bucket, bytes, limit).map(Some).ok_or(match allowance {
             Allowance::Versions => Error::QuotaExceeded { bytes_max },
             Allowance::Parts => Error::PartsExceedQuota { bytes_max },
         })
+    }
+
+    /// Waits for a report that is asked for after [`COUNTED_AFTER`]. Refused parts share their listings,
+    /// which follow each other at a distance that grows with their cost.
+    async fn await_new_usage(&self, allowance: Allowance, bucket: Incarnation) {
+        let (known, clock) = (self.quota_cache(allowance), self.runtime());
+        let earliest = Some(clock.now().plus(COUNTED_AFTER));
+        loop {
+            clock.sleep(COUNTED_AFTER).await;
+            let (asked, answered, extension) =
+                known.with(bucket, |used| (used.asked, used.answered, used.extension));
+            if asked.is_none_or(|at| clock.now().since(at) >= extension.min(STALE)) {
+                return self.ask_for_usage(allowance, bucket).await;
+            } else if asked >= earliest && answered > asked {
+                return;
+            }
+        }
     }
 
     fn quota_cache(&self, allowance: Allowance) -> &QuotaCache {
