@@ -204,7 +204,7 @@ fn mixed_requests_while_a_hard_disk_is_healed() {
 
 #[test]
 fn gets_on_nvme() {
-    sweep(&nvme("GET on NVMe", Work::Get, 32));
+    sweep(&Case { period: 480 * MS, ..nvme("GET on NVMe", Work::Get, 64) });
 }
 
 #[test]

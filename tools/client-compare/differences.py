@@ -196,10 +196,11 @@ def adds_no_metadata(difference: Difference) -> bool:
 
 
 def keeps_modes(difference: Difference) -> bool:
-    """A file that replaces another keeps its mode, and a copy of a local file has the mode and time of its source."""
+    """A file that replaces another keeps its mode, and a copy of a local file has the mode and time of its source, or the preserved time."""
     transfer, replaced = difference.transfer(), follow(difference.basalt.before, difference.path)
     if difference.name == "mtime" and transfer and difference.expected is None:
-        return difference.found == transfer.entry.attributes.get("mtime")
+        is_restored = "--preserve" in difference.command.flags and f"mtime:{difference.found}#" in transfer.entry.attributes.get(PRESERVED, "")
+        return is_restored or difference.found == transfer.entry.attributes.get("mtime")
     if difference.name != "mode" or not transfer or difference.expected != "644":
         return False
     originals = [replaced, transfer.entry]
@@ -367,11 +368,12 @@ def fails_without_a_subject(difference: Difference) -> bool:
 
 
 def removes_less(difference: Difference) -> bool:
-    """`--remove` deletes nothing after a failure, and no folder object if the source is local. `diff` agrees."""
+    """`--remove` deletes nothing after a failure, not the target's own folder object, and no other if the source is local. `diff` agrees."""
     if difference.command.verb == "diff":
         return difference.path.endswith("/") and difference.found is None and not all(map(is_remote, difference.command.paths))
     is_kept = "--remove" in difference.command.flags and difference.name == ENTRY and difference.expected is None and difference.is_untouched
-    return is_kept and (difference.basalt.status != 0 or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
+    is_own = difference.path == f"{plain(difference.command.paths[-1])}/"
+    return is_kept and (difference.basalt.status != 0 or is_own or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
 
 
 def keeps_versions(difference: Difference) -> bool:

@@ -175,8 +175,7 @@ def requested(command: Command) -> Fields:
 
 def requests_are_met(outcome: Outcome) -> Iterator[str]:
     """A new object has the metadata, tags and encryption that the command asks for."""
-    # SeaweedFS ignores this header in a copy.
-    wanted = {pair for pair in requested(outcome.command).items() if pair[0] != "cache-control"}
+    wanted = requested(outcome.command).items()
     for _, path, copy in new_objects(outcome):
         if not wanted <= copy.attributes.items():
             yield path

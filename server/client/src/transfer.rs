@@ -105,7 +105,7 @@ impl Job {
 struct Findings {
     buckets: protection::Buckets,
     spellings: spelling::Spellings,
-    /// The store has no request that copies an object or a part.
+    /// The store has no request that copies an object or a part with the requested metadata.
     lacks_copy: AtomicBool,
     has_unreadable_tags: AtomicBool,
 }
@@ -215,12 +215,18 @@ impl Transfer<'_> {
         if is_within_store && !self.findings.lacks_copy.load(Ordering::Relaxed) {
             match self.send(from, target, true) {
                 Err(error) if error.status() == Some(501) => {}
+                Ok(()) if self.has_ignored_metadata(target) => {}
                 copied => return copied,
             }
         }
         self.send(from, target, false)?;
         self.findings.lacks_copy.fetch_or(is_within_store, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Some stores give a copy the headers of its source, whatever the request says.
+    fn has_ignored_metadata(&self, copy: &RemotePath) -> bool {
+        self.attributes.has_metadata() && outdated::lacks_requested(self.attributes, copy)
     }
 
     fn send(&self, from: &Location, target: &RemotePath, is_copied_by_store: bool) -> Result<()> {

@@ -658,3 +658,15 @@ fn a_replacement_that_lacks_its_tags_stays_and_fails_each_run() {
     }
     assert_eq!(requests(&heads, "DELETE").len(), 0);
 }
+
+#[test]
+fn a_copy_that_ignores_the_requested_metadata_is_sent_again_as_an_upload() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head.contains("x-amz-copy-source") {
+        true => (200, "<CopyObjectResult></CopyObjectResult>".to_owned()),
+        false => (200, "content-type: text/old\r\n\r\nx".to_owned()),
+    });
+    shell.ok("basalt cp --attr Content-Type=text/new m/bucket/a m/bucket/b");
+    let writes = requests(&heads, "PUT");
+    assert_eq!(Vec::from_iter(writes.iter().map(|it| it.contains("copy-source"))), [true, false]);
+}

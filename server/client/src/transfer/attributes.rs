@@ -135,6 +135,11 @@ impl Attributes {
         self.attr.is_some()
     }
 
+    pub(super) fn requested_metadata(&self) -> impl Iterator<Item = (&String, &String)> {
+        let pairs = self.attr.iter().flatten().map(|(name, value)| (name, value));
+        pairs.filter(|(name, _)| is_metadata(name))
+    }
+
     pub(super) fn replaces_tags(&self) -> bool {
         self.tags.is_some()
     }

@@ -26,6 +26,13 @@ pub(crate) fn has_other_attributes(
     !are_current(attributes, source, copy).unwrap_or(false)
 }
 
+/// Whether `copy` is known to lack metadata that `--attr` asks for.
+pub(super) fn lacks_requested(attributes: &Attributes, copy: &RemotePath) -> bool {
+    let Ok(Some(head)) = copy.head(None) else { return false };
+    let requested = BTreeMap::from_iter(attributes.requested_metadata());
+    requested.iter().any(|(name, value)| !shows(&head, name, value))
+}
+
 fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> Result<bool> {
     let head = |object: &RemotePath| object.head(None)?.ok_or_else(Error::not_found);
     let mut stored = match source {
