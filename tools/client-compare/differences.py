@@ -368,12 +368,13 @@ def fails_without_a_subject(difference: Difference) -> bool:
 
 
 def removes_less(difference: Difference) -> bool:
-    """`--remove` deletes nothing after a failure, not the target's own folder object, and no other if the source is local. `diff` agrees."""
+    """`--remove` deletes nothing after a failure, nothing that is excluded, not the target's own folder object, and no other if the source is local. `diff` agrees."""
     if difference.command.verb == "diff":
         return difference.path.endswith("/") and difference.found is None and not all(map(is_remote, difference.command.paths))
     is_kept = "--remove" in difference.command.flags and difference.name == ENTRY and difference.expected is None and difference.is_untouched
+    is_excluded = promises.is_excluded(difference.command, difference.path, difference.command.paths[-1])
     is_own = difference.path == f"{plain(difference.command.paths[-1])}/"
-    return is_kept and (difference.basalt.status != 0 or is_own or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
+    return is_kept and (difference.basalt.status != 0 or is_own or is_excluded or (difference.path.endswith("/") and not is_remote(difference.command.paths[0])))
 
 
 def keeps_versions(difference: Difference) -> bool:

@@ -224,9 +224,10 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Some stores give a copy the headers of its source, whatever the request says.
+    /// Some stores give a copy the headers or the tags of its source, whatever the request says.
     fn has_ignored_metadata(&self, copy: &RemotePath) -> bool {
-        self.attributes.has_metadata() && outdated::lacks_requested(self.attributes, copy)
+        (self.attributes.has_metadata() || self.attributes.replaces_tags())
+            && outdated::lacks_requested(self.attributes, copy)
     }
 
     fn send(&self, from: &Location, target: &RemotePath, is_copied_by_store: bool) -> Result<()> {

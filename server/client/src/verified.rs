@@ -36,26 +36,31 @@ pub(crate) enum Verdict {
 pub(crate) struct Verified {
     file: File,
     writing: Mutex<()>,
+    /// What else a copy must have to count as equal.
+    demands: String,
 }
 
 impl Verified {
     /// `None` if the directory is not writable.
-    pub(crate) fn open(aliases: &Aliases) -> Option<Self> {
+    pub(crate) fn open(aliases: &Aliases, demands: String) -> Option<Self> {
         let path = aliases.subdirectory("mirrors").ok()?.join("verified");
         let mut options = File::options();
         let file = options.read(true).write(true).create(true).mode(0o600).open(path).ok()?;
-        Some(Self { file, writing: Mutex::default() })
+        Some(Self { file, writing: Mutex::default(), demands })
     }
 
     pub(crate) fn get(&self, source: Item<'_>, target: Item<'_>) -> Option<Verdict> {
-        let slot = slot(source, target)?;
+        let slot = slot(source, target, &self.demands)?;
         let (_, found) = self.find(&slot)?;
         [Verdict::Equal, Verdict::Faulty].into_iter().find(|it| with_verdict(slot, *it) == found)
     }
 
     /// The entries must be from before the contents were read.
     pub(crate) fn add(&self, source: Item<'_>, target: Item<'_>, verdict: Verdict) {
-        let Some(slot) = slot(source, target).map(|it| with_verdict(it, verdict)) else { return };
+        let Some(slot) = slot(source, target, &self.demands).map(|it| with_verdict(it, verdict))
+        else {
+            return;
+        };
         let _writing = self.writing.lock().expect("not poisoned");
         if let Some((offset, _)) = self.find(&slot) {
             // The next run compares the contents again.
@@ -96,7 +101,7 @@ fn with_verdict(mut slot: [u8; SLOT_BYTES], verdict: Verdict) -> [u8; SLOT_BYTES
 }
 
 /// `None` for an object without an ETag, whose change would not show.
-fn slot(source: Item<'_>, target: Item<'_>) -> Option<[u8; SLOT_BYTES]> {
+fn slot(source: Item<'_>, target: Item<'_>, demands: &str) -> Option<[u8; SLOT_BYTES]> {
     if [source, target].iter().any(|(folder, it)| !folder.is_local() && it.etag.is_empty()) {
         return None;
     }
@@ -108,7 +113,7 @@ fn slot(source: Item<'_>, target: Item<'_>) -> Option<[u8; SLOT_BYTES]> {
     };
     // The response to an upload has the ETag, but not the time.
     let copy = if target.0.is_local() { state(target.1) } else { target.1.etag.clone() };
-    let states = [paths.as_str(), &state(source.1), &copy].concat();
+    let states = [paths.as_str(), demands, &state(source.1), &copy].concat();
     let hashes = [paths, states].map(|it| crc64_nvme(it.as_bytes()).to_le_bytes());
     hashes.as_flattened().try_into().ok()
 }
@@ -127,13 +132,13 @@ mod tests {
             changed_ms,
             ..Entry::default()
         };
-        let record = Verified::open(&aliases).unwrap();
+        let record = Verified::open(&aliases, String::new()).unwrap();
         for (changed_ms, name) in
             [1, 2].into_iter().flat_map(|it| (0..25_000).map(move |n| (it, n)))
         {
             record.add((&from, &entry(name, changed_ms)), (&to, &entry(name, 0)), Verdict::Equal);
         }
-        let record = Verified::open(&aliases).unwrap();
+        let record = Verified::open(&aliases, String::new()).unwrap();
         for name in 0..25_000 {
             let has = |ms| record.get((&from, &entry(name, ms)), (&to, &entry(name, 0)));
             assert_eq!([1, 2].map(has), [None, Some(Verdict::Equal)], "{name}");

@@ -38,6 +38,9 @@ fn keys_that_the_target_spells_differently_are_neither_removed_nor_merged() {
         assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "odd");
     }
     shell.ok("basalt mirror s/data t/backup | grep 'Copied 0 files'");
+    shell.cluster.client(0).put("/data//uploads/a", b"new");
+    shell.ok("basalt mirror s/data t/backup 2>&1 | grep 'is not replaced'");
+    assert_eq!(shell.ok("basalt cat t/backup/uploads/a"), "odd");
     shell.cluster.client(0).put("/data/uploads/a", b"plain");
     shell.cluster.client(0).put("/data//uploads/a", b"changed");
     shell.fails("basalt mirror --overwrite s/data t/backup", 1, "under one name");
@@ -262,4 +265,14 @@ fn a_preserving_mirror_removes_metadata_that_the_source_lacks() {
         basalt cp file s/source; basalt cp --attr note=surplus file s/copy
         basalt mirror --preserve --overwrite s/source s/copy | grep 'Copied 1 file'
         basalt mirror --preserve --overwrite s/source s/copy | grep 'Copied 0 files'");
+}
+
+#[test]
+fn a_preserving_mirror_adds_the_attributes_that_a_plain_one_has_left_out() {
+    Shell::with_server().ok("
+        mkdir in; echo 1 > in/file; touch in/empty; basalt mb s/bucket
+        until [ $(($(date +%s) - $(stat -c %Z in/empty))) -gt 2 ]; do sleep 0.1; done
+        basalt mirror in s/bucket
+        basalt mirror --preserve --overwrite in s/bucket | grep 'Copied 2 files'
+        basalt mirror --preserve --overwrite in s/bucket | grep 'Copied 0 files'");
 }

@@ -21,10 +21,11 @@ use crate::location::Location;
 use crate::removal::{Removal, Removed};
 use crate::session::{Program, Session};
 use crate::transfer::Job;
+use crate::transfer::attributes::Attributes;
 use crate::transfer::outdated::has_other_attributes;
 use crate::transfer::overlap::Overlap;
 use crate::transfer::queue::{self, Queue};
-use crate::transfer::spelling::is_stored_plainly;
+use crate::transfer::spelling::{is_stored_plainly, would_replace};
 use crate::units::AgeFilter;
 use crate::verified::Verified;
 use blocked::Blocked;
@@ -90,7 +91,8 @@ impl Mirror {
                 }
             }
         }
-        let verified = Verified::open(&session.aliases).map(Arc::new);
+        let demands = self.compared_attributes().map(|it| format!("{it:?}")).unwrap_or_default();
+        let verified = Verified::open(&session.aliases, demands).map(Arc::new);
         let list = |queue: &Queue<'_>| {
             self.queue_differences(session, queue, (&source, &target), verified)
         };
@@ -133,6 +135,10 @@ impl Mirror {
         exists.context(|| format!("cannot mirror `{source}`"))
     }
 
+    fn compared_attributes(&self) -> Option<&Attributes> {
+        Some(&self.options.attributes).filter(|it| it.preserve && self.overwrite)
+    }
+
     fn excludes(&self, name: &str) -> bool {
         self.exclude.iter().any(|pattern| pattern.matches(name))
     }
@@ -156,7 +162,7 @@ impl Mirror {
         let is_wanted = |entry: &Entry| is_included(entry) && self.age.allows(entry.modified_ms);
         let mut extra = self.remove.then(Extra::new);
         let sides = ((source, session.source_listing()), (target, TARGET_LISTING));
-        let attributes = Some(&self.options.attributes).filter(|it| it.preserve && self.overwrite);
+        let attributes = self.compared_attributes();
         // Otherwise the next run does not compare the attributes of an unchanged source.
         let is_trusted_later = attributes.is_none() || source.is_local();
         let lacks_attributes = |name: &str| {
@@ -183,7 +189,12 @@ impl Mirror {
                 {
                     return true;
                 }
-                Ok(Difference::OnlyInSource(entry)) if is_wanted(&entry) => entry,
+                Ok(Difference::OnlyInSource(entry))
+                    if is_wanted(&entry)
+                        && (self.overwrite || !would_replace(source, target, &entry.name)) =>
+                {
+                    entry
+                }
                 // The folder's own object.
                 Ok(Difference::OnlyInSource(entry))
                     if entry.name.is_empty()
@@ -191,7 +202,11 @@ impl Mirror {
                 {
                     entry
                 }
-                Ok(Difference::Size(entry) | Difference::Content(entry)) if is_wanted(&entry) => {
+                Ok(
+                    Difference::Size(entry)
+                    | Difference::Content(entry)
+                    | Difference::OnlyInSource(entry),
+                ) if is_wanted(&entry) => {
                     if !self.overwrite {
                         let what = format!("`{}` is not replaced", target.join(&entry.name));
                         queue.warn(&Error {

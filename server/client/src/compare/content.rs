@@ -56,7 +56,7 @@ impl<'a> Pair<'a> {
     /// its inode.
     pub(super) fn is_in_doubt(&self) -> bool {
         let is_upload = self.source.0.is_local() && !self.target.0.is_local();
-        !self.looks_equal() || (self.attributes.is_some() && (!is_upload || self.is_source_newer()))
+        !self.looks_equal() || (self.attributes.is_some() && (!is_upload || self.verdict.is_none()))
     }
 
     fn looks_equal(&self) -> bool {

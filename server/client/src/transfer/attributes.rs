@@ -144,6 +144,10 @@ impl Attributes {
         self.tags.is_some()
     }
 
+    pub(super) fn requested_tags(&self) -> Option<&str> {
+        self.tags.as_deref()
+    }
+
     /// The headers of a new object, and what it needs besides. A later header replaces an earlier one
     /// of the same name.
     pub(super) fn of_copy(

@@ -10,7 +10,7 @@ use basalt_wire::{date, percent};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 
 use super::attributes::{
-    Attributes, LOCK_MODE, Stored, Strictness, USER_PREFIX, is_metadata, restored_mode,
+    Attributes, LOCK_MODE, Stored, Strictness, USER_PREFIX, is_metadata, restored_mode, tag_pairs,
 };
 use super::lock;
 use super::protection::{Kind, Need, Protection, tags_of};
@@ -26,11 +26,14 @@ pub(crate) fn has_other_attributes(
     !are_current(attributes, source, copy).unwrap_or(false)
 }
 
-/// Whether `copy` is known to lack metadata that `--attr` asks for.
+/// Whether `copy` is known to lack what `--attr` or `--tags` ask for.
 pub(super) fn lacks_requested(attributes: &Attributes, copy: &RemotePath) -> bool {
-    let Ok(Some(head)) = copy.head(None) else { return false };
     let requested = BTreeMap::from_iter(attributes.requested_metadata());
-    requested.iter().any(|(name, value)| !shows(&head, name, value))
+    let lacks = |head: Answer| requested.iter().any(|(name, value)| !shows(&head, name, value));
+    let pairs = |tags: &str| tag_pairs(tags).map(BTreeSet::from_iter).unwrap_or_default();
+    let are_other = |tags| tags_of(copy, None).is_ok_and(|it| pairs(&it) != pairs(tags));
+    !requested.is_empty() && copy.head(None).is_ok_and(|head| head.is_some_and(lacks))
+        || attributes.requested_tags().is_some_and(are_other)
 }
 
 fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> Result<bool> {

@@ -46,6 +46,17 @@ pub(crate) fn is_stored_plainly(folder: &Location, entry: &Entry) -> bool {
         && folder.join(&entry.name).file(None).is_ok_and(|it| it.is_some_and(is_equal))
 }
 
+/// Whether a copy of `name` would replace an object that `target` lists under another spelling. If `source`
+/// has that spelling too, the copy fails by itself.
+pub(crate) fn would_replace(source: &Location, target: &Location, name: &str) -> bool {
+    let Some(plain) = plain_spelling(name).filter(|_| !name.ends_with('/')) else { return false };
+    let (Location::Remote(copy), Location::Remote(twin)) = (target.join(name), source.join(&plain))
+    else {
+        return false;
+    };
+    is_merged(&copy).unwrap_or(false) && !matches!(twin.listed(), Ok(Some(_)))
+}
+
 #[derive(Default)]
 pub(super) struct Spellings {
     /// The plain spellings of the other keys that a run has copied.
