@@ -210,7 +210,7 @@ fn gets_on_nvme() {
 
 #[test]
 fn puts_on_nvme() {
-    sweep(&Case { period: 280 * MS, ..nvme("PUT on NVMe", Work::Put(2 * MIB), 48) });
+    sweep(&Case { period: 400 * MS, ..nvme("PUT on NVMe", Work::Put(2 * MIB), 64) });
 }
 
 #[test]
