@@ -128,6 +128,11 @@ impl Location {
         }
     }
 
+    pub(crate) fn is_same_account(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Remote(one), Self::Remote(other))
+            if one.remote.is_same_account(&other.remote))
+    }
+
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Local(_))
     }

@@ -40,11 +40,15 @@ use crate::verified::{Verdict, Verified, is_settled};
 use attributes::{Attributes, Headers, Stored, Strictness};
 use partial::{Model, Partial};
 use parts::Parts;
-use source::{Object, Source};
+use source::{Object, Route, Source};
 use special::is_stream;
 
 pub(crate) use download::{Range, download};
 pub(crate) use upload::upload_stream;
+
+/// Some stores give a copy the headers or the tags of its source, whatever the request says.
+const IGNORED_METADATA: &str = "the store has ignored the requested metadata";
+const IGNORED_CONDITION: &str = "the store has not checked the attributes of the source";
 
 pub(crate) struct Job {
     /// The folder that `entry` is relative to.
@@ -107,6 +111,10 @@ struct Findings {
     spellings: spelling::Spellings,
     /// The store has no request that copies an object or a part with the requested metadata.
     lacks_copy: AtomicBool,
+    /// The store can itself check that the source of a copy is plain.
+    checks_source: AtomicBool,
+    /// A source was not, or a node of the store has ignored that condition.
+    needs_heads: AtomicBool,
     has_unreadable_tags: AtomicBool,
 }
 
@@ -191,7 +199,8 @@ impl Transfer<'_> {
     }
 
     fn to_file(&self, from: &Location, target: PathBuf) -> Result<()> {
-        let source = (!self.is_stream(from)).then(|| Source::open(from, &self.job.entry, false));
+        let source =
+            (!self.is_stream(from)).then(|| Source::open(from, &self.job.entry, Route::Read));
         let source = source.transpose()?;
         let parts = source.as_ref().map(Source::parts).transpose()?.flatten();
         let partial = Partial::open(target, self.attributes.preserve || from.is_local())?;
@@ -210,30 +219,46 @@ impl Transfer<'_> {
 
     fn to_object(&self, from: &Location, target: &RemotePath) -> Result<()> {
         // Some stores cannot copy a folder's object.
-        let is_within_store = !self.job.entry.is_folder()
-            && matches!(from, Location::Remote(from) if from.remote.is_same_account(&target.remote));
+        let is_within_store = !self.job.entry.is_folder() && from.is_same_account(&self.job.target);
         if is_within_store && !self.findings.lacks_copy.load(Ordering::Relaxed) {
-            match self.send(from, target, true) {
-                Err(error) if error.status() == Some(501) => {}
-                Ok(()) if self.has_ignored_metadata(target) => {}
+            match self.copy_within_store(from, target) {
+                Err(error) if error.status() == Some(501) || error.cause == IGNORED_METADATA => {}
                 copied => return copied,
             }
         }
-        self.send(from, target, false)?;
+        let is_empty_folder = self.job.entry.is_folder() && self.job.entry.size == 0;
+        match self.send(from, target, Route::Read) {
+            // In a versioned bucket, SeaweedFS lists empty directories that are no objects.
+            Err(error) if is_empty_folder && error.code() == "NoSuchKey" => {
+                upload_stream(&mut std::io::empty(), target, self.attributes, None)?;
+            }
+            sent => sent?,
+        }
         self.findings.lacks_copy.fetch_or(is_within_store, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Some stores give a copy the headers or the tags of its source, whatever the request says.
-    fn has_ignored_metadata(&self, copy: &RemotePath) -> bool {
-        (self.attributes.has_metadata() || self.attributes.replaces_tags())
-            && outdated::lacks_requested(self.attributes, copy)
+    fn copy_within_store(&self, from: &Location, target: &RemotePath) -> Result<()> {
+        let Findings { checks_source, needs_heads, .. } = self.findings;
+        if checks_source.load(Ordering::Relaxed)
+            && !needs_heads.load(Ordering::Relaxed)
+            && !self.job.is_move
+            && !self.attributes.has_metadata()
+        {
+            match self.send(from, target, Route::CopyIfPlain) {
+                Err(error) if error.status() == Some(412) || error.cause == IGNORED_CONDITION => {
+                    needs_heads.store(true, Ordering::Relaxed);
+                }
+                copied => return copied,
+            }
+        }
+        self.send(from, target, Route::Copy)
     }
 
-    fn send(&self, from: &Location, target: &RemotePath, is_copied_by_store: bool) -> Result<()> {
-        let source = Source::open(from, &self.job.entry, is_copied_by_store)?;
+    fn send(&self, from: &Location, target: &RemotePath, route: Route) -> Result<()> {
+        let source = Source::open(from, &self.job.entry, route)?;
         let object = match &source {
-            Source::Object(object) if is_copied_by_store => Some(object),
+            Source::Object(object) if route != Route::Read => Some(object),
             _ => None,
         };
         let write = |stored, write: &dyn Fn(&Headers) -> Result<String>| {
@@ -248,7 +273,10 @@ impl Transfer<'_> {
                     let etag = write(it)?.trim_matches('"').to_owned();
                     *self.written() =
                         (!etag.is_empty()).then(|| Entry { etag, ..Entry::default() });
-                    Ok(())
+                    match object.is_none() || outdated::ensure_requested(self.attributes, target) {
+                        true => Ok(()),
+                        false => Err(Error::new(IGNORED_METADATA, "")),
+                    }
                 },
             )
         };
@@ -256,9 +284,12 @@ impl Transfer<'_> {
             (Some(parts), _) => {
                 write(source.headers(), &|it| self.send_parts((&source, object), parts, target, it))
             }
-            (None, Some(object)) => {
-                write(source.headers(), &|it| upload::copy(object, target, it, self.attributes))
-            }
+            (None, Some(object)) => write(source.headers(), &|it| {
+                let (etag, is_checked) = upload::copy(object, target, it, self.attributes)?;
+                self.findings.checks_source.fetch_or(is_checked, Ordering::Relaxed);
+                let is_complete = is_checked || object.has_known_attributes();
+                is_complete.then_some(etag).ok_or_else(|| Error::new(IGNORED_CONDITION, ""))
+            }),
             (None, None) => {
                 let (chunk, stored) = source.whole()?;
                 write(stored, &|it| upload::put(target, it, &chunk, &|| source.check_unchanged()))

@@ -161,6 +161,32 @@ fn a_copy_within_a_store_keeps_a_redirect() {
 }
 
 #[test]
+fn a_store_checks_for_the_client_that_a_source_is_plain() {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell.ok("echo 1 > file; basalt mb --with-lock s/bucket");
+    for (number, (flags, name)) in [
+        ("--enc-s3 s/bucket", "server-side-encryption"),
+        ("--attr x-amz-object-lock-legal-hold=ON", "object-lock-legal-hold"),
+        ("--attr x-amz-website-redirect-location=/new", "website-redirect-location"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let log = shell.ok(&format!(
+            "for key in a b c; do basalt cp file s/bucket/{number}/$key; done
+             basalt cp {flags} file s/bucket/{number}/d
+             basalt --debug cp -r --max-workers 1 s/bucket/{number}/ s/bucket/copy{number}/ 2>&1"
+        ));
+        let is_read = |key| {
+            let path = format!("/bucket/{number}/{key}");
+            log.lines().any(|line| line.contains("HEAD") && line.contains(&path))
+        };
+        assert_eq!(["a", "b", "c", "d"].map(is_read), [true, false, false, true], "{log}");
+        assert_ne!(header(&shell, &format!("/bucket/copy{number}/d"), name), "");
+    }
+}
+
+#[test]
 fn an_unknown_word_does_not_turn_off_the_check_of_certificates() {
     let shell = Shell::new(None);
     shell.fails("MC_INSECURE=never basalt ls .", 2, "MC_INSECURE");

@@ -670,3 +670,15 @@ fn a_copy_that_ignores_the_requested_metadata_is_sent_again_as_an_upload() {
     let writes = requests(&heads, "PUT");
     assert_eq!(Vec::from_iter(writes.iter().map(|it| it.contains("copy-source"))), [true, false]);
 }
+
+#[test]
+fn a_listed_folder_without_an_object_is_copied() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head {
+        _ if head.contains("list-type") => page(&[], "<Contents><Key>empty/</Key></Contents>"),
+        _ if head.starts_with("PUT") => (200, String::new()),
+        _ => (404, "<Error><Code>NoSuchKey</Code></Error>".to_owned()),
+    });
+    shell.ok("basalt cp -r m/source/ m/target/");
+    assert_eq!(requests(&heads, "PUT /target/empty/").len(), 1);
+}

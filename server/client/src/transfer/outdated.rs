@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use basalt_bench::s3::Answer;
 use basalt_wire::{date, percent};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+use serde_json::json;
 
 use super::attributes::{
     Attributes, LOCK_MODE, Stored, Strictness, USER_PREFIX, is_metadata, restored_mode, tag_pairs,
@@ -16,6 +17,7 @@ use super::lock;
 use super::protection::{Kind, Need, Protection, tags_of};
 use crate::error::{Error, Result};
 use crate::location::{Location, RemotePath};
+use crate::remote::xml;
 
 /// What cannot be read counts as different, so that the copy reports the error.
 pub(crate) fn has_other_attributes(
@@ -26,14 +28,24 @@ pub(crate) fn has_other_attributes(
     !are_current(attributes, source, copy).unwrap_or(false)
 }
 
-/// Whether `copy` is known to lack what `--attr` or `--tags` ask for.
-pub(super) fn lacks_requested(attributes: &Attributes, copy: &RemotePath) -> bool {
+/// Corrects the tags of a copy that its store has made. Returns false if the copy is known to lack what
+/// `--attr` or `--tags` ask for.
+pub(super) fn ensure_requested(attributes: &Attributes, copy: &RemotePath) -> bool {
     let requested = BTreeMap::from_iter(attributes.requested_metadata());
     let lacks = |head: Answer| requested.iter().any(|(name, value)| !shows(&head, name, value));
+    if !requested.is_empty() && copy.head(None).is_ok_and(|head| head.is_some_and(lacks)) {
+        return false;
+    }
     let pairs = |tags: &str| tag_pairs(tags).map(BTreeSet::from_iter).unwrap_or_default();
-    let are_other = |tags| tags_of(copy, None).is_ok_and(|it| pairs(&it) != pairs(tags));
-    !requested.is_empty() && copy.head(None).is_ok_and(|head| head.is_some_and(lacks))
-        || attributes.requested_tags().is_some_and(are_other)
+    let Some(tags) = attributes.requested_tags().map(pairs) else { return true };
+    let has_others = || tags_of(copy, None).is_ok_and(|it| pairs(&it) != tags);
+    let replace = || {
+        let tags =
+            Vec::from_iter(tags.iter().map(|[key, value]| json!({ "Key": key, "Value": value })));
+        let tagging = xml::write("Tagging", &json!({ "TagSet": { "Tag": tags } }));
+        copy.remote.send(&copy.call("PUT").query("tagging", "").document(tagging))
+    };
+    !has_others() || replace().is_ok() && !has_others()
 }
 
 fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> Result<bool> {

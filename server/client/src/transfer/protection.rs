@@ -5,14 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use serde_json::json;
-
 use super::attributes::{Headers, tag_pairs};
 use super::{encryption, lock};
 use crate::error::{Error, Result};
 use crate::location::RemotePath;
 use crate::output::Field;
-use crate::remote::xml;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
@@ -204,7 +201,6 @@ impl Buckets {
             let cause = match refusal {
                 Some(refusal) => format!("the store refused: {refusal}"),
                 None if self.has_kept(target, protection)? => continue,
-                None if protection.kind == Kind::Tags && retag(target, protection) => continue,
                 None => "the store accepted the object, but does not show that".to_owned(),
             };
             let kind = protection.kind;
@@ -350,16 +346,6 @@ fn wanted_tags(protection: &Protection) -> Vec<[String; 2]> {
 fn has_tags(target: &RemotePath, protection: &Protection) -> Result<bool> {
     let actual = tag_pairs(&tags_of(target, None)?).unwrap_or_default();
     Ok(BTreeSet::from_iter(wanted_tags(protection)) == BTreeSet::from_iter(actual))
-}
-
-/// Sets the tags by a request of their own, and returns whether the object has them now. Some stores
-/// give a copy the tags of its source instead of those in the request.
-fn retag(target: &RemotePath, protection: &Protection) -> bool {
-    let tags = wanted_tags(protection).into_iter();
-    let tags = Vec::from_iter(tags.map(|[key, value]| json!({ "Key": key, "Value": value })));
-    let tagging = xml::write("Tagging", &json!({ "TagSet": { "Tag": tags } }));
-    let call = target.call("PUT").query("tagging", "").document(tagging);
-    target.remote.send(&call).is_ok() && has_tags(target, protection).unwrap_or(false)
 }
 
 /// The tags as a query. A store without tags has none.

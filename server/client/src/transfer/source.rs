@@ -20,6 +20,17 @@ use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
 
+/// How the data reaches the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// This process reads it, and the response shows an object's attributes.
+    Read,
+    /// The store copies it.
+    Copy,
+    /// The store copies it, unless it has an attribute that needs care.
+    CopyIfPlain,
+}
+
 pub(super) enum Source {
     File { file: Arc<File>, name: String, metadata: Metadata },
     Object(Object),
@@ -43,6 +54,10 @@ impl Object {
         vec![("x-amz-copy-source".to_owned(), source)]
     }
 
+    pub(super) fn has_known_attributes(&self) -> bool {
+        self.head.is_some()
+    }
+
     /// For the end of a copy in parts. Not every store takes a precondition for them.
     pub(super) fn check_unchanged(&self) -> Result<()> {
         let identity =
@@ -59,12 +74,7 @@ impl Object {
 }
 
 impl Source {
-    /// `is_copied_by_store` says that no response with the data will show an object's attributes.
-    pub(super) fn open(
-        location: &Location,
-        entry: &Entry,
-        is_copied_by_store: bool,
-    ) -> Result<Self> {
+    pub(super) fn open(location: &Location, entry: &Entry, route: Route) -> Result<Self> {
         let path = match location {
             Location::Remote(path) => path.clone(),
             Location::Local(path) => {
@@ -74,8 +84,8 @@ impl Source {
         };
         let version = entry.version.clone();
         let head = || path.head(version.as_deref())?.ok_or_else(Error::not_found);
-        let head = (entry.size > PART_BYTES || is_copied_by_store).then(head).transpose()?;
-        let head = head.filter(|head| head.length > Some(PART_BYTES) || is_copied_by_store);
+        let head = (entry.size > PART_BYTES || route == Route::Copy).then(head).transpose()?;
+        let head = head.filter(|head| head.length > Some(PART_BYTES) || route != Route::Read);
         Ok(Self::Object(Object { path, version, listed_bytes: entry.size.min(PART_BYTES), head }))
     }
 

@@ -23,6 +23,8 @@ use crate::location::RemotePath;
 use crate::output::Field;
 use crate::remote::call::{Call, Data};
 
+/// Has Basalt refuse the copy of an object with encryption, a lock, tags or a redirect.
+const IF_PLAIN: &str = "x-basalt-copy-source-if-plain";
 /// The parts of a stream that are uploaded at the same time.
 const STREAM_THREADS: usize = 4;
 /// Unless their size is given, the parts of a stream double after this many, up to 4 GiB.
@@ -86,14 +88,15 @@ pub(super) fn put(
 }
 
 /// Unless `attributes` change them, the store takes the metadata from the version that it copies.
-/// Returns the ETag.
+/// Returns the ETag, and whether the store knows [`IF_PLAIN`].
 pub(super) fn copy(
     source: &Object,
     target: &RemotePath,
     headers: &Headers,
     attributes: &Attributes,
-) -> Result<String> {
+) -> Result<(String, bool)> {
     let mut call = target.call("PUT").headers(headers).headers(&source.copy_headers());
+    call = call.header(IF_PLAIN, if source.has_known_attributes() { "false" } else { "true" });
     // Some stores leave this header out when they copy the metadata.
     if attributes.has_metadata() || headers.iter().any(|(name, _)| name == "expires") {
         call = call.header("x-amz-metadata-directive", "REPLACE");
@@ -101,7 +104,8 @@ pub(super) fn copy(
     if attributes.replaces_tags() || headers.iter().any(|(name, _)| name == "x-amz-tagging") {
         call = call.header("x-amz-tagging-directive", "REPLACE");
     }
-    Ok(target.remote.document(&call)?["ETag"].text().to_owned())
+    let result = target.remote.document(&call)?;
+    Ok((result["ETag"].text().to_owned(), result.get("IfPlain").is_some()))
 }
 
 /// Uploads a stream of unknown length, and returns that length.

@@ -31,6 +31,10 @@ use crate::protocol::target::parse_decimal;
 use crate::protocol::version_id::set_written_version;
 use crate::protocol::{attributes, checksum, encryption, tagging};
 
+/// With `true`, CopyObject fails unless the source is plain. That spares Basalt's client a HEAD. With
+/// any value, the result shows that the server knows the header.
+const IF_PLAIN: &str = "x-basalt-copy-source-if-plain";
+
 /// What a CopyObject request asks for.
 struct CopyRequest<'a> {
     request: &'a Request,
@@ -64,6 +68,14 @@ impl CopyRequest<'_> {
             source.checksums.iter().any(|sum| sum.algorithm == algorithm && !sum.composite)
         })
     }
+}
+
+/// Whether it has no attribute that a client has to carry over to a copy.
+fn is_plain(source: &ObjectInfo) -> bool {
+    source.envelope.is_none()
+        && source.protection == Default::default()
+        && source.tags.is_empty()
+        && !source.metadata.iter().any(|(name, _)| name == attributes::REDIRECT)
 }
 
 /// A copy that is committed.
@@ -107,7 +119,8 @@ impl ObjectApi {
             Some(copied) => copied,
             None => self.copy_with_data(&copy, extension).await?,
         };
-        let mut answer = self.copied("CopyObjectResult", &written, &source);
+        let mut answer =
+            self.copied("CopyObjectResult", &written, &source, request.header(IF_PLAIN));
         let version = || Version::written(&written, class, metadata);
         self.events.announce_response(request, Kind::Copy, &answer, version);
         set_written_version(&mut answer, written.name);
@@ -167,6 +180,10 @@ impl ObjectApi {
     ) -> Result<Put, S3Error> {
         let (request, requester) = (copy.request, copy.authorized.requester());
         let headers = &request.headers;
+        if request.header(IF_PLAIN) == Some("true") && !is_plain(source) {
+            let text = "The source has encryption, an object lock, tags or a redirect.";
+            return Err(S3Error::new(Code::PreconditionFailed, text));
+        }
         if copy.tags.is_none() && !source.tags.is_empty() && !requester.follows_minio() {
             let target = (request.bucket(), &request.key()[..]);
             self.auth.check(&requester, &of_copied_tags(request)).await?;
@@ -229,7 +246,7 @@ impl ObjectApi {
         };
         let written = request.keep_alive.during(write, head).await;
         let written = written.map_err(|error| copied.cause(error))?;
-        let mut answer = self.copied("CopyPartResult", &written, &info);
+        let mut answer = self.copied("CopyPartResult", &written, &info, None);
         encryption::set_encryption_headers(
             &mut answer,
             written.envelope.as_ref(),
@@ -238,8 +255,17 @@ impl ObjectApi {
         Ok(answer)
     }
 
-    fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> S3Response {
+    fn copied(
+        &self,
+        root: &'static str,
+        written: &Written,
+        source: &ObjectInfo,
+        if_plain: Option<&str>,
+    ) -> S3Response {
         let mut xml = Writer::s3(root);
+        if let Some(condition) = if_plain {
+            xml.text("IfPlain", if condition == "true" { "true" } else { "false" });
+        }
         xml.text("LastModified", &date::iso(self.store.runtime().wall().0));
         xml.text("ETag", &format!("\"{}\"", written.etag));
         for one in &written.checksums {

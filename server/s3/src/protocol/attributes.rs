@@ -33,7 +33,7 @@ const METADATA_BYTES_MAX: usize = 8 << 10;
 const PAIR_OVERHEAD_BYTES: usize = 4;
 pub const USER_PREFIX: &str = "x-amz-meta-";
 /// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
-const REDIRECT: &str = "x-amz-website-redirect-location";
+pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
 /// MinIO's second prefix for user metadata.
 pub(crate) const MINIO_USER_PREFIX: &str = "x-minio-meta-";
 
