@@ -19,7 +19,7 @@ from pathlib import Path
 import promises
 from cases import VERBS, Case
 from differences import differences
-from state import BUCKET_LOCK, Entry, Outcome, files
+from state import BUCKET_LOCK, Entry, Outcome, files, plain
 from stores import KINDS, Store, counterpart
 from twin import Twin
 
@@ -61,7 +61,7 @@ class Comparison:
         return is_locked or (self.options.store == "seaweedfs" and bool(files(self.basalt.state, path)))
 
     def faults(self, mc: Outcome, basalt: Outcome) -> list[str]:
-        faults = [f"{path} breaks the promise: {promise}" for path, promise in promises.broken(basalt).items()]
+        faults = [f"{path} breaks the promise: {promise}{history(basalt, path)}" for path, promise in promises.broken(basalt).items()]
         reasons = [(difference, difference.reason()) for difference in differences(mc, basalt)]
         self.deliberate.update({reason for _, reason in reasons if reason})
         self.statuses[basalt.status == 0] += 1
@@ -99,6 +99,12 @@ class Comparison:
             print(f"  {name} exited with {outcome.status}: {outcome.errors.strip()[:400]}")
         replay = [*sys.argv, "--seed", str(seed), "--seeds", "1", "--commands", str(number), "--verbose"]
         print(f"  to repeat: python3 -B {shlex.join(replay)}")
+
+
+def history(outcome: Outcome, path: str) -> str:
+    """What each spelling of the path was before the command and after it."""
+    moments = [("before", outcome.before), ("after", outcome.after)]
+    return "".join(f"\n    {name} {when}: {entry.fields()}" for when, state in moments for name, entry in state.items() if plain(name) == path)
 
 
 def program(path: str) -> Path:

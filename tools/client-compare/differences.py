@@ -212,27 +212,17 @@ def keeps_modes(difference: Difference) -> bool:
 def keeps_leading_slashes(difference: Difference) -> bool:
     """A copy between buckets keeps a key's leading slash, where mc shortens the key."""
     command = difference.command
-    if difference.name != ENTRY or not command.is_copy or not all(map(is_remote, command.paths)):
+    if difference.name in (STATUS, RESULT) or not command.is_copy or not all(map(is_remote, command.paths)):
         return False
+    if difference.is_attribute:
+        # The copy replaces an object of equal content, which mc misses.
+        transfer, is_missed = difference.transfer(), difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
+        return bool(transfer and "//" in transfer.source and is_missed and difference.found == (transfer.entry.attributes | promises.requested(command)).get(difference.name))
     odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
     exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
     is_stray = difference.found is None and difference.path not in difference.basalt.before
     is_moved = command.verb == "mv" and difference.found is None and any(difference.path == one.source for one in exact)
     return is_moved or any(is_stray or plain(difference.path) in one.places for one in odd)
-
-
-def copies_what_mc_cannot(difference: Difference) -> bool:
-    """mc fails on a key with a leading slash, and on a folder object in SeaweedFS. The client does the whole work."""
-    mc, transfer = difference.mc, difference.transfer()
-    failures = [line for line in mc.errors.splitlines() if "<ERROR>" in line]
-    if not failures or not all(re.search(r"Failed to copy `http://[^`]*(//[^`]*`\. Object name cannot|/`\. Copy Source must)", one) for one in failures):
-        return False
-    if difference.name == STATUS:
-        return difference.found == "0"
-    is_left_out = mc.before.get(difference.path) == mc.after.get(difference.path)
-    is_extra = not transfer and is_within(difference.path, mc.command.paths[-1])
-    is_removed = is_extra and "--remove" in mc.command.flags and difference.path not in difference.basalt.after
-    return is_left_out and (is_removed or bool(transfer and not difference.is_untouched and promises.has_arrived(difference.basalt, transfer)))
 
 
 def tells_spellings_apart(difference: Difference) -> bool:
@@ -277,6 +267,20 @@ def handles_every_folder(difference: Difference) -> bool:
     if difference.is_attribute:
         return is_copied and is_remote(difference.path)
     return difference.name != ENTRY or is_copied or is_removed or is_folder
+
+
+def copies_into_every_folder(difference: Difference) -> bool:
+    """On SeaweedFS, mc takes the target folder in a versioned bucket for an object, and writes that. The client copies into the folder."""
+    command, before, transfer = difference.command, difference.basalt.before, difference.transfer()
+    target = command.paths[-1]
+    if command.verb not in ("cp", "mv") or difference.name != ENTRY or not transfer:
+        return False
+    is_versioned = any(BUCKET_LOCK in entry.attributes and is_within(target, path) for path, entry in before.items())
+    is_mistaken = target not in before and bool(files(before, target)) and target in difference.mc.after
+    inside = f"{target}/{posixpath.basename(transfer.source)}"
+    copy = difference.basalt.after.get(inside)
+    is_explained = difference.path == inside or (difference.path == target and difference.found is None)
+    return is_mistaken and is_versioned and is_explained and bool(copy and copy.content == transfer.entry.content)
 
 
 def copies_folder_objects(difference: Difference) -> bool:
@@ -348,13 +352,13 @@ def needs_the_bucket_lock(difference: Difference) -> bool:
 
 
 def copies_once(difference: Difference) -> bool:
-    """Of two sources with one name, the second fails and stays. mc replaces the copy of the first with it."""
+    """Two sources with one name are refused. mc replaces the copy of the first with the second."""
     refused = re.findall(r"cause: `([^`]*)` would replace the copy of another source", difference.basalt.errors)
     names = [posixpath.basename(plain(path)) for path in difference.command.paths[:-1]]
     if not refused or any(names.count(posixpath.basename(path)) < 2 for path in refused):
         return False
-    is_kept = difference.command.verb == "mv" and difference.is_untouched and difference.path in difference.command.paths[:-1]
-    return is_kept and posixpath.basename(difference.path) in map(posixpath.basename, refused)
+    # Without `--recursive`, the client refuses the whole command.
+    return difference.name == STATUS or difference.is_untouched
 
 
 def fails_without_a_subject(difference: Difference) -> bool:
@@ -409,11 +413,32 @@ def judges_the_start(difference: Difference) -> bool:
     return difference.name == RESULT and is_filtered and is_start
 
 
-def continues_after_a_failure(difference: Difference) -> bool:
-    """A failed object does not stop the others."""
-    transfer = difference.transfer()
-    is_stopped = difference.mc.status != 0 and difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
-    return bool(is_stopped and difference.basalt.status != 0 and transfer and promises.has_arrived(difference.basalt, transfer))
+def does_what_mc_fails_at(difference: Difference) -> bool:
+    """mc fails on a key with a leading slash, on a folder object in SeaweedFS, or on a file that it should have left. The client does the work, and one failure does not stop it."""
+    mc, basalt, command = difference.mc, difference.basalt, difference.command
+    if not command.is_copy or mc.status == 0:
+        return False
+    failures = [line for line in mc.errors.splitlines() if "<ERROR>" in line and "Overwrite not allowed" not in line]
+    stays = command.verb == "mirror" and "--overwrite" not in command.flags
+    left = [f"/{one.source.partition('/')[2]}`" for one in promises.transfers(basalt) if stays and one.places[0] in basalt.before]
+    causes = "|".join([r"//[^`]*`\. Object name cannot", r"/`\. Copy Source must", *map(re.escape, left)])
+    is_done = basalt.status == 0 and bool(failures) and all(re.search(f"Failed to copy `http://[^`]*({causes})", one) for one in failures)
+    if difference.name == STATUS or (basalt.status == 0 and not is_done):
+        return is_done
+    transfer, target = difference.transfer(), command.paths[-1]
+    is_copied = bool(transfer and not difference.is_untouched and promises.has_arrived(basalt, transfer))
+    is_extra = is_within(difference.path, target) and plain(command.paths[0]) + difference.path.removeprefix(plain(target)) not in basalt.before
+    is_spared = plain(difference.path) == plain(target) or promises.is_excluded(command, difference.path, target)
+    is_removed = is_done and is_extra and not is_spared and "--remove" in command.flags and difference.path not in basalt.after
+    is_placed_alike = len(placements(mc) | placements(basalt)) < 2 or len(command.paths) > 2
+    return mc.before.get(difference.path) == mc.after.get(difference.path) and ((is_copied and is_placed_alike) or is_removed)
+
+
+def placements(outcome: Outcome) -> set[int]:
+    """Which of their two possible places the new copies have. A path that could be the copy of several sources does not count."""
+    wanted = list(promises.transfers(outcome))
+    found = [{one.places.index(plain(path)) for one in wanted if plain(path) in one.places} for path in promises.changed(outcome) if path in outcome.after]
+    return {index for indexes in found if len(indexes) == 1 for index in indexes}
 
 
 DELIBERATE: list[Callable[[Difference], bool]] = [
@@ -425,10 +450,10 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     adds_no_metadata,
     keeps_modes,
     keeps_leading_slashes,
-    copies_what_mc_cannot,
     tells_spellings_apart,
     mirrors_the_spelling,
     handles_every_folder,
+    copies_into_every_folder,
     copies_folder_objects,
     keeps_to_the_folder,
     reports_what_it_skips,
@@ -442,6 +467,6 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     keeps_excluded_objects,
     previews_without_force,
     judges_the_start,
-    continues_after_a_failure,
+    does_what_mc_fails_at,
     keeps_a_promise,
 ]

@@ -1,10 +1,12 @@
 """What must hold after a command, whatever the other client does. Each check yields the paths at which it does not."""
 
+import json
 import posixpath
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from client import Fields
 from state import (
@@ -114,6 +116,48 @@ def others_are_untouched(outcome: Outcome) -> Iterator[str]:
             yield path
 
 
+def neighbours_are_not_copied(outcome: Outcome) -> Iterator[str]:
+    """Without `--recursive`, `cp` and `mv` write nothing but the copies of the files that they name."""
+    command = outcome.command
+    if command.verb in ("cp", "mv") and "--recursive" not in command.flags:
+        places = {place for transfer in transfers(outcome) for place in transfer.places}
+        written = [path for path in changed(outcome) if path in outcome.after and outcome.after[path].kind == "file"]
+        yield from (path for path in written if not path.endswith("/") and plain(path) not in places)
+
+
+def buckets_survive(outcome: Outcome) -> Iterator[str]:
+    """The mirror of a whole store deletes no bucket that its source has."""
+    command = outcome.command
+    for path in changed(outcome):
+        is_deleted = path not in outcome.after and outcome.before[path].kind == "bucket"
+        if is_deleted and command.verb == "mirror" and f"{plain(command.paths[0])}/{path.partition('/')[2]}" in outcome.before:
+            yield path
+
+
+def tags_are_right(outcome: Outcome) -> Iterator[str]:
+    """`tag` changes the tags of each object that it names and nothing else, or reports that object. It lists the tags of each once."""
+    command = outcome.command
+    if not command.verb.startswith("tag"):
+        return
+    named = {path: one for path, one in files(outcome.before, command.paths[0]).items() if "--recursive" in command.flags or path == command.paths[0]}
+    if command.verb == "tag list":
+        lines = [json.loads(line) for line in outcome.output.splitlines() if outcome.status == 0]
+        alias = command.paths[0].partition("/")[0]
+        listed = [(f"{alias}/{line['url'].split('/', 3)[3]}", line.get("tagset") or {}) for line in lines]
+        # The state lacks the tags of folder objects.
+        shown = Counter((path, f"{name}={value}") for path, tags in listed if not path.endswith("/") for name, value in tags.items())
+        pairs = Counter((path, unquote(pair)) for path, one in named.items() for pair in one.attributes.get(TAGS, "").split("&") if pair)
+        yield from (pair for _, pair in (pairs - shown) + (shown - pairs) if outcome.status == 0)
+        return
+    for path, entry in named.items():
+        others = {name: value for name, value in entry.fields().items() if name != TAGS}
+        wanted = others | {TAGS: quote(tags, safe="=&") for tags in command.more}
+        found = outcome.after[path].fields() if path in outcome.after else None
+        is_reported = outcome.status != 0 and f"`{path}`" in outcome.output + outcome.errors
+        if found != wanted and not (is_reported and found == entry.fields()):
+            yield path
+
+
 def only_overwrite_replaces(outcome: Outcome) -> Iterator[str]:
     """`mirror` replaces no file without `--overwrite`."""
     if outcome.command.verb == "mirror" and "--overwrite" not in outcome.command.flags:
@@ -198,6 +242,9 @@ PROMISES: list[Callable[[Outcome], Iterator[str]]] = [
     target_has_everything,
     source_survives,
     others_are_untouched,
+    neighbours_are_not_copied,
+    buckets_survive,
+    tags_are_right,
     only_overwrite_replaces,
     spellings_stay_apart,
     attributes_are_kept,

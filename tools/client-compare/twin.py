@@ -110,7 +110,8 @@ class Twin:
                 yield line.removeprefix("./")
             elif verb == "diff":
                 yield line[:2] + line[2:].removeprefix("./")
-            elif verb == "tag list":
+            # The state lacks the tags of folder objects, so the twins may differ in them.
+            elif verb == "tag list" and not json.loads(line)["url"].endswith("/"):
                 yield from (f"{name}={value}" for name, value in (json.loads(line).get("tagset") or {}).items())
 
     def read(self, touched: list[str]) -> None:
