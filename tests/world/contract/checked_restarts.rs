@@ -9,6 +9,8 @@ use std::time::Duration;
 use basalt_cluster::health::{self, Health, SetsSnapshot, maintenance};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::Prng;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::error::SourceError;
 use basalt_store::{BodyDigests, Checksum, Condition, Put, Source, StorageClass};
 use bytes::Bytes;
@@ -29,7 +31,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 const MIB: usize = 1 << 20;
 
 pub fn run(seed: u64) -> Ran {
-    run_on_shape(seed, &SHAPES, None, async |cluster, mut prng| {
+    run_on_shape(seed, &SHAPES, None, async move |cluster, mut prng| {
         let (clients, nodes) = (Clients::new(cluster, 2 + prng.index(5)), cluster.machine.nodes());
         let (has_paused, pause) = oneshot::channel();
         let (may_resume, resumption) = oneshot::channel();
@@ -39,8 +41,10 @@ pub fn run(seed: u64) -> Ran {
             let (asks_for_maintenance, mut unready) = (prng.coin(), Vec::new());
             for node in 1..nodes {
                 if asks_for_maintenance {
-                    wait_until(cluster, "maintenance", async || may_stop(cluster, node).await)
-                        .await;
+                    wait_until(cluster, "maintenance", async || {
+                        may_stop(cluster, node, None).await
+                    })
+                    .await;
                 }
                 // Only readiness lets a node have clients again.
                 unready.push(node);
@@ -54,9 +58,14 @@ pub fn run(seed: u64) -> Ran {
             for node in unready {
                 await_readiness(cluster, node).await;
             }
-            may_resume.send(()).expect("the upload waits");
             clients.tolerate(Tolerance::default());
+            let mut may_resume = Some(may_resume);
+            let mut resume = || may_resume.take().map(|it| it.send(()).expect("the upload waits"));
+            if seed % 2 == 1 {
+                resume();
+            }
             take_drive_offline(cluster, &mut prng).await;
+            resume();
         };
         let upload = long_upload(cluster, (has_paused, resumption));
         clients.tolerate(Tolerance::default());
@@ -102,11 +111,22 @@ async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
     wait_until(cluster, "readiness", is_ready).await;
 }
 
-async fn may_stop(cluster: &ScriptedCluster, number: usize) -> bool {
+/// The check for one drive of the node, or else for all of it.
+async fn may_stop(
+    cluster: &ScriptedCluster,
+    number: usize,
+    drive: Option<(SetIndex, DriveIndex)>,
+) -> bool {
     let node = cluster.shared.nodes.borrow()[number].clone().expect("it serves");
     let (store, places) = (node.stores[0].clone(), inventory(&cluster.machine, number));
     let call = call_peer(&cluster.machine, number);
-    let check = async move { maintenance::check(&store, &places, &[], &call).await };
+    let check = async move {
+        let Some((set, position)) = drive else {
+            return maintenance::check(&store, &places, &[], &call).await;
+        };
+        let stopping = |of| if of == set { DriveSet::one(position) } else { DriveSet::EMPTY };
+        maintenance::check_drives(&store, &places, &[], &stopping, &call).await
+    };
     run_on(&cluster.world, &node.cores[0], check).await == Some(Ok(()))
 }
 
@@ -114,7 +134,7 @@ async fn take_drive_offline(cluster: &ScriptedCluster, prng: &mut Prng) {
     let hosts = cluster.shared.hosts();
     let (at, (_, host)) = hosts.iter().nth(prng.index(hosts.len())).expect("it is one of them");
     let node = cluster.machine.node_of(at.0.0.into(), at.1.0.into());
-    wait_until(cluster, "maintenance", async || may_stop(cluster, node).await).await;
+    wait_until(cluster, "maintenance", async || may_stop(cluster, node, Some(*at)).await).await;
     let place = cluster.machine.place(at.0, at.1);
     place.is_held.set(true);
     cluster.pass(prng.duration(3 * SECOND..6 * SECOND)).await;

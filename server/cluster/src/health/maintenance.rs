@@ -90,11 +90,41 @@ pub async fn check(
     if places.nodes.len() == 1 {
         return Err(MaintenanceBlocker::OnlyNode);
     }
-    check_drives(store, places, last, &|set| drives_here(places, set), call).await
+    within_deadline(
+        store,
+        check_without(store, places, last, &|set| drives_here(places, set), call),
+    )
+    .await
+}
+
+/// The check for some drives of a node that keeps running, and whose own uploads therefore count too.
+pub async fn check_drives(
+    store: &Store,
+    places: &DeploymentInventory,
+    last: &[SetState],
+    stopping: &dyn Fn(SetIndex) -> DriveSet,
+    call: CallPeer<'_>,
+) -> Result<(), MaintenanceBlocker> {
+    let checks = async {
+        check_without(store, places, last, stopping, call).await?;
+        let here = &places.nodes[usize::from(places.this.0)].endpoint;
+        match store.stager().has_write_that_needs(stopping).await {
+            true => Err(MaintenanceBlocker::Writes(here.clone())),
+            false => Ok(()),
+        }
+    };
+    within_deadline(store, checks).await
+}
+
+async fn within_deadline(
+    store: &Store,
+    checks: impl Future<Output = Result<(), MaintenanceBlocker>>,
+) -> Result<(), MaintenanceBlocker> {
+    store.runtime().timeout(DEADLINE, checks).await.unwrap_or(Err(MaintenanceBlocker::Timeout))
 }
 
 /// Whether the deployment can do without the `stopping` drives of each set.
-pub(super) async fn check_drives(
+async fn check_without(
     store: &Store,
     places: &DeploymentInventory,
     last: &[SetState],
@@ -107,11 +137,8 @@ pub(super) async fn check_drives(
         state.minio = state_of(last, set).and_then(|last| last.minio);
         check_set(store, &state, stopping).await.map(|()| (state, stopping(set)))
     };
-    let checks = async {
-        let sets = stream::iter(store.sets().indexes()).map(&check).buffered(SETS_AT_ONCE);
-        peer_check::check(places, &sets.try_collect::<Vec<_>>().await?, call).await
-    };
-    store.runtime().timeout(DEADLINE, checks).await.unwrap_or(Err(MaintenanceBlocker::Timeout))
+    let sets = stream::iter(store.sets().indexes()).map(&check).buffered(SETS_AT_ONCE);
+    peer_check::check(places, &sets.try_collect::<Vec<_>>().await?, call).await
 }
 
 async fn check_set(

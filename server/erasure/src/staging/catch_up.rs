@@ -42,14 +42,16 @@ pub(crate) struct Recipients {
     runs_sent: Cell<u64>,
     /// The runs that were sent before a drive came back, and are not rebuilt yet.
     gaps: RefCell<BTreeMap<DriveIndex, Range<u64>>>,
+    /// How many runs had been sent when a drive last came back.
+    reopened_at: RefCell<BTreeMap<DriveIndex, u64>>,
     /// Set while the body of several windows arrives.
     published: OnceCell<LongWrite>,
 }
 
 impl Recipients {
     pub(crate) fn new(drives: DriveSet) -> Self {
-        let (runs_sent, gaps, published) = Default::default();
-        Self { alive: Cell::new(drives), runs_sent, gaps, published }
+        let (runs_sent, gaps, reopened_at, published) = Default::default();
+        Self { alive: Cell::new(drives), runs_sent, gaps, reopened_at, published }
     }
 
     pub(crate) fn alive(&self) -> DriveSet {
@@ -74,6 +76,12 @@ impl Recipients {
 
     pub(crate) fn note_run_sent(&self) {
         self.runs_sent.update(|runs| runs + 1);
+    }
+
+    /// The drives that have come back since `run` was sent, and get it from the catch-up.
+    pub(crate) fn reopened_after(&self, run: u64) -> DriveSet {
+        let reopened = self.reopened_at.borrow();
+        reopened.iter().filter(|(_, runs)| **runs > run).map(|(drive, _)| *drive).collect()
     }
 
     /// Those of `drives` whose shards have no gap.
@@ -172,6 +180,8 @@ impl Target<'_> {
         ask(self.stager, (self.set(), drives), open, |drive, reply| match reply {
             Reply::Done => {
                 let gap = 0..self.recipients.runs_sent.get();
+                tracing::debug!(set = self.layout.set, drive = drive.0, ?gap, "shard reopened");
+                self.recipients.reopened_at.borrow_mut().insert(drive, gap.end);
                 self.recipients.gaps.borrow_mut().insert(drive, gap);
                 self.recipients.add(DriveSet::one(drive));
             }

@@ -80,6 +80,7 @@ impl Stager {
             // drives are asked first, because the writer reopens a shard only after it has noticed.
             let (holders, _) = unsealed_on(self, &layout, layout.drives()).await;
             let Some(&(_, complete)) = writes.lock().get(&layout.payload) else { return false };
+            tracing::debug!(set = layout.set, ?complete, ?holders, "write in flight checked");
             is_readable(&layout, complete & holders) && test(&layout, complete & holders)
         };
         let verdicts = stream::iter(layouts).map(&needs).buffer_unordered(PAYLOADS_AT_ONCE);

@@ -56,7 +56,9 @@ pub(crate) fn restage<'a>(
                     shortfall.missing |= next.missing;
                     shortfall.late |= next.late;
                 }
-                Err(error @ Error::Full { .. }) => return Err(error),
+                // The first refusal shows which drives are full, and the next layout leaves them out.
+                Err(error @ Error::Full { .. }) if attempt > 0 && shortfall.error == error => break,
+                Err(error @ Error::Full { .. }) => shortfall.error = error,
                 Err(error) => {
                     tracing::debug!(set = first.set, ?key, %error, "payload not rewritten")
                 }

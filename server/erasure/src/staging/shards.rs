@@ -285,7 +285,7 @@ impl<'a> Shards<'a> {
             {
                 self.insist(sent.erred, &mut sent);
             }
-            let open = self.alive() & sent.asked.open;
+            let open = (self.alive() & sent.asked.open) - self.excused(&sent);
             if open.is_empty() {
                 break;
             }
@@ -301,6 +301,7 @@ impl<'a> Shards<'a> {
                 self.take(&mut sent, drive, &reply);
                 continue;
             }
+            let open = open - self.excused(&sent);
             self.recipients.remove(open);
             if clock.now() >= deadline {
                 sets.note_hung(self.set, open);
@@ -315,6 +316,15 @@ impl<'a> Shards<'a> {
         match has_spare_shard(self.layout, left) || may_recode {
             true => Ok(left),
             false => Err(self.error(left)),
+        }
+    }
+
+    /// The drives for which the outcome of a step no longer matters. A writer that waits for its client
+    /// looks at it only long after a node has restarted and caught up.
+    fn excused(&self, sent: &SentStep) -> DriveSet {
+        match sent.step {
+            Step::Write { run, .. } | Step::Last { run, .. } => self.recipients.reopened_after(run),
+            _ => DriveSet::EMPTY,
         }
     }
 
@@ -341,6 +351,7 @@ impl<'a> Shards<'a> {
     fn take(&mut self, sent: &mut SentStep, drive: DriveIndex, reply: &Reply) {
         match reply {
             Reply::Done => return,
+            _ if self.excused(sent).contains(drive) => return,
             Reply::Failed(DriveError::Full { .. }) => self.full = true,
             Reply::Failed(DriveError::Io { .. }) => sent.erred |= DriveSet::one(drive),
             Reply::Failed(DriveError::Unavailable { .. }) if self.alive().contains(drive) => {
