@@ -68,6 +68,15 @@ struct Reads {
     has_failed: bool,
 }
 
+impl Reads {
+    /// The latency of a recent reply, or the present silence if that is longer.
+    fn delay(&self, now: Moment) -> Duration {
+        let silent =
+            if self.outstanding > 0 { now.since(self.silent_since) } else { Duration::ZERO };
+        if now.since(self.replied) < CURRENT_FOR { self.took.max(silent) } else { silent }
+    }
+}
+
 impl Lag {
     pub fn new(drives: usize) -> Self {
         Self { drives: vec![Reads::default(); drives] }
@@ -147,17 +156,21 @@ impl Lag {
     /// affecting it.
     pub fn limit(&self, repute: LatencyBaseline, now: Moment) -> Duration {
         let allows = |reads: &Reads| {
-            let silent =
-                if reads.outstanding > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
-            let is_current = now.since(reads.replied) < CURRENT_FOR;
-            let current = if is_current { reads.took.max(silent) } else { silent };
             let past = (reads.took * LATE_FACTOR).max(reads.longest);
-            (current * LATE_FACTOR).max(past.min(PAST_MAX))
+            (reads.delay(now) * LATE_FACTOR).max(past.min(PAST_MAX))
         };
-        let mut allowed: SmallVec<[Duration; SET_DRIVES_MAX]> =
-            self.drives.iter().map(allows).collect();
-        let (_, by_peers, _) = allowed.select_nth_unstable((self.drives.len() - 1) / 2);
-        (repute.usual * LATE_FACTOR).max(*by_peers).max(LATE_MIN)
+        (repute.usual * LATE_FACTOR).max(self.median(allows)).max(LATE_MIN)
+    }
+
+    /// How long reads take at present on more than half of the drives. Reconstruction takes at least as long.
+    pub fn majority_delay(&self, now: Moment) -> Duration {
+        self.median(|reads| reads.delay(now))
+    }
+
+    fn median(&self, value: impl Fn(&Reads) -> Duration) -> Duration {
+        let mut values: SmallVec<[Duration; SET_DRIVES_MAX]> =
+            self.drives.iter().map(value).collect();
+        *values.select_nth_unstable((self.drives.len() - 1) / 2).1
     }
 
     /// The lagging drives, including failed ones.

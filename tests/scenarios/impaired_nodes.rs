@@ -7,7 +7,7 @@ use basalt_cluster::health;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_store::warnings::Warning;
-use basalt_store::{Body, ObjectInfo, Span};
+use basalt_store::{Body, Error, ObjectInfo, Span};
 use basalt_world::monitor::{connectivity, inventory};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, body, tell};
@@ -123,6 +123,7 @@ fn a_download_survives_an_overwrite_and_the_stop_of_any_other_node() {
 #[test]
 fn a_full_node_and_a_further_full_drive_fail_no_later_write() {
     tell(5, four_by_four(), async |cluster| {
+        start_monitor(cluster);
         let full = cluster.machine.places_of(3).chain(cluster.machine.places_of(2).take(1));
         full.filter_map(|place| place.disk()).for_each(|disk| disk.limit_free(Some(0)));
         // The drives use up the space that they have, and the first refusal may fail a write.
@@ -132,5 +133,28 @@ fn a_full_node_and_a_further_full_drive_fail_no_later_write() {
             cluster.pass(SECOND / 2).await;
         }
         assert!(failures <= 1, "{failures}");
+        assert!(warning(cluster).contains("full drive"), "{}", warning(cluster));
     });
+}
+
+/// The S3 layer reads the new version once the read of the old one has failed.
+#[test]
+fn the_read_of_a_replaced_object_does_not_wait_for_an_unreachable_node() {
+    for bytes in [20_000, 70_000, 2 * MIB, 26 * MIB] {
+        tell(6, four_by_four(), async move |cluster| {
+            cluster.put("key", bytes).await.unwrap();
+            let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
+            let (objects, key) = (cluster.store().objects(), Bytes::from_static(b"key"));
+            let mut download = objects.get(BUCKET, &key, None, whole).await.unwrap().1.unwrap();
+            cluster.put("key", 3).await.unwrap();
+            cluster.pass(90 * SECOND).await;
+            for link in [(0, 3), (3, 0)] {
+                cluster.machine.wires.fleet.network.block(link, true);
+            }
+            let began = cluster.world.now();
+            assert!(matches!(download.next().await, Err(Error::Unreadable { .. })), "{bytes}");
+            let took = cluster.world.now().since(began);
+            assert!(took < 3 * SECOND, "{bytes} bytes: {took:?}");
+        });
+    }
 }

@@ -176,12 +176,21 @@ impl Client {
 
 /// Writes the objects `0..count` through all serving nodes.
 pub(crate) async fn fill(cluster: &ScriptedCluster, count: usize, bytes: usize) {
+    fill_under(cluster, "", count, bytes).await;
+}
+
+pub(crate) async fn fill_under(
+    cluster: &ScriptedCluster,
+    prefix: &str,
+    count: usize,
+    bytes: usize,
+) {
     let (load, nodes) = (Load::default(), cluster.shared.serving());
     let writers = 4 * nodes.len();
     let write = async |first: usize| {
         let client = load.client(cluster, nodes[first % nodes.len()].number, first / nodes.len());
         for key in (first..count).step_by(writers) {
-            client.put(&key.to_string(), bytes).await;
+            client.put(&format!("{prefix}{key}"), bytes).await;
         }
     };
     join_all((0..writers).map(&write)).await;

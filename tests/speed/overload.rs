@@ -1,20 +1,26 @@
-//! Sixteen times the load that saturates the drives, the links or the memory is served as fast as that load.
+//! Sixteen times the load that saturates the drives, the links, the cores or the memory is served as fast as that load.
 //! The only error is `SlowDown`, and no drive is taken offline.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::sim::{Bandwidth, Latency};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_store::Error;
+use basalt_world::mailbox::{SimHost, Tamper};
 use basalt_world::scripted::{ScriptedCluster, Setting};
 
-use crate::clients::{Client, Load, fill};
+use crate::clients::{Client, Load, fill, fill_under};
 use crate::hardware::{self, MIB, MS, set_links};
 
 const NODES: usize = 4;
 const OBJECTS: usize = 64;
 const OBJECT_BYTES: usize = 6 * MIB;
+const BACKLOG: &str = "!";
+const BACKLOG_OBJECTS: usize = 5_000;
 const RANGE_BYTES: usize = 64 << 10;
 /// The multiples of the saturating load that are measured.
 const FACTORS: [usize; 3] = [1, 4, 16];
@@ -103,18 +109,36 @@ async fn inject(cluster: &ScriptedCluster, fault: Fault) {
     match fault {
         Fault::None => return,
         Fault::FailedDrive => place.unplug(),
-        Fault::Healing => place.exchange(),
+        Fault::Healing => {
+            // These keys are healed first, so that healing lasts throughout the measurement.
+            fill_under(cluster, BACKLOG, BACKLOG_OBJECTS, 100 << 10).await;
+            place.exchange();
+        }
     }
     cluster.pass(5 * SECOND).await;
 }
 
+/// Counts the records of the backlog that healing gives to the new drive.
+#[derive(Default)]
+struct Healed(Cell<usize>);
+
+impl Tamper for Healed {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        let is_of_backlog = matches!(&request, Request::Learn { key, .. } if key.name().starts_with(BACKLOG.as_bytes()));
+        self.0.update(|count| count + usize::from(is_of_backlog && drive == DriveIndex(3)));
+        request
+    }
+}
+
 /// Returns the requests that are served, and those that are refused, in a second.
 fn measure(case: Case, clients: usize) -> [f64; 2] {
-    hardware::run(case.setting.clone(), async move |cluster| {
+    let healed = Rc::new(Healed::default());
+    let setting = Setting { tamper: Some(healed.clone()), ..case.setting.clone() };
+    hardware::run(setting, async move |cluster| {
         fill(cluster, OBJECTS, OBJECT_BYTES).await;
         set_links(cluster, case.link_bytes_per_second);
         inject(cluster, case.fault).await;
-        let (load, counts) = (Load::default(), std::rc::Rc::new(std::cell::Cell::new([0, 0])));
+        let (load, counts) = (Load::default(), Rc::new(Cell::new([0, 0])));
         for number in 0..clients {
             let (counts, client) =
                 (counts.clone(), load.client(cluster, number % NODES, number / NODES));
@@ -138,18 +162,26 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
                 },
             );
         }
+        let mut healed_before = 0;
         // The first half of a period is the warm-up.
         for step in 0..150 {
             if step == 50 {
                 counts.take();
+                healed_before = healed.0.get();
             }
             cluster.pass(case.period / 100).await;
             for (at, (_, host)) in cluster.shared.hosts().iter() {
-                let may_fail = case.fault != Fault::None && at.1 == DriveIndex(3);
+                let may_fail = case.fault == Fault::FailedDrive && at.1 == DriveIndex(3);
                 assert!(may_fail || host.offline_reason().is_none(), "{at:?} is offline");
             }
         }
-        counts.get().map(|count: u32| f64::from(count) / case.period.as_secs_f64())
+        let rates = counts.get().map(|count: u32| f64::from(count) / case.period.as_secs_f64());
+        if case.fault == Fault::Healing {
+            let healed = healed.0.get();
+            assert!(healed > healed_before, "healing stands still at {healed} objects");
+            assert!(healed < BACKLOG_OBJECTS, "healing has ended before the measurement");
+        }
+        rates
     })
 }
 
@@ -199,7 +231,7 @@ fn mixed_requests_on_hard_disks() {
 fn mixed_requests_while_a_hard_disk_is_healed() {
     sweep(&Case {
         fault: Fault::Healing,
-        ..hard_disks("mixed requests during healing", Work::Mixed, 128)
+        ..hard_disks("mixed requests during healing", Work::Mixed, 512)
     });
 }
 
@@ -233,4 +265,11 @@ fn puts_over_slow_links() {
 fn listings_over_slow_links() {
     let case = slow_links("LIST over slow links", Work::List, 64);
     sweep(&Case { link_bytes_per_second: 12_500_000, period: 2 * SECOND, ..case });
+}
+
+/// All nodes share the simulation's one processor.
+#[test]
+fn mixed_requests_on_saturated_cores() {
+    let case = nvme("mixed requests on saturated cores", Work::Mixed, 128);
+    sweep(&Case { setting: Setting { has_instant_processors: false, ..case.setting }, ..case });
 }

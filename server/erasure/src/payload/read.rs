@@ -139,6 +139,8 @@ struct WindowRead {
     /// Shards that will not come; and those of them whose drives may have them in a moment.
     failed: ShardSet,
     away: ShardSet,
+    /// The shards whose drives have answered, with or without them.
+    answered: ShardSet,
     /// The drives whose next reply belongs to the key's lookup ([`early`]).
     in_lookup: DriveSet,
     bytes: u64,
@@ -421,6 +423,7 @@ impl PayloadReader {
             asked,
             failed: ShardSet::EMPTY,
             away: ShardSet::EMPTY,
+            answered: ShardSet::EMPTY,
             in_lookup: DriveSet::EMPTY,
             bytes,
             room,
@@ -516,7 +519,11 @@ impl PayloadReader {
                 // Without the drives that could not be reached it fails: they may be back in a moment.
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
                 let requests = self.requests(&reading.gathered, away);
-                reading.asked = self.payload_io.sets().send_required(self.set(), requests);
+                let sets = self.payload_io.sets();
+                reading.asked = match is_worth_waiting(needed, usable, away, reading.answered) {
+                    true => sets.send_required(self.set(), requests),
+                    false => sets.ask(self.set(), requests),
+                };
                 continue;
             }
             let until = since.plus(patience.min(LAST_RESORT)).min(ends);
@@ -531,6 +538,7 @@ impl PayloadReader {
                 // No request is outstanding.
                 None if now < until => {
                     coming.iter().for_each(|shard| self.fail(reading, shard, ShardFault::Missing));
+                    reading.answered = reading.answered - coming;
                     reading.asked.open = DriveSet::EMPTY;
                 }
                 None => {
@@ -538,7 +546,7 @@ impl PayloadReader {
                     let late_after = self.payload_io.sets().late_after(&reading.asked);
                     // One read may be stuck while its drive answers all others.
                     let waited = now.since(began);
-                    let hung_after = self.payload_io.sets().timeout(self.set(), HUNG_AFTER);
+                    let hung_after = self.payload_io.sets().read_timeout(self.set(), HUNG_AFTER);
                     if waited >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, hung_after) {
                         overdue |= coming;
                     }
@@ -571,6 +579,12 @@ impl PayloadReader {
     fn take(&mut self, reading: &mut WindowRead, drive: DriveIndex, reply: Reply) {
         let Some(reply) = reading.shard_reply(drive, reply, self.layout.payload) else { return };
         let Some(shard) = self.layout.shard_of(drive.0) else { return };
+        match reply {
+            Reply::Failed(basalt_engine::Error::Unavailable { .. }) => {
+                reading.answered.remove(shard)
+            }
+            _ => reading.answered.insert(shard),
+        }
         match reading.gathered.window_of(&self.layout, shard).take(&self.layout, shard, reply) {
             Ok(came) => reading.gathered.add(shard, came),
             Err(fault) => self.fail(reading, shard, fault),
@@ -598,4 +612,11 @@ impl PayloadReader {
             );
         }
     }
+}
+
+/// Whether a read with too few `usable` shards should wait for the nodes of those that are `away`. A
+/// payload that the other drives lack has been freed, and the caller must look for its successor.
+fn is_worth_waiting(needed: usize, usable: ShardSet, away: ShardSet, answered: ShardSet) -> bool {
+    let (lacked, unreached) = ((away & answered).len(), (away - answered).len());
+    usable.len() + unreached >= needed && (!usable.is_empty() || lacked <= unreached)
 }

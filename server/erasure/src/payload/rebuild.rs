@@ -12,6 +12,7 @@ use basalt_engine::request::{Reply, Request, SmallShard};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, SetIndex};
+use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 
@@ -209,12 +210,15 @@ impl Rebuild<'_> {
         let clock = payload_io.runtime();
         let send = |sources: Vec<usize>| {
             let request = |shard: usize| (layout.drive_of(shard), window.request(layout));
-            payload_io.sets().mailbox().send(set, sources.into_iter().map(request).collect())
+            let requests = sources.into_iter().map(request).collect();
+            payload_io.sets().send_as_load(<dyn Mailbox>::send, set, requests)
         };
+        // Healing alone can congest hard disks, and only the clients would give way.
+        payload_io.sets().wait_for_room(set).await;
         let (first, others) = self.sources();
         let mut unanswered: ShardSet = first.iter().copied().collect();
         let (mut replies, mut others) = (send(first), Some(others));
-        let mut deadline = clock.now().plus(OTHERS_AFTER);
+        let mut deadline = clock.now().plus(payload_io.sets().timeout(set, OTHERS_AFTER));
         let mut sound = 0;
         while sound < usize::from(layout.data_shards) {
             let Some((drive, reply)) = payload_io.sets().next_before(&mut replies, deadline).await

@@ -29,6 +29,9 @@ use crate::error::{Error, Result};
 const EXPECTED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A request is refused after it has waited this long.
 const WAIT_MAX: Duration = Duration::from_secs(15);
+/// A read hangs after this many times the delay of most drives, which counts up to the maximum.
+const READ_TIMEOUT_FACTOR: u32 = 4;
+const READ_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The number of departures over which the speed of the queue is averaged.
 const AVERAGED: u32 = 64;
 
@@ -171,6 +174,13 @@ impl ErasureSets {
         self.load(set).congestion.borrow().is_overloaded(self.runtime().now())
     }
 
+    /// As [`Self::timeout`], for a read. In a sudden burst, a core may get no reply at all from which
+    /// it could tell that the set is congested.
+    pub(crate) fn read_timeout(&self, set: SetIndex, usual: Duration) -> Duration {
+        let delay = self.lag(set, |lag| lag.majority_delay(self.runtime().now()));
+        self.timeout(set, usual).max(delay.min(READ_DELAY_MAX) * READ_TIMEOUT_FACTOR)
+    }
+
     /// The timeout `usual`, extended while most drives of the set have long queues.
     pub(crate) fn timeout(&self, set: SetIndex, usual: Duration) -> Duration {
         self.load(set).congestion.borrow().timeout(usual, self.runtime().now())
@@ -197,8 +207,9 @@ impl ErasureSets {
         }
     }
 
-    /// Sends the requests of a listing. They count as load, but vary too much to judge a drive by.
-    pub(crate) fn send_listing(
+    /// Sends the requests of a listing or of healing. They count as load, but vary too much to judge a
+    /// drive by.
+    pub(crate) fn send_as_load(
         &self,
         send: SendFn,
         set: SetIndex,

@@ -299,7 +299,7 @@ impl ErasureSets {
     }
 
     /// Drives by how they give their shards.
-    pub(crate) fn lag(&self, set: SetIndex, which: impl FnOnce(&Lag) -> DriveSet) -> DriveSet {
+    pub(crate) fn lag<T>(&self, set: SetIndex, which: impl FnOnce(&Lag) -> T) -> T {
         which(&self.state.latencies.lag(set))
     }
 

@@ -109,8 +109,13 @@ impl ErasureSets {
                     _ => Redundancy::Readable,
                 });
                 lowest = each.min().unwrap_or(Redundancy::Protected);
+                // No further reply helps a payload that has been freed.
+                let is_freed = |(layout, holders): (&Layout, &DriveSet)| {
+                    !is_readable(layout, *holders | (layout.drives() - replied))
+                };
                 match lowest {
                     _ if lowest >= wanted => Gathered::All,
+                    _ if insists && layouts.iter().zip(&holders).any(is_freed) => Gathered::All,
                     Redundancy::Unreadable => Gathered::TooFew,
                     _ => Gathered::Enough,
                 }

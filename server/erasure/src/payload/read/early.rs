@@ -109,6 +109,7 @@ impl PayloadReader {
             asked: outstanding,
             failed: ShardSet::EMPTY,
             away: ShardSet::EMPTY,
+            answered: ShardSet::EMPTY,
             bytes: admitted_bytes,
             room: Some(room),
         });

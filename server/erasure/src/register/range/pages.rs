@@ -89,7 +89,7 @@ impl Range {
             (drive, if whole { Request::List(request) } else { Request::Fingerprint(request) })
         });
         let sets = registers.sets();
-        let mut replies = sets.send_listing(<dyn Mailbox>::send, self.set, requests.collect());
+        let mut replies = sets.send_as_load(<dyn Mailbox>::send, self.set, requests.collect());
         let mut page: Option<ListPage> = None;
         let mut fingerprints: Vec<PageFingerprint> = Vec::with_capacity(needed);
         let deadline = registers.runtime().now().plus(AGREEMENT_DEADLINE);
@@ -168,8 +168,8 @@ impl Range {
             let mut open = ask;
             let requests = ask.iter().map(|drive| (drive, request())).collect();
             replies = replies.and(match insists {
-                true => sets.send_listing(<dyn Mailbox>::send_required, self.set, requests),
-                false => sets.send_listing(<dyn Mailbox>::send, self.set, requests),
+                true => sets.send_as_load(<dyn Mailbox>::send_required, self.set, requests),
+                false => sets.send_as_load(<dyn Mailbox>::send, self.set, requests),
             });
             let is_last = untried.is_empty() && behind.is_empty();
             let timeout = if is_last { PAGE_DEADLINE } else { OPTIONAL_PAGE_DEADLINE };
