@@ -214,11 +214,15 @@ def keeps_leading_slashes(difference: Difference) -> bool:
     command = difference.command
     if difference.name in (STATUS, RESULT) or not command.is_copy or not all(map(is_remote, command.paths)):
         return False
+    odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
+    if difference.is_untouched and difference.path in difference.basalt.before and not difference.transfer():
+        # mc has replaced another object under the shortened key.
+        stray = difference.mc.after.get(difference.path)
+        return any(stray and stray.content == one.entry.content for one in odd)
     if difference.is_attribute:
         # The copy replaces an object of equal content, which mc misses.
         transfer, is_missed = difference.transfer(), difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
         return bool(transfer and "//" in transfer.source and is_missed and difference.found == (transfer.entry.attributes | promises.requested(command)).get(difference.name))
-    odd = [one for one in promises.transfers(difference.basalt) if "//" in one.source and promises.has_arrived(difference.basalt, one)]
     exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
     is_stray = difference.found is None and difference.path not in difference.basalt.before
     is_moved = command.verb == "mv" and difference.found is None and any(difference.path == one.source for one in exact)
@@ -419,8 +423,10 @@ def does_what_mc_fails_at(difference: Difference) -> bool:
     if not command.is_copy or mc.status == 0:
         return False
     failures = [line for line in mc.errors.splitlines() if "<ERROR>" in line and "Overwrite not allowed" not in line]
-    stays = command.verb == "mirror" and "--overwrite" not in command.flags
-    left = [f"/{one.source.partition('/')[2]}`" for one in promises.transfers(basalt) if stays and one.places[0] in basalt.before]
+    stays = "--overwrite" not in command.flags
+    copies = [(one, basalt.before.get(one.places[0])) for one in promises.transfers(basalt) if command.verb == "mirror"]
+    needless = [one for one, copy in copies if copy and copy == basalt.after.get(one.places[0]) and (stays or copy.content == one.entry.content)]
+    left = [f"/{one.source.partition('/')[2]}`" for one in needless]
     causes = "|".join([r"//[^`]*`\. Object name cannot", r"/`\. Copy Source must", *map(re.escape, left)])
     is_done = basalt.status == 0 and bool(failures) and all(re.search(f"Failed to copy `http://[^`]*({causes})", one) for one in failures)
     if difference.name == STATUS or (basalt.status == 0 and not is_done):

@@ -187,6 +187,16 @@ fn a_store_checks_for_the_client_that_a_source_is_plain() {
 }
 
 #[test]
+fn a_preserving_mirror_follows_the_encryption_of_an_unchanged_source() {
+    let shell = Shell::new(None).started(&["data"], &[KEY]);
+    shell.ok("
+        echo 1 > file; basalt mb s/from s/copy; basalt cp file s/from/a
+        basalt mirror s/from s/copy; basalt cp --enc-s3 s/from file s/from/a
+        basalt mirror --preserve --overwrite s/from s/copy");
+    assert_eq!(header(&shell, "/copy/a", "server-side-encryption"), "AES256");
+}
+
+#[test]
 fn an_unknown_word_does_not_turn_off_the_check_of_certificates() {
     let shell = Shell::new(None);
     shell.fails("MC_INSECURE=never basalt ls .", 2, "MC_INSECURE");

@@ -13,8 +13,8 @@ use serde_json::json;
 use super::attributes::{
     Attributes, LOCK_MODE, Stored, Strictness, USER_PREFIX, is_metadata, restored_mode, tag_pairs,
 };
-use super::lock;
 use super::protection::{Kind, Need, Protection, tags_of};
+use super::{encryption, lock};
 use crate::error::{Error, Result};
 use crate::location::{Location, RemotePath};
 use crate::remote::xml;
@@ -50,9 +50,12 @@ pub(super) fn ensure_requested(attributes: &Attributes, copy: &RemotePath) -> bo
 
 fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> Result<bool> {
     let head = |object: &RemotePath| object.head(None)?.ok_or_else(Error::not_found);
-    let mut stored = match source {
-        Location::Local(path) => Stored::of_file(path, &fs::metadata(path)?),
-        Location::Remote(object) => Stored::of_object(&head(object)?),
+    let modified = |head: &Answer| head.header("last-modified").and_then(date::parse_http);
+    let (mut stored, written) = match source {
+        Location::Local(path) => (Stored::of_file(path, &fs::metadata(path)?), None),
+        Location::Remote(object) => {
+            head(object).map(|it| (Stored::of_object(&it), modified(&it)))?
+        }
     };
     let copy = match copy {
         Location::Remote(copy) => copy,
@@ -77,9 +80,12 @@ fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> R
         name.to_ascii_lowercase().starts_with(USER_PREFIX)
             && !metadata.keys().any(|it| it.eq_ignore_ascii_case(name))
     });
-    wanted
-        .iter()
-        .try_fold(is_shown && !has_surplus, |all, it| Ok(all && is_kept(it, copy, &actual)?))
+    // A later copy is plain only if its store cannot encrypt, and that run has warned of it.
+    let is_exposed = wanted.iter().any(|it| it.kind == Kind::Encryption)
+        && actual.header(encryption::HEADER).is_none()
+        && written >= modified(&actual);
+    let is_current = is_shown && !has_surplus && !is_exposed;
+    wanted.iter().try_fold(is_current, |all, it| Ok(all && is_kept(it, copy, &actual)?))
 }
 
 fn is_kept(protection: &Protection, copy: &RemotePath, head: &Answer) -> Result<bool> {
