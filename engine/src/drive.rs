@@ -284,6 +284,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().index.counts.totals().held as usize
     }
 
+    /// For a drive that returns to a set: keeps replaced payloads until the downloads that other nodes
+    /// serve have announced them again.
+    pub fn expect_readers(&self) {
+        self.state.borrow_mut().readers.expect_announcements(self.runtime.now());
+    }
+
     /// Whether a download may still need one of the drive's shards.
     pub fn may_have_readers(&self) -> bool {
         self.payload_count() > 0 && self.state.borrow_mut().readers.may_want_any(self.runtime.now())

@@ -121,6 +121,29 @@ fn a_download_survives_an_overwrite_and_the_stop_of_any_other_node() {
 }
 
 #[test]
+fn a_download_survives_an_overwrite_between_two_restarts() {
+    let setting = Setting { drives: 8, parity: 2, ..four_by_four() };
+    tell(7, setting, async move |cluster| {
+        let ScriptedCluster { machine, shared, .. } = cluster;
+        cluster.put("key", 26 * MIB).await.unwrap();
+        processes::kill(machine, shared, 2, false);
+        let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
+        let (objects, key) = (cluster.store().objects(), Bytes::from_static(b"key"));
+        let mut download = objects.get(BUCKET, &key, None, whole).await.unwrap().1.unwrap();
+        let mut received = download.next().await.unwrap().unwrap().to_vec();
+        cluster.recover().await;
+        cluster.pass(3 * SECOND).await;
+        cluster.put("key", 3).await.unwrap();
+        cluster.pass(2 * SECOND).await;
+        processes::kill(machine, shared, 3, false);
+        while let Some(piece) = download.next().await.expect("the download goes on") {
+            received.extend_from_slice(&piece);
+        }
+        assert!(received == body(1, 26 * MIB));
+    });
+}
+
+#[test]
 fn a_full_node_and_a_further_full_drive_fail_no_later_write() {
     tell(5, four_by_four(), async |cluster| {
         start_monitor(cluster);

@@ -92,8 +92,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) -> Result<Reply> {
         self.load_payload_row(payload).await?;
         let is_wanted = |state: &mut State| {
-            state.index.held(payload).is_some()
-                && state.readers.may_want(payload, self.runtime.now())
+            let (held, now) = (state.index.held(payload), self.runtime.now());
+            held.is_some_and(|held| state.readers.may_want_stored(payload, &held.place, now))
         };
         let in_use = Error::Unavailable { reason: "the payload is being read" };
         if is_wanted(&mut self.state.borrow_mut()) {

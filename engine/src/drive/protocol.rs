@@ -320,7 +320,7 @@ impl State {
         let before = self.index.key(key).map(superseded::before).unwrap_or_default();
         let mut updated = self.index.update(key, change);
         updated.freed.retain(|(payload, held)| {
-            let is_read = self.readers.may_want(*payload, clock.now());
+            let is_read = self.readers.may_want_stored(*payload, &held.place, clock.now());
             if is_read {
                 self.index.hold(*payload, held.clone());
             }

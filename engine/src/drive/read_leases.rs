@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::format::StoredLocation;
+use crate::index::PayloadLocation;
 use crate::seam::Moment;
 use crate::units::PayloadId;
 
@@ -20,6 +22,8 @@ pub(super) struct Readers {
     /// The payloads read in the previous period.
     before: BTreeSet<PayloadId>,
     turned: Moment,
+    /// Until then, downloads may not have announced their payloads to this drive again.
+    incomplete_until: Moment,
 }
 
 impl Readers {
@@ -31,9 +35,24 @@ impl Readers {
     }
 
     /// Whether a read of the payload may still be in progress.
-    pub(super) fn may_want(&mut self, payload: PayloadId, now: Moment) -> bool {
+    fn may_want(&mut self, payload: PayloadId, now: Moment) -> bool {
         self.turn(now);
         self.recent.contains(&payload) || self.before.contains(&payload)
+    }
+
+    pub(super) fn expect_announcements(&mut self, now: Moment) {
+        self.incomplete_until = now.plus(READ_GRACE_PERIOD);
+    }
+
+    /// As [`Self::may_want`], for a stored payload. Small shards have no long downloads.
+    pub(super) fn may_want_stored(
+        &mut self,
+        payload: PayloadId,
+        place: &PayloadLocation,
+        now: Moment,
+    ) -> bool {
+        let has_runs = matches!(place, PayloadLocation::Stored(StoredLocation::Runs { .. }));
+        has_runs && now < self.incomplete_until || self.may_want(payload, now)
     }
 
     /// Whether a read of any payload may still be in progress.

@@ -277,6 +277,9 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if drive.map().epoch == crate::lost_set::WAITING {
             self.awaits_quorum.set(true);
         }
+        if drive.map().drive_count() > 1 && drive.payload_count() > 0 {
+            drive.expect_readers();
+        }
         self.was_open.set(true);
         self.has_warned.set(false);
         self.write_format_notice(&drive);
