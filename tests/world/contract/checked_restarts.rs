@@ -141,6 +141,9 @@ async fn take_drive_offline(cluster: &ScriptedCluster, prng: &mut Prng) {
     assert!(host.drive().is_none(), "{at:?} is open");
     place.is_held.set(false);
     wait_until(cluster, "the drive", async || host.drive().is_some()).await;
+    // A paused upload has to rebuild the shard that the drive has forgotten.
+    let other = (node + 1) % cluster.machine.nodes();
+    wait_until(cluster, "another node", async || may_stop(cluster, other, None).await).await;
 }
 
 /// A body that pauses once the first two windows have been taken.

@@ -28,7 +28,7 @@ use crate::payload::rebuild::rebuild_run;
 
 /// Between two looks at the drives that have dropped out.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// A writer that sends nothing for so long would not notice a restart, so it asks the other nodes.
+/// A writer that sends nothing for so long would not notice a restart, so it asks the drives.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long drives may take to open a shard, or to answer a probe.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ impl Target<'_> {
         let writes = self.stager.state.long_writes.borrow().clone();
         self.recipients.published.get_or_init(|| writes.add(self.layout, self.recipients.alive()));
         let mut backoff = BTreeMap::<DriveIndex, (u32, Moment)>::new();
-        let (mut runs_seen, mut seen_at) = (0, clock.now());
+        let (mut runs_seen, mut seen_at, mut probes) = (0, clock.now(), 0);
         let (mut has_rebuilt, mut renewed) = (false, clock.now());
         loop {
             if !has_rebuilt {
@@ -141,8 +141,8 @@ impl Target<'_> {
             if runs != runs_seen {
                 (runs_seen, seen_at) = (runs, now);
             } else if now.since(seen_at) >= PROBE_AFTER {
-                Box::pin(self.probe()).await;
-                seen_at = clock.now();
+                Box::pin(self.probe(probes)).await;
+                (probes, seen_at) = (probes + 1, clock.now());
             }
             let is_due = |drive: &DriveIndex| backoff.get(drive).is_none_or(|(_, at)| *at <= now);
             let due = self.dropped_out().iter().filter(is_due).collect();
@@ -192,13 +192,16 @@ impl Target<'_> {
         online
     }
 
-    /// Takes out the drives that have forgotten their shards. One drive of each other node is asked first.
-    async fn probe(&self) {
-        let alive = self.recipients.alive();
-        let node_of =
-            |drive| Some((self.stager.sets().mailbox().remote_node(self.set(), drive)?, drive));
-        let of_each_node: BTreeMap<_, _> = alive.iter().filter_map(node_of).collect();
-        if !self.without_shard(of_each_node.into_values().collect()).await.is_empty() {
+    /// Takes out the drives that have forgotten their shards. One drive of each node is asked first, and
+    /// another in each `round`, because a drive can also be closed and opened alone.
+    async fn probe(&self, round: usize) {
+        let (alive, mut by_node) = (self.recipients.alive(), BTreeMap::<_, Vec<_>>::new());
+        for drive in alive.iter() {
+            let node = self.stager.sets().mailbox().remote_node(self.set(), drive);
+            by_node.entry(node).or_default().push(drive);
+        }
+        let samples = by_node.values().map(|drives| drives[round % drives.len()]).collect();
+        if !self.without_shard(samples).await.is_empty() {
             self.recipients.remove(self.without_shard(alive).await);
         }
     }
