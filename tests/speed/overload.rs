@@ -270,6 +270,6 @@ fn listings_over_slow_links() {
 /// All nodes share the simulation's one processor.
 #[test]
 fn mixed_requests_on_saturated_cores() {
-    let case = nvme("mixed requests on saturated cores", Work::Mixed, 128);
+    let case = nvme("mixed requests on saturated cores", Work::Mixed, 512);
     sweep(&Case { setting: Setting { has_instant_processors: false, ..case.setting }, ..case });
 }

@@ -527,6 +527,8 @@ impl PayloadReader {
                 continue;
             }
             let until = since.plus(patience.min(LAST_RESORT)).min(ends);
+            let hung_at = began.plus(HUNG_AFTER);
+            let until = if since < hung_at { until.min(hung_at) } else { until };
             let answer = self.payload_io.sets().next_answer(&mut reading.asked, until).await;
             let now = self.payload_io.runtime().now();
             match answer {

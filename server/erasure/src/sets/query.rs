@@ -352,6 +352,11 @@ impl ErasureSets {
         now.plus(wait.max(now.since(sent)))
     }
 
+    /// The drives for which a read or a write of this core has waited in vain.
+    pub fn unresponsive_drives(&self, set: SetIndex) -> DriveSet {
+        self.drive_states(set).hung | self.lag(set, Lag::lagging)
+    }
+
     pub(crate) fn note_hung(&self, set: SetIndex, drives: DriveSet) {
         self.state.latencies.with(set, |pace, now| pace.hung(drives, now));
     }

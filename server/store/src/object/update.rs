@@ -201,12 +201,14 @@ impl WritableKey {
         };
         let (payload, place) = (layout::payload_of(fields.operation), self.place);
         let online = self.registers().online_drives(place.set, key).await?;
-        *layout = match layout.set == place.set.0 && layout.drives().is_subset(online) {
+        let prompt = online - self.sets().unresponsive_drives(place.set);
+        *layout = match layout.set == place.set.0 && layout.drives().is_subset(prompt) {
             true => Layout { payload, ..layout.clone() },
-            // The key has moved without its copies, or one of their drives is offline.
+            // The key has moved without its copies, or one of their drives is offline or slow.
             false => {
                 let class = StorageClass::from_stored(fields.class);
-                let params = self.stager().layout_params(place, class, online)?;
+                let on = |drives| self.stager().layout_params(place, class, drives);
+                let params = on(prompt).or_else(|_| on(online))?;
                 layout::choose(payload, Content::of(layout), params)
             }
         };
