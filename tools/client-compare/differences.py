@@ -219,6 +219,8 @@ def keeps_leading_slashes(difference: Difference) -> bool:
         # mc has replaced another object under the shortened key.
         stray = difference.mc.after.get(difference.path)
         return any(stray and stray.content == one.entry.content for one in odd)
+    if difference.is_attribute and command.verb == "mirror":
+        return False
     if difference.is_attribute:
         # The copy replaces an object of equal content, which mc misses.
         transfer, is_missed = difference.transfer(), difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
@@ -425,7 +427,8 @@ def does_what_mc_fails_at(difference: Difference) -> bool:
     failures = [line for line in mc.errors.splitlines() if "<ERROR>" in line and "Overwrite not allowed" not in line]
     stays = "--overwrite" not in command.flags
     copies = [(one, basalt.before.get(one.places[0])) for one in promises.transfers(basalt) if command.verb == "mirror"]
-    needless = [one for one, copy in copies if copy and copy == basalt.after.get(one.places[0]) and (stays or copy.content == one.entry.content)]
+    kept = [(one, copy) for one, copy in copies if copy and copy == basalt.after.get(one.places[0])]
+    needless = [one for one, copy in kept if stays or (copy.content == one.entry.content and not needs_update(command, one.entry, copy))]
     left = [f"/{one.source.partition('/')[2]}`" for one in needless]
     causes = "|".join([r"//[^`]*`\. Object name cannot", r"/`\. Copy Source must", *map(re.escape, left)])
     is_done = basalt.status == 0 and bool(failures) and all(re.search(f"Failed to copy `http://[^`]*({causes})", one) for one in failures)

@@ -48,7 +48,7 @@ pub(crate) use upload::upload_stream;
 
 /// Some stores give a copy the headers or the tags of its source, whatever the request says.
 const IGNORED_METADATA: &str = "the store has ignored the requested metadata";
-const IGNORED_CONDITION: &str = "the store has not checked the attributes of the source";
+const IGNORED_CONDITION: &str = "a node of an earlier release has not checked its source";
 
 pub(crate) struct Job {
     /// The folder that `entry` is relative to.
@@ -246,11 +246,15 @@ impl Transfer<'_> {
             && !self.attributes.has_metadata()
         {
             match self.send(from, target, Route::CopyIfPlain) {
-                Err(error) if error.status() == Some(412) || error.cause == IGNORED_CONDITION => {
-                    needs_heads.store(true, Ordering::Relaxed);
+                Err(error) if error.status() == Some(412) => {}
+                Err(error) if error.cause == IGNORED_CONDITION => {
+                    let what = format!("`{target}` may lack its encryption, and is copied again");
+                    let remedy = "if its bucket keeps versions, remove the first copy";
+                    (self.warn)(&Error { what, remedy, ..error });
                 }
                 copied => return copied,
             }
+            needs_heads.store(true, Ordering::Relaxed);
         }
         self.send(from, target, Route::Copy)
     }
