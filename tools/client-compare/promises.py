@@ -151,7 +151,7 @@ def tags_are_right(outcome: Outcome) -> Iterator[str]:
         return
     for path, entry in named.items():
         others = {name: value for name, value in entry.fields().items() if name != TAGS}
-        wanted = others | {TAGS: quote(tags, safe="=&") for tags in command.more}
+        wanted = others | ({TAGS: quote(command.more[0], safe="=&")} if command.more else {})
         found = outcome.after[path].fields() if path in outcome.after else None
         is_reported = outcome.status != 0 and f"`{path}`" in outcome.output + outcome.errors
         if found != wanted and not (is_reported and found == entry.fields()):

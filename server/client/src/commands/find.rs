@@ -94,7 +94,7 @@ impl Find {
             found.cut(levels.unwrap_or(usize::MAX));
             let (path, size) = (self.compared_path(session, &found), found.entry.size);
             let is_folder_object = found.object.is_some() && found.relative().is_empty();
-            let name = if is_folder_object { &found.path } else { found.relative() };
+            let name = if is_folder_object { path } else { found.relative() };
             let is_match = self.name.as_ref().is_none_or(|it| it.matches(name))
                 && wanted.as_ref().is_none_or(|it| it.matches(path))
                 && !ignored.iter().any(|it| it.matches(path))

@@ -540,7 +540,7 @@ impl PayloadReader {
                 // No request is outstanding.
                 None if now < until => {
                     coming.iter().for_each(|shard| self.fail(reading, shard, ShardFault::Missing));
-                    reading.answered = reading.answered - coming;
+                    reading.answered -= coming;
                     reading.asked.open = DriveSet::EMPTY;
                 }
                 None => {
