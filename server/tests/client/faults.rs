@@ -682,3 +682,14 @@ fn a_listed_folder_without_an_object_is_copied() {
     shell.ok("basalt cp -r m/source/ m/target/");
     assert_eq!(requests(&heads, "PUT /target/empty/").len(), 1);
 }
+
+#[test]
+fn rb_keeps_objects_on_a_store_that_deletes_any_bucket() {
+    let shell = Shell::new(None);
+    let heads = mock(&shell, |head| match head.starts_with("GET") {
+        true => page(&["a"], ""),
+        false => (200, String::new()),
+    });
+    shell.fails("basalt rb m/bucket", 1, "add --force");
+    assert_eq!(requests(&heads, "DELETE").len(), 0);
+}

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::versioning;
 use crate::error::{Context, Error, Result};
-use crate::listing::{Listing, Subject};
+use crate::listing::{Entry, Listing, Subject};
 use crate::location::{Location, RemotePath};
 use crate::remote::call::Call;
 use crate::remote::{DEFAULT_REGION, xml};
@@ -165,8 +165,28 @@ impl Rb {
                 emptied => emptied,
             }?;
         }
-        bucket.remote.send(&bucket.call("DELETE")).map(drop)
+        delete_if_empty(bucket)
     }
+}
+
+/// Some stores delete a bucket with all its objects, so this looks for one first. Only the store can
+/// tell whether a listed folder is an object, and only it can check for a key that may not list.
+pub(super) fn delete_if_empty(bucket: &RemotePath) -> Result<()> {
+    let folder = Location::Remote(bucket.clone()).as_folder();
+    let is_data = |it: &Entry| !it.is_delete_marker && (!it.is_folder() || it.size > 0);
+    for subject in [Subject::Objects, Subject::Versions] {
+        let mut entries = Listing { subject, ..Listing::RECURSIVE }.of(&folder);
+        match entries.find(|it| it.as_ref().map_or(true, is_data)) {
+            None => {}
+            Some(Err(error)) if matches!(error.status(), Some(403 | 501)) => {}
+            Some(Err(error)) => return Err(Error { what: String::new(), ..error }),
+            Some(Ok(_)) => {
+                let cause = "The bucket is not empty.".to_owned();
+                return Err(Error::response(409, "BucketNotEmpty".to_owned(), cause));
+            }
+        }
+    }
+    bucket.remote.send(&bucket.call("DELETE")).map(drop)
 }
 
 fn empty(session: &Session, bucket: &RemotePath, subject: Subject) -> Result<()> {

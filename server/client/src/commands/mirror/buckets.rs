@@ -135,7 +135,7 @@ pub(super) fn only_in_target(
 
 /// Returns whether the bucket is gone.
 pub(super) fn remove_if_empty(session: &Session, bucket: &RemotePath) -> bool {
-    let removed = bucket.remote.send(&bucket.call("DELETE"));
+    let removed = bucket::delete_if_empty(bucket);
     match removed.context(|| format!("cannot remove `{bucket}`")) {
         Err(error) if error.code() == "BucketNotEmpty" => {
             let remedy = "it has versions or excluded objects; `rb --force` deletes those too";
