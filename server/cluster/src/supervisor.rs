@@ -277,7 +277,10 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if drive.map().epoch == crate::lost_set::WAITING {
             self.awaits_quorum.set(true);
         }
-        if drive.map().drive_count() > 1 && drive.payload_count() > 0 {
+        // A nearly full drive needs the space of replaced payloads for their successors.
+        let space = drive.segment_space();
+        let has_room = space.empty_bytes > space.total_bytes / 4;
+        if drive.map().drive_count() > 1 && drive.payload_count() > 0 && has_room {
             drive.expect_readers();
         }
         self.was_open.set(true);
