@@ -218,10 +218,11 @@ def requested(command: Command) -> Fields:
 
 
 def requests_are_met(outcome: Outcome) -> Iterator[str]:
-    """A new object has the metadata, tags and encryption that the command asks for."""
+    """A new object has the metadata, tags and encryption that the command asks for. Only missing metadata may be reported instead."""
     wanted = requested(outcome.command).items()
     for _, path, copy in new_objects(outcome):
-        if not wanted <= copy.attributes.items():
+        is_reported = outcome.status != 0 and f"`{path}` is stored without the requested metadata" in outcome.errors
+        if any(name == ENCRYPTION or not is_reported for name, _ in wanted - copy.attributes.items()):
             yield path
 
 

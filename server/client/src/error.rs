@@ -28,6 +28,10 @@ pub(crate) enum Kind {
         status: u16,
         code: String,
     },
+    /// The store gave a copy the headers or the tags of its source, whatever the request said.
+    IgnoredMetadata,
+    /// A node of an earlier release made a copy without checking that its source is plain.
+    IgnoredCondition,
     Other,
 }
 

@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use indicatif::ProgressBar;
 
 use crate::aliases::Aliases;
-use crate::error::{Error, Result};
+use crate::error::{Error, Kind, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
 use crate::verified::{Verdict, Verified, is_settled};
@@ -45,10 +45,6 @@ use special::is_stream;
 
 pub(crate) use download::{Range, download};
 pub(crate) use upload::upload_stream;
-
-/// Some stores give a copy the headers or the tags of its source, whatever the request says.
-const IGNORED_METADATA: &str = "the store has ignored the requested metadata";
-const IGNORED_CONDITION: &str = "a node of an earlier release has not checked its source";
 
 pub(crate) struct Job {
     /// The folder that `entry` is relative to.
@@ -222,10 +218,25 @@ impl Transfer<'_> {
         let is_within_store = !self.job.entry.is_folder() && from.is_same_account(&self.job.target);
         if is_within_store && !self.findings.lacks_copy.load(Ordering::Relaxed) {
             match self.copy_within_store(from, target) {
-                Err(error) if error.status() == Some(501) || error.cause == IGNORED_METADATA => {}
+                Err(error) if error.status() == Some(501) => {}
+                Err(error) if error.kind == Kind::IgnoredMetadata => {
+                    return self.upload(from, target, true).map_err(|error| {
+                        if !error.what.is_empty() {
+                            return error;
+                        }
+                        let what = format!(
+                            "`{target}` is stored without the requested metadata, and cannot be replaced"
+                        );
+                        Error { what, ..error }
+                    });
+                }
                 copied => return copied,
             }
         }
+        self.upload(from, target, is_within_store)
+    }
+
+    fn upload(&self, from: &Location, target: &RemotePath, is_within_store: bool) -> Result<()> {
         let is_empty_folder = self.job.entry.is_folder() && self.job.entry.size == 0;
         match self.send(from, target, Route::Read) {
             // In a versioned bucket, SeaweedFS lists empty directories that are no objects.
@@ -247,7 +258,7 @@ impl Transfer<'_> {
         {
             match self.send(from, target, Route::CopyIfPlain) {
                 Err(error) if error.status() == Some(412) => {}
-                Err(error) if error.cause == IGNORED_CONDITION => {
+                Err(error) if error.kind == Kind::IgnoredCondition => {
                     let what = format!("`{target}` may lack its encryption, and is copied again");
                     let remedy = "if its bucket keeps versions, remove the first copy";
                     (self.warn)(&Error { what, remedy, ..error });
@@ -279,7 +290,7 @@ impl Transfer<'_> {
                         (!etag.is_empty()).then(|| Entry { etag, ..Entry::default() });
                     match object.is_none() || outdated::ensure_requested(self.attributes, target) {
                         true => Ok(()),
-                        false => Err(Error::new(IGNORED_METADATA, "")),
+                        false => Err(ignored_metadata()),
                     }
                 },
             )
@@ -292,7 +303,7 @@ impl Transfer<'_> {
                 let (etag, is_checked) = upload::copy(object, target, it, self.attributes)?;
                 self.findings.checks_source.fetch_or(is_checked, Ordering::Relaxed);
                 let is_complete = is_checked || object.has_known_attributes();
-                is_complete.then_some(etag).ok_or_else(|| Error::new(IGNORED_CONDITION, ""))
+                is_complete.then_some(etag).ok_or_else(ignored_condition)
             }),
             (None, None) => {
                 let (chunk, stored) = source.whole()?;
@@ -352,6 +363,16 @@ impl Transfer<'_> {
             Ok(parts)
         }))
     }
+}
+
+fn ignored_metadata() -> Error {
+    let cause = "the store has ignored the requested metadata";
+    Error { kind: Kind::IgnoredMetadata, ..Error::new(cause, "") }
+}
+
+fn ignored_condition() -> Error {
+    let cause = "a node of an earlier release has not checked its source";
+    Error { kind: Kind::IgnoredCondition, ..Error::new(cause, "") }
 }
 
 /// Passes the bytes of a file or an object to `sink`, in order.

@@ -80,7 +80,7 @@ fn are_current(attributes: &Attributes, source: &Location, copy: &Location) -> R
         name.to_ascii_lowercase().starts_with(USER_PREFIX)
             && !metadata.keys().any(|it| it.eq_ignore_ascii_case(name))
     });
-    // A later copy is plain only if its store cannot encrypt, and that run has warned of it.
+    // A later copy may be plain because its store cannot encrypt. Each run would then repeat it.
     let is_exposed = wanted.iter().any(|it| it.kind == Kind::Encryption)
         && actual.header(encryption::HEADER).is_none()
         && written >= modified(&actual);
