@@ -50,7 +50,7 @@ class Case:
         self.is_large = seed % LARGE_PERIOD == 0
         self.state: State = {}
         self.last: Command | None = None
-        self.fresh_names = 0
+        self.seed, self.fresh_names = seed, 0
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -122,7 +122,8 @@ class Case:
 
     def fresh(self, folder: str) -> str:
         self.fresh_names += 1
-        return f"{folder}/new{self.fresh_names}"
+        # SeaweedFS deletes an emptied folder some seconds later, even if a file of the next seed has its name by then.
+        return f"{folder}/new{self.seed}-{self.fresh_names}"
 
     def existing_file(self, root: str) -> str:
         """Or one that does not exist, if the root has none."""

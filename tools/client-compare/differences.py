@@ -13,6 +13,7 @@ from state import (
     HOLD,
     LOCK_MODE,
     META,
+    PART_SIZE,
     PRESERVED,
     STORAGE_CLASS,
     TAGS,
@@ -141,6 +142,8 @@ def needs_update(command: Command, source: Entry, target: Entry) -> bool:
     """Whether the command must not pass over a target of equal content."""
     if not {"--preserve", "--overwrite"} <= set(command.flags):
         return False
+    if is_remote(command.paths[-1]) and not promises.requested(command).items() <= target.attributes.items():
+        return True
     surplus = {name for name in target.attributes if name.startswith(META)} - source.attributes.keys() - promises.requested(command).keys()
     if not all(map(is_remote, command.paths)):
         return mode(source) not in (None, mode(target)) or bool(surplus - {PRESERVED})
@@ -179,6 +182,16 @@ def keeps_attributes(difference: Difference) -> bool:
         return False
     is_requested = difference.name in promises.requested(difference.command) or (difference.name == STORAGE_CLASS and difference.expected)
     return not is_requested and transfer.entry.attributes.get(difference.name) == difference.found
+
+
+def gets_the_standard_class(difference: Difference) -> bool:
+    """A copy in parts gets the standard class. mc copies in one request, in which MinIO hands on a reduced redundancy."""
+    transfer = difference.transfer()
+    if not transfer or difference.is_untouched or (difference.name, difference.expected, difference.found) != (STORAGE_CLASS, "REDUCED_REDUNDANCY", None):
+        return False
+    is_within_store = transfer.source.partition("/")[0] == difference.path.partition("/")[0]
+    is_inherited = transfer.entry.attributes.get(STORAGE_CLASS) == difference.expected and not difference.command.values("--storage-class")
+    return is_within_store and is_inherited and len(transfer.entry.content) > PART_SIZE
 
 
 def stays_encrypted(difference: Difference) -> bool:
@@ -224,7 +237,8 @@ def keeps_leading_slashes(difference: Difference) -> bool:
     if difference.is_attribute:
         # The copy replaces an object of equal content, which mc misses.
         transfer, is_missed = difference.transfer(), difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
-        return bool(transfer and "//" in transfer.source and is_missed and difference.found == (transfer.entry.attributes | promises.requested(command)).get(difference.name))
+        asked = promises.requested(command) | {STORAGE_CLASS: name for name in command.values("--storage-class")}
+        return bool(transfer and "//" in transfer.source and is_missed and difference.found == (transfer.entry.attributes | asked).get(difference.name))
     exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
     is_stray = difference.found is None and difference.path not in difference.basalt.before
     is_moved = command.verb == "mv" and difference.found is None and any(difference.path == one.source for one in exact)
@@ -456,6 +470,7 @@ DELIBERATE: list[Callable[[Difference], bool]] = [
     finds_other_content,
     keeps_attributes,
     stays_encrypted,
+    gets_the_standard_class,
     adds_no_metadata,
     keeps_modes,
     keeps_leading_slashes,

@@ -222,7 +222,7 @@ def requests_are_met(outcome: Outcome) -> Iterator[str]:
     wanted = requested(outcome.command).items()
     for _, path, copy in new_objects(outcome):
         is_reported = outcome.status != 0 and f"`{path}` is stored without the requested metadata" in outcome.errors
-        if any(name == ENCRYPTION or not is_reported for name, _ in wanted - copy.attributes.items()):
+        if any(name in (ENCRYPTION, TAGS) or not is_reported for name, _ in wanted - copy.attributes.items()):
             yield path
 
 

@@ -225,7 +225,8 @@ impl Transfer<'_> {
                             return error;
                         }
                         let what = format!(
-                            "`{target}` is stored without the requested metadata, and cannot be replaced"
+                            "`{target}` is stored without the requested metadata, and may lack its \
+                             retention or encryption too. Remove it, because it cannot be replaced"
                         );
                         Error { what, ..error }
                     });
