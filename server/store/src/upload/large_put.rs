@@ -4,6 +4,7 @@
 //! it needs no more memory than any PUT. As in [`super::streaming`], the resulting object has the
 //! ETag and checksums of the whole body, and an interrupted one is an abandoned upload.
 
+use std::cell::RefCell;
 use std::pin::{Pin, pin};
 
 use basalt_engine::abort_guard::AbortGuard;
@@ -15,6 +16,7 @@ use futures_util::{Stream, StreamExt};
 use super::Uploads;
 use super::assembly::Outcome;
 use super::multipart::PART_NUMBER_MAX;
+use super::multipart::PartOf;
 use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
 use crate::error::{Result, SourceError};
 use crate::object::put::PutPurpose;
@@ -117,11 +119,13 @@ impl Uploads {
             let part_bytes = (self.state.one_payload_bytes_max.get() / PART_DIVISOR)
                 .max(size.div_ceil(PART_NUMBER_MAX.into()))
                 .max(self.state.part_bytes_min);
-            let mut parts = Vec::new();
+            let (mut parts, reserved) = (Vec::new(), RefCell::default());
             while body.taken < size {
                 let (number, bytes) = (parts.len() as u32 + 1, part_bytes.min(size - body.taken));
                 body.part_end += bytes;
-                let part = self.put_part(bucket, key, id, number, bytes, &mut body).await?;
+                let whole = PartOf::Put { start: body.taken, reserved: &reserved };
+                let part =
+                    self.put_part_of(whole, (bucket, key, id), number, bytes, &mut body).await?;
                 parts.push(PartName { number, etag: part.etag.to_string(), checksums: Vec::new() });
             }
             if !body.received.is_empty() || body.source.next().await.transpose()?.is_some() {

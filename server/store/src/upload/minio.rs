@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::multipart::PartOf;
 use super::{UploadLocation, Uploads, id_text, new_id, parse_id};
 use crate::api::{
     BodyDigests, Checksum, ListUploads, ListedPart, ListedUpload, PartName, Source, UploadChecksum,
@@ -220,7 +221,7 @@ impl Uploads {
         (listed, part): (ListedPart, Version),
     ) -> Result<()> {
         let (routed, prepared) =
-            self.prepare_part(bucket, key, id, listed.number, part.size).await?;
+            self.prepare_part(PartOf::Upload, (bucket, key, id), listed.number, part.size).await?;
         if prepared.before.live().is_some() {
             return Ok(());
         }

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use std::cell::RefCell;
+
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId, PayloadId, VersionId};
@@ -37,6 +39,18 @@ pub const PART_BYTES_MIN: u64 = 5 << 20;
 pub const PART_NUMBER_MAX: u32 = 10_000;
 /// Part keys that are cleaned up at the same time.
 const CLEANUPS_IN_FLIGHT: usize = 32;
+
+/// What a part belongs to.
+#[derive(Clone, Copy)]
+pub(super) enum PartOf<'a> {
+    Upload,
+    /// A single PUT, from its byte `start` on. Like any PUT, it holds the quota for versions while it runs,
+    /// so other clients' unfinished parts do not refuse it.
+    Put {
+        start: u64,
+        reserved: &'a RefCell<Vec<QuotaReservation>>,
+    },
+}
 
 /// The state of a part upload that has passed its checks and may read its body.
 pub(super) struct PreparedPart {
@@ -124,8 +138,19 @@ impl Uploads {
         size: u64,
         body: &mut impl Source,
     ) -> Result<Written> {
+        self.put_part_of(PartOf::Upload, (bucket, key, id), number, size, body).await
+    }
+
+    pub(super) async fn put_part_of(
+        &self,
+        whole: PartOf<'_>,
+        (bucket, key, id): (&str, &Bytes, &str),
+        number: u32,
+        size: u64,
+        body: &mut impl Source,
+    ) -> Result<Written> {
         assert!((1..=PART_NUMBER_MAX).contains(&number), "checked by the caller");
-        let (routed, prepared) = self.prepare_part(bucket, key, id, number, size).await?;
+        let (routed, prepared) = self.prepare_part(whole, (bucket, key, id), number, size).await?;
         let staged = routed.stage_part(&prepared, number, size, body).await?;
         let etag = Etag { md5: staged.sums.md5, parts: 0 };
         routed.commit_part(bucket, prepared, staged, size, etag).await
@@ -154,9 +179,8 @@ impl Uploads {
     /// Checks that the upload accepts the part. Also returns the handle that is routed to the upload.
     pub(super) fn prepare_part<'a>(
         &'a self,
-        bucket: &'a str,
-        key: &'a Bytes,
-        id: &'a str,
+        whole: PartOf<'a>,
+        (bucket, key, id): (&'a str, &'a Bytes, &'a str),
         number: u32,
         size: u64,
     ) -> LocalBoxFuture<'a, Result<(Self, PreparedPart)>> {
@@ -169,26 +193,42 @@ impl Uploads {
                 Some(envelope) => Some(self.keyring().unwrap_key(envelope).await?),
                 None => None,
             };
-            routed.check_part_quota(&names, size).await?;
             let part = names.part(number);
             let before = routed.registers().read_key(names.place.set, &part).await?;
-            let added = size.saturating_sub(before.live().map_or(0, Record::size));
-            let part_quota = match added {
-                0 => None,
-                _ => self.buckets().reserve(Allowance::Parts, names.quota, added).await?,
+            let part_quota = match whole {
+                PartOf::Upload => {
+                    // A part that would exceed the quota even as the whole object is rejected.
+                    drop(routed.reserve_for_object(&names, 0..size).await?);
+                    match size.saturating_sub(before.live().map_or(0, Record::size)) {
+                        0 => None,
+                        added => {
+                            self.buckets().reserve(Allowance::Parts, names.quota, added).await?
+                        }
+                    }
+                }
+                PartOf::Put { start, reserved } => {
+                    let more = routed.reserve_for_object(&names, start..start + size).await?;
+                    reserved.borrow_mut().extend(more);
+                    None
+                }
             };
             Ok((routed, PreparedPart { names, upload, part, before, object_key, part_quota }))
         }))
     }
 
-    /// Rejects a part that would exceed the quota even as the whole object.
-    async fn check_part_quota(&self, names: &UploadLocation, size: u64) -> Result<()> {
+    /// Reserves what these `bytes` of the object add to the bucket.
+    async fn reserve_for_object(
+        &self,
+        names: &UploadLocation,
+        bytes: std::ops::Range<u64>,
+    ) -> Result<Option<QuotaReservation>> {
         let mut replaced = 0;
         if names.quota.bytes_max.is_some() && names.versioning != Versioning::Enabled {
             let head = self.registers().read_key(names.place.set, &names.object).await?;
             replaced = replaced_bytes(names.versioning, head.live());
         }
-        self.buckets().reserve_quota(names.quota, size.saturating_sub(replaced)).await.map(drop)
+        let added = bytes.end.saturating_sub(bytes.start.max(replaced));
+        self.buckets().reserve_quota(names.quota, added).await
     }
 
     pub(super) fn commit_part<'a>(

@@ -9,6 +9,8 @@
 //! A body holds one piece in memory, unless it is slow ([`Intake`]). It may wait for write admission
 //! while it holds that reservation, but never the reverse.
 
+use std::cell::RefCell;
+
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::record::{ObjectLockState, RecordExtension};
 use basalt_engine::seam::Spawn;
@@ -17,6 +19,7 @@ use futures_util::future::join;
 
 use super::Uploads;
 use super::assembly::Outcome;
+use super::multipart::PartOf;
 use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
 use crate::encryption::envelope::Envelope;
 use crate::error::{Result, SourceError};
@@ -94,12 +97,13 @@ impl Uploads {
         let (id, envelope) = self.begin(&bucket, &key, new).await?;
         let unfinished = AbortGuard::new(|| self.abort_in_background(&bucket, &key, &id));
         let mut hash = self.stager().hashing().begin_with(etag, false);
-        let mut parts = Vec::new();
+        let (mut parts, reserved) = (Vec::new(), RefCell::default());
         loop {
             hash.push(piece.clone());
             let (number, size) = (parts.len() as u32 + 1, piece.len() as u64);
             let mut bytes = Piece { bytes: BytesSource::new(piece), etag };
-            let putting = self.put_part(&bucket, &key, &id, number, size, &mut bytes);
+            let whole = PartOf::Put { start: pieces.intake.taken() - size, reserved: &reserved };
+            let putting = self.put_part_of(whole, (&bucket, &key, &id), number, size, &mut bytes);
             // Both hashes go along with each other.
             let (part, ()) = join(putting, hash.reach(pieces.intake.taken())).await;
             parts.push(PartName { number, etag: part?.etag.to_string(), checksums: Vec::new() });
@@ -118,6 +122,8 @@ impl Uploads {
             original_time: None,
             external_id: None,
         };
+        // The completion reserves the whole object.
+        drop(reserved);
         let written = self.end_in(&bucket, &key, &id, &parts, condition, outcome).await?;
         unfinished.done();
         Ok(Written { checksums, ..written })

@@ -5,8 +5,11 @@ use std::time::Duration;
 use basalt_fixture::admin::{ROOT, answer, ask};
 use basalt_fixture::requests::{begin, complete, keyed, put_part};
 use basalt_fixture::world::{refused, world};
+use basalt_s3::testing::TestRequest;
 use basalt_store::testing::settle_all;
 use serde_json::json;
+
+use super::unknown_length;
 
 const MIB: usize = 1 << 20;
 
@@ -128,4 +131,36 @@ fn the_parts_of_unfinished_uploads_are_bounded_and_reported() {
     let again = begin(&world, "key", &[]);
     assert_eq!([1, 2].map(|number| part("key", &again, number).status), [200, 200]);
     assert_eq!(complete(&world, "key", &again, &parts).status, 200);
+}
+
+#[test]
+fn unfinished_uploads_do_not_refuse_a_put_of_unknown_length() {
+    let world = world();
+    let quota = json!({"size": 10 * MIB, "quotatype": "hard"}).to_string();
+    let call = ("PUT", "set-bucket-quota?bucket=bucket");
+    assert_eq!(answer(&world, ROOT, call, quota.as_bytes()).status, 200);
+    let abandoned = begin(&world, "abandoned", &[]);
+    let part = |number| put_part(&world, "abandoned", &abandoned, number, &vec![7; 9 * MIB]).status;
+    assert_eq!([1, 2, 3, 4].map(part), [200, 200, 200, 400]);
+    let put = |bytes| {
+        let request = TestRequest::new("PUT", "/bucket/piped", "UNSIGNED-PAYLOAD");
+        unknown_length::put(&world, request, &vec![1; bytes])
+    };
+    refused(&put(11 * MIB), 400, "XMinioAdminBucketQuotaExceeded");
+    assert_eq!(put(9 * MIB).status, 200);
+}
+
+#[test]
+fn a_put_of_unknown_length_holds_the_quota_while_it_runs() {
+    let world = world();
+    let quota = json!({"size": 10 * MIB, "quotatype": "hard"}).to_string();
+    let call = ("PUT", "set-bucket-quota?bucket=bucket");
+    assert_eq!(answer(&world, ROOT, call, quota.as_bytes()).status, 200);
+    let request = |path| TestRequest::new("PUT", path, "UNSIGNED-PAYLOAD");
+    let first = unknown_length::stream(&world, request("/bucket/first"), &vec![1; 9 * MIB]);
+    world.simulation.run_for(Duration::from_secs(1));
+    let second = unknown_length::put(&world, request("/bucket/second"), &vec![2; 9 * MIB]);
+    refused(&second, 400, "XMinioAdminBucketQuotaExceeded");
+    first.send(b"0\r\n\r\n");
+    assert_eq!(world.end(first).status, 200);
 }

@@ -17,7 +17,7 @@ const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 const PIECE: usize = 8 << 20;
 
 /// Sends the head of a request, and these bytes of its body.
-fn stream(world: &World, request: TestRequest, data: &[u8]) -> Pipe {
+pub(crate) fn stream(world: &World, request: TestRequest, data: &[u8]) -> Pipe {
     stream_signed(world, request.sign(), data)
 }
 
