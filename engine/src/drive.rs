@@ -285,9 +285,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// For a drive that returns to a set: keeps replaced payloads until the downloads that other nodes
-    /// serve have announced them again.
+    /// serve have announced them again. Their successors need space too, so the fuller the drive is, the
+    /// smaller is the share of its empty space that they get.
     pub fn expect_readers(&self) {
-        self.state.borrow_mut().readers.expect_announcements(self.runtime.now());
+        let space = self.segment_space();
+        let share = space.empty_bytes as f64 / space.total_bytes as f64;
+        let spare_bytes = (space.empty_bytes as f64 * share) as u64;
+        self.state.borrow_mut().readers.expect_announcements(spare_bytes, self.runtime.now());
     }
 
     /// Whether a download may still need one of the drive's shards.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::format::StoredLocation;
 use crate::index::PayloadLocation;
 use crate::seam::Moment;
-use crate::units::PayloadId;
+use crate::units::{BlockCount, PayloadId};
 
 /// The minimum time a payload is kept after a read. The maximum is twice as long.
 pub const READ_GRACE_PERIOD: Duration = Duration::from_secs(30);
@@ -24,6 +24,9 @@ pub(super) struct Readers {
     turned: Moment,
     /// Until then, downloads may not have announced their payloads to this drive again.
     incomplete_until: Moment,
+    /// The payloads that are kept until then without an announcement, and the space that is left for more.
+    presumed: BTreeSet<PayloadId>,
+    spare_bytes: u64,
 }
 
 impl Readers {
@@ -40,8 +43,8 @@ impl Readers {
         self.recent.contains(&payload) || self.before.contains(&payload)
     }
 
-    pub(super) fn expect_announcements(&mut self, now: Moment) {
-        self.incomplete_until = now.plus(READ_GRACE_PERIOD);
+    pub(super) fn expect_announcements(&mut self, spare_bytes: u64, now: Moment) {
+        (self.incomplete_until, self.spare_bytes) = (now.plus(READ_GRACE_PERIOD), spare_bytes);
     }
 
     /// As [`Self::may_want`], for a stored payload. Small shards have no long downloads.
@@ -51,14 +54,28 @@ impl Readers {
         place: &PayloadLocation,
         now: Moment,
     ) -> bool {
-        let has_runs = matches!(place, PayloadLocation::Stored(StoredLocation::Runs { .. }));
-        has_runs && now < self.incomplete_until || self.may_want(payload, now)
+        match place {
+            _ if self.may_want(payload, now) => true,
+            PayloadLocation::Stored(StoredLocation::Runs { data_blocks, .. }) => {
+                self.presumes_reader(payload, BlockCount(*data_blocks).bytes(), now)
+            }
+            _ => false,
+        }
+    }
+
+    fn presumes_reader(&mut self, payload: PayloadId, bytes: u64, now: Moment) -> bool {
+        if now >= self.incomplete_until {
+            self.presumed.clear();
+        } else if bytes <= self.spare_bytes && self.presumed.insert(payload) {
+            self.spare_bytes -= bytes;
+        }
+        self.presumed.contains(&payload)
     }
 
     /// Whether a read of any payload may still be in progress.
     pub(super) fn may_want_any(&mut self, now: Moment) -> bool {
         self.turn(now);
-        !self.recent.is_empty() || !self.before.is_empty()
+        now < self.incomplete_until || !self.recent.is_empty() || !self.before.is_empty()
     }
 
     fn turn(&mut self, now: Moment) {
@@ -76,6 +93,18 @@ impl Readers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unannounced_payloads_are_kept_within_the_spare_space_and_the_period() {
+        let (mut readers, now) = (Readers::default(), Moment(0));
+        readers.expect_announcements(100, now);
+        let asked = [(1, 60), (2, 60), (1, 60), (3, 40), (4, 1)];
+        let kept = asked.map(|(id, bytes)| readers.presumes_reader(PayloadId(id), bytes, now));
+        assert_eq!(kept, [true, false, true, true, false]);
+        assert!(readers.may_want_any(now));
+        let later = now.plus(READ_GRACE_PERIOD);
+        assert!(!readers.presumes_reader(PayloadId(1), 60, later) && !readers.may_want_any(later));
+    }
 
     #[test]
     fn a_payload_is_wanted_for_one_turn_at_least_and_two_at_most() {

@@ -277,10 +277,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         if drive.map().epoch == crate::lost_set::WAITING {
             self.awaits_quorum.set(true);
         }
-        // A nearly full drive needs the space of replaced payloads for their successors.
-        let space = drive.segment_space();
-        let has_room = space.empty_bytes > space.total_bytes / 4;
-        if drive.map().drive_count() > 1 && drive.payload_count() > 0 && has_room {
+        if drive.map().drive_count() > 1 && drive.payload_count() > 0 {
             drive.expect_readers();
         }
         self.was_open.set(true);
