@@ -2,7 +2,7 @@
 //! outstanding requests that keeps this queue short.
 //!
 //! A set is congested if its drives reply slowly on average, whether the drives, the links or the cores
-//! are busy. There is no limit until then. Queues at equal drives differ by chance, so the long ones
+//! are busy. Until then the only limit is [`DEPTH_MAX`]. Queues at equal drives differ by chance, so the long ones
 //! count too, but only up to a multiple of the majority's: a few slow or hung drives do not congest
 //! a set whose other drives are prompt.
 //!
@@ -25,6 +25,9 @@ const TARGET: Duration = Duration::from_millis(400);
 pub const ADJUST_INTERVAL: Duration = Duration::from_millis(200);
 /// The lowest limit, in requests for each drive.
 const DEPTH_MIN: u32 = 2;
+/// The limit on prompt drives. The bounded queues to other cores and nodes would otherwise refuse
+/// requests before any delay shows.
+const DEPTH_MAX: u32 = 256;
 /// The limit ends when no request has waited for this long.
 const LIMIT_LASTS: Duration = Duration::from_secs(10);
 /// A drive's latency shows the present load for twice its own length, within these bounds.
@@ -39,6 +42,10 @@ const OUTLIER_FACTOR: u32 = 8;
 #[derive(Clone, Debug)]
 pub struct Congestion {
     drives: Vec<DriveLoad>,
+    /// Of all drives.
+    outstanding: u32,
+    /// Until then the drives count as working off their queues.
+    replying_until: Moment,
     limit: Option<Limit>,
     /// Until then some drive may have a delay above the target.
     slow_until: Moment,
@@ -63,15 +70,24 @@ struct Limit {
 impl Congestion {
     pub fn new(drives: usize) -> Self {
         let (drives, never) = (vec![DriveLoad::default(); drives], Moment::default());
-        Self { drives, limit: None, slow_until: never, next_check: never }
+        Self {
+            drives,
+            outstanding: 0,
+            replying_until: never,
+            limit: None,
+            slow_until: never,
+            next_check: never,
+        }
     }
 
     pub fn sent(&mut self, drives: DriveSet) {
         drives.iter().for_each(|drive| self.drives[usize::from(drive.0)].outstanding += 1);
+        self.outstanding += drives.len() as u32;
     }
 
     pub fn answered(&mut self, drive: DriveIndex, class: LatencyClass, sent: Moment, now: Moment) {
         self.failed(drive);
+        self.replying_until = now.plus(TARGET);
         let (average, expires) = &mut self.drives[usize::from(drive.0)].latencies[class as usize];
         let took = now.since(sent);
         *average = if now < *expires { (*average + took) / 2 } else { took };
@@ -84,6 +100,7 @@ impl Congestion {
     /// Records that a request has ended without a latency that says anything about the load.
     pub fn failed(&mut self, drive: DriveIndex) {
         self.drives[usize::from(drive.0)].outstanding -= 1;
+        self.outstanding -= 1;
     }
 
     /// The mean latency of the drives.
@@ -114,17 +131,17 @@ impl Congestion {
 
     /// Whether another request may be sent now.
     pub fn has_room(&mut self, now: Moment) -> bool {
-        if self.limit.is_none() && now >= self.slow_until {
+        let drives = self.drives.len().max(1) as u32;
+        if self.limit.is_none() && now >= self.slow_until && self.outstanding < DEPTH_MAX * drives {
             return true;
         }
-        let outstanding: u32 = self.without_outliers(|drive| drive.outstanding).sum();
-        let depth = outstanding / self.drives.len().max(1) as u32;
+        let depth = self.without_outliers(|drive| drive.outstanding).sum::<u32>() / drives;
         if now >= self.next_check {
             self.next_check = now.plus(ADJUST_INTERVAL);
             self.limit = self.next_limit(depth, now);
         }
         let Some(limit) = self.limit.as_mut().filter(|limit| depth >= limit.depth) else {
-            return true;
+            return depth < DEPTH_MAX || now >= self.replying_until;
         };
         limit.ends_at = now.plus(LIMIT_LASTS);
         false
@@ -197,7 +214,7 @@ mod tests {
     #[test]
     fn slow_drives_limit_nothing_and_extend_no_timeout_unless_they_are_a_majority() {
         for (slow, is_congested) in [(0, false), (8, false), (9, true), (16, true)] {
-            let (mut set, now) = loaded(1_000, slow, 2 * SECOND);
+            let (mut set, now) = loaded(DEPTH_MAX - 1, slow, 2 * SECOND);
             assert_eq!(set.has_room(now), !is_congested, "{slow}");
             let mean = (2 * SECOND * slow as u32 + PROMPT * (DRIVES - slow) as u32) / DRIVES as u32;
             assert_eq!(set.timeout(SECOND, now), if is_congested { 4 * mean } else { SECOND });
@@ -212,6 +229,18 @@ mod tests {
         }
         assert!(!set.has_room(now));
         assert_eq!(set.timeout(SECOND, now), 4 * SECOND);
+    }
+
+    #[test]
+    fn prompt_drives_get_a_bounded_number_of_requests_and_a_hung_node_does_not_use_it_up() {
+        let (mut set, now) = loaded(DEPTH_MAX, 0, SECOND);
+        assert!(!set.has_room(now) && !set.is_overloaded(now));
+        set.answered(DriveIndex(0), LatencyClass::ReadSmall, now, now);
+        assert!(set.has_room(now));
+
+        let (mut set, now) = loaded(10, 0, SECOND);
+        (0..10_000).for_each(|_| set.sent(DriveSet::all(DRIVES / 4)));
+        assert!(set.has_room(now));
     }
 
     #[test]

@@ -37,6 +37,7 @@ pub mod quorum;
 pub mod reachability;
 pub mod reader;
 pub mod redundancy;
+pub mod reply_backlog;
 pub mod service;
 pub mod update;
 pub mod view;

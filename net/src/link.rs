@@ -13,7 +13,7 @@
 
 pub mod heartbeats;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -25,12 +25,14 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Digest, ListEntry, Reply};
-use basalt_engine::seam::{Runtime, WallMs};
+use basalt_engine::seam::{Moment, Runtime, WallMs};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use futures_util::task::AtomicWaker;
 
+use crate::node::NodeIndex;
+use crate::reply_backlog::ReplyBacklog;
 use crate::wire::Malformed;
 use crate::wire::frame::{HEADER_BYTES, Header, Kind};
 use crate::wire::message::{
@@ -151,6 +153,9 @@ struct Shared<R> {
     runtime: R,
     version: u8,
     outgoing: RefCell<VecDeque<Outgoing>>,
+    /// When each [`Reply::Run`] in `outgoing` was queued.
+    runs_queued: RefCell<VecDeque<Moment>>,
+    backlog: OnceCell<(ReplyBacklog, NodeIndex)>,
     writer: AtomicWaker,
     /// Whether [`Link::run`] has ended, after which nothing is sent.
     ended: Cell<bool>,
@@ -178,6 +183,8 @@ impl<R: Runtime> Link<R> {
             runtime,
             version,
             outgoing: RefCell::default(),
+            runs_queued: RefCell::default(),
+            backlog: OnceCell::new(),
             writer: AtomicWaker::new(),
             ended: Cell::new(false),
             side,
@@ -188,6 +195,11 @@ impl<R: Runtime> Link<R> {
             is_writing: Cell::new(false),
         };
         Self { shared: Rc::new(shared) }
+    }
+
+    /// Reports how long the shards for `peer` wait in this connection's queue.
+    pub(crate) fn report_to(&self, backlog: ReplyBacklog, peer: NodeIndex) {
+        self.shared.backlog.get_or_init(|| (backlog, peer));
     }
 
     /// The negotiated protocol version.
@@ -260,6 +272,9 @@ impl<R: Runtime> Link<R> {
     fn queue(&self, outgoing: Outgoing) {
         if self.shared.ended.get() {
             return;
+        }
+        if matches!(outgoing, Outgoing::Answer(_, _, Reply::Run(_))) {
+            self.shared.runs_queued.borrow_mut().push_back(self.shared.runtime.now());
         }
         self.shared.outgoing.borrow_mut().push_back(outgoing);
         self.shared.writer.wake();
@@ -355,6 +370,7 @@ impl<R: Runtime> Link<R> {
                 Some(Outgoing::Frame(kind, packed)) => (kind, packed),
                 Some(Outgoing::Answer(ticket, drive, reply)) => {
                     let answers = gather_answers((ticket, drive, reply), &mut outgoing);
+                    self.note_dequeued(&answers);
                     (Kind::Answers, message::pack_answers(answers))
                 }
             };
@@ -369,6 +385,15 @@ impl<R: Runtime> Link<R> {
             self.shared.heartbeats.borrow_mut().note_sent(self.shared.runtime.now());
         }
         parts
+    }
+
+    fn note_dequeued(&self, answers: &[(u32, DriveIndex, Reply)]) {
+        let runs = answers.iter().filter(|(.., reply)| matches!(reply, Reply::Run(_))).count();
+        let oldest = self.shared.runs_queued.borrow_mut().drain(..runs).next();
+        if let Some((queued, (backlog, peer))) = oldest.zip(self.shared.backlog.get()) {
+            let now = self.shared.runtime.now();
+            backlog.note(*peer, now.since(queued), now);
+        }
     }
 
     async fn write<S: Stream>(&self, stream: &S, parts: &[Bytes]) -> io::Result<()> {

@@ -205,6 +205,10 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         self.shared.reach.changes()
     }
 
+    pub fn reachability(&self) -> &Reachability {
+        &self.shared.reach
+    }
+
     /// Every node but this one.
     pub fn others(&self) -> impl Iterator<Item = NodeIndex> + use<R, D> {
         let this = self.shared.identity.this;

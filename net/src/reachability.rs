@@ -13,6 +13,7 @@ use basalt_engine::seam::{Clock, WallMs};
 use crate::changes::Changes;
 use crate::node::NodeIndex;
 use crate::peer_clocks::{PeerClocks, Source};
+use crate::reply_backlog::ReplyBacklog;
 use crate::wire::handshake::Identity;
 
 /// Peer reachability, shared by the cores of one node through clones.
@@ -23,6 +24,7 @@ pub struct Reachability {
     version_oldest: Arc<AtomicU8>,
     changes: Changes,
     clocks: PeerClocks,
+    reply_backlog: ReplyBacklog,
 }
 
 #[derive(Default)]
@@ -45,6 +47,7 @@ impl Reachability {
             version_oldest: Arc::default(),
             changes: Changes::new(nodes),
             clocks: PeerClocks::new(nodes),
+            reply_backlog: ReplyBacklog::new(nodes),
         }
     }
 
@@ -54,6 +57,10 @@ impl Reachability {
 
     pub fn clocks(&self) -> &PeerClocks {
         &self.clocks
+    }
+
+    pub fn reply_backlog(&self) -> &ReplyBacklog {
+        &self.reply_backlog
     }
 
     /// What the clock of another node shows as of `now`, if that is known.

@@ -16,6 +16,7 @@ use crate::link::heartbeats::Side;
 use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
 use crate::mailbox::Replies;
 use crate::node::NodeIndex;
+use crate::reply_backlog::ReplyBacklog;
 use crate::view::{View, Views};
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
@@ -35,6 +36,10 @@ pub trait Service: 'static {
     /// Passes a peer's [beacon](crate::changes) on. A node that is still starting ignores it.
     /// Earlier releases send no `time`.
     fn beacon(&self, _from: NodeIndex, _has_changed: bool, _time: Option<WallMs>) {}
+    /// A node that is still starting has no downloads, and therefore none.
+    fn reply_backlog(&self) -> Option<ReplyBacklog> {
+        None
+    }
 }
 
 /// Why a connection was not, or is no longer, served.
@@ -137,6 +142,9 @@ async fn serve_trusted<R: Runtime, S: Stream>(
     service: Rc<impl Service>,
 ) -> LinkError {
     let link = Link::new(runtime.clone(), Side::Server, agreed.version);
+    if let Some(backlog) = service.reply_backlog() {
+        link.report_to(backlog, agreed.peer);
+    }
     let answers = link.clone();
     let take = |frame| match frame {
         Frame::Ask(asked) => {

@@ -162,12 +162,12 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
                 },
             );
         }
-        let mut healed_before = 0;
+        let (mut healed_before, mut began) = (0, cluster.world.now());
         // The first half of a period is the warm-up.
         for step in 0..150 {
             if step == 50 {
                 counts.take();
-                healed_before = healed.0.get();
+                (healed_before, began) = (healed.0.get(), cluster.world.now());
             }
             cluster.pass(case.period / 100).await;
             for (at, (_, host)) in cluster.shared.hosts().iter() {
@@ -175,7 +175,9 @@ fn measure(case: Case, clients: usize) -> [f64; 2] {
                 assert!(may_fail || host.offline_reason().is_none(), "{at:?} is offline");
             }
         }
-        let rates = counts.get().map(|count: u32| f64::from(count) / case.period.as_secs_f64());
+        // On a saturated processor, each step ends late.
+        let took = cluster.world.now().since(began).as_secs_f64();
+        let rates = counts.get().map(|count: u32| f64::from(count) / took);
         if case.fault == Fault::Healing {
             let healed = healed.0.get();
             assert!(healed > healed_before, "healing stands still at {healed} objects");
@@ -194,7 +196,10 @@ fn sweep(case: &Case) {
     });
     let [.., [last, refused]] = rates;
     let served = rates.map(|[served, _]| served);
-    let share = last / served.into_iter().fold(0.0, f64::max);
+    // The first load during healing is four times that of healthy disks, and must not hide a peak.
+    let lower = (case.fault == Fault::Healing).then(|| measure(case.clone(), case.clients / 4)[0]);
+    lower.inspect(|rate| println!("{}: {rate:.0} with a quarter of the first load", case.name));
+    let share = last / served.into_iter().chain(lower).fold(0.0, f64::max);
     println!(
         "{}: from {} clients on, {served:.0?} requests a second; {share:.2} of the peak, and {refused:.0} refused",
         case.name, case.clients

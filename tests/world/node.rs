@@ -286,6 +286,7 @@ impl Node {
             let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
             store.sets().start_with_pending(plan.pending_sets);
             if let Some(peers) = &peers {
+                store.payload_io().yield_to_peers(peers.reachability().reply_backlog().clone());
                 local_changes::start(&store, peers, index == 0);
             }
             store.stager().share_long_writes(long_writes.clone());

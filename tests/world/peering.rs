@@ -11,6 +11,7 @@ use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::peers::{Dial, Peers};
 use basalt_net::reachability::Reachability;
+use basalt_net::reply_backlog::ReplyBacklog;
 use basalt_net::service::{self, Service};
 use basalt_net::wire::handshake::{Identity, Secret, Versions};
 use basalt_net::wire::message::{Call, CallAnswer, RequestBatch};
@@ -114,6 +115,10 @@ impl Service for Here {
             });
         }
         replies
+    }
+
+    fn reply_backlog(&self) -> Option<ReplyBacklog> {
+        Some(self.process.reach.reply_backlog().clone())
     }
 
     fn beacon(&self, from: NodeIndex, has_changed: bool, time: Option<WallMs>) {

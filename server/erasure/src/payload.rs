@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_engine::handle::RuntimeHandle;
-use basalt_engine::seam::Moment;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
+use basalt_net::reply_backlog::ReplyBacklog;
 
 use crate::handle::Handle;
 use crate::sets::ErasureSets;
@@ -46,6 +47,8 @@ pub mod window;
 /// Healing gets this many buffers for a set even if the shared memory is full. Queues of offline webhooks can fill it
 /// indefinitely.
 const HEALING_BUFFERS_MIN: usize = 4;
+/// Up to this many downloads on a core leave the connections to its peers their share of the link.
+const FEW_DOWNLOADS: usize = 16;
 
 /// Reads payloads from drives and tiers, and rebuilds their shards.
 pub type PayloadIo = Handle<PayloadState>;
@@ -63,6 +66,9 @@ pub struct PayloadState {
     manifests: RefCell<ManifestCache>,
     read_copies: ReadCopyPolicy,
     shared_reads: OnceCell<Arc<SharedReads>>,
+    /// Each large download on this core holds a clone.
+    downloads: Rc<()>,
+    reply_backlog: OnceCell<ReplyBacklog>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
     tier_stats: RefCell<BTreeMap<String, TierStats>>,
@@ -84,6 +90,8 @@ impl PayloadState {
             manifests: RefCell::default(),
             read_copies: ReadCopyPolicy::default(),
             shared_reads: OnceCell::new(),
+            downloads: Rc::default(),
+            reply_backlog: OnceCell::new(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),
             tier_stats: RefCell::default(),
@@ -127,6 +135,20 @@ impl PayloadIo {
     /// Lets this core's downloads share their reads with the node's others. Call it once.
     pub fn share_reads(&self, node: Arc<SharedReads>) {
         assert!(self.state.shared_reads.set(node).is_ok(), "a core belongs to one node");
+    }
+
+    /// Makes this core's downloads wait while the node's shards for its peers do. Call it once.
+    pub fn yield_to_peers(&self, node: ReplyBacklog) {
+        assert!(self.state.reply_backlog.set(node).is_ok(), "a core belongs to one node");
+    }
+
+    async fn wait_behind_peers(&self) {
+        let are_many = Rc::strong_count(&self.state.downloads) - 1 > FEW_DOWNLOADS;
+        let backlog = self.state.reply_backlog.get().filter(|_| are_many);
+        let delay = backlog.map(|it| it.delay(self.runtime().now()));
+        if let Some(delay) = delay.filter(|it| !it.is_zero()) {
+            Box::pin(self.runtime().sleep(delay)).await;
+        }
     }
 
     /// Opens an account in the node's shared memory.

@@ -32,6 +32,7 @@ use basalt_net::cores::CoreMailbox;
 use basalt_net::mailbox::Replies;
 use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
+use basalt_net::reply_backlog::ReplyBacklog;
 use basalt_net::service::Service;
 use basalt_net::wire::message::RequestBatch;
 use basalt_net::wire::message::call::{
@@ -72,6 +73,10 @@ pub(super) struct RunningPeerService {
 impl Service for RunningPeerService {
     fn ask(&self, asked: RequestBatch) -> Replies {
         self.mailbox.send_to_own(asked.set, asked.requests)
+    }
+
+    fn reply_backlog(&self) -> Option<ReplyBacklog> {
+        Some(self.reach.reply_backlog().clone())
     }
 
     fn beacon(&self, from: NodeIndex, has_changed: bool, time: Option<WallMs>) {

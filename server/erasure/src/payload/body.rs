@@ -68,11 +68,10 @@ impl ObjectBody {
     /// It takes room in memory as it is read, and waits for it. It may share reads with other downloads.
     pub fn with_admission(mut self) -> Self {
         self.turn.admission = Some(self.payload_io.read_budget().clone());
-        let node = self.payload_io.state.shared_reads.get();
-        if let Some((node, (object, span))) = node.zip(self.wanted)
+        if let Some((object, span)) = self.wanted
             && !self.payload_io.is_verifying()
         {
-            self.download = Download::register(node, object, span).map(Rc::new);
+            self.download = Download::register(&self.payload_io, object, span).map(Rc::new);
         }
         self
     }

@@ -348,6 +348,10 @@ impl PayloadReader {
         }
         let next = self.following.take();
         self.prefetch(true);
+        // The shards are requested first, or an overwrite could free them during the wait.
+        if next.is_some() && self.download.is_some() && self.slow_start_bytes().is_none() {
+            self.payload_io.wait_behind_peers().await;
+        }
         Ok(next)
     }
 

@@ -11,6 +11,7 @@
 //! for it, or if its window has expired. A slow client thus delays nobody.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -181,17 +182,24 @@ pub(super) struct Download {
     object: OperationId,
     /// In bytes of the object.
     span: Span,
+    _counted: Rc<()>,
 }
 
 impl Download {
     pub(super) fn register(
-        node: &Arc<SharedReads>,
+        payload_io: &PayloadIo,
         object: OperationId,
         span: Span,
     ) -> Option<Self> {
+        let node = payload_io.state.shared_reads.get()?;
         (span.end - span.start >= DOWNLOAD_BYTES_MIN).then(|| {
             node.with_object(object, |object| object.downloads.push(span));
-            Self { node: Arc::clone(node), object, span }
+            Self {
+                node: Arc::clone(node),
+                object,
+                span,
+                _counted: payload_io.state.downloads.clone(),
+            }
         })
     }
 

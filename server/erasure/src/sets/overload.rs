@@ -67,7 +67,7 @@ impl SetLoad {
 
     pub(super) fn answered_at(&self, question: &BatchInfo, drive: DriveIndex, now: Moment) {
         self.congestion.borrow_mut().answered(drive, question.work, question.sent, now);
-        self.wake_first();
+        self.wake_for_room();
     }
 
     fn has_room(&self) -> bool {
@@ -103,6 +103,13 @@ impl SetLoad {
         self.pace.set(((mean * (AVERAGED - 1) + now.since(last.max(since))) / AVERAGED, now));
     }
 
+    /// Most replies make no room, and a busy core should not poll a waiter for each.
+    fn wake_for_room(&self) {
+        if !self.waiters.borrow().is_empty() && self.has_room() {
+            self.wake_first();
+        }
+    }
+
     fn wake_first(&self) {
         if let Some((_, first)) = self.waiters.borrow().first_key_value() {
             first.waker.wake_by_ref();
@@ -133,7 +140,7 @@ impl ReplyObserver for SetLoad {
 
     fn unanswered(&self, _: &BatchInfo, drive: DriveIndex) {
         self.congestion.borrow_mut().failed(drive);
-        self.wake_first();
+        self.wake_for_room();
     }
 }
 
