@@ -189,7 +189,7 @@ def gets_the_standard_class(difference: Difference) -> bool:
     transfer = difference.transfer()
     if not transfer or difference.is_untouched or (difference.name, difference.expected, difference.found) != (STORAGE_CLASS, "REDUCED_REDUNDANCY", None):
         return False
-    is_within_store = transfer.source.partition("/")[0] == difference.path.partition("/")[0]
+    is_within_store = difference.path != transfer.source and transfer.source.partition("/")[0] == difference.path.partition("/")[0]
     is_inherited = transfer.entry.attributes.get(STORAGE_CLASS) == difference.expected and not difference.command.values("--storage-class")
     return is_within_store and is_inherited and len(transfer.entry.content) > PART_SIZE
 

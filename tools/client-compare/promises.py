@@ -220,9 +220,13 @@ def requested(command: Command) -> Fields:
 def requests_are_met(outcome: Outcome) -> Iterator[str]:
     """A new object has the metadata, tags and encryption that the command asks for. Only missing metadata may be reported instead."""
     wanted = requested(outcome.command).items()
-    for _, path, copy in new_objects(outcome):
-        is_reported = outcome.status != 0 and f"`{path}` is stored without the requested metadata" in outcome.errors
-        if any(name in (ENCRYPTION, TAGS) or not is_reported for name, _ in wanted - copy.attributes.items()):
+    for transfer, path, copy in new_objects(outcome):
+        # The store's own copy has kept the source's metadata, and the store has refused the upload that should replace it.
+        is_within_store = transfer.source.partition("/")[0] == path.partition("/")[0]
+        is_refused = outcome.status != 0 and "(the copy needs its " in outcome.errors
+        is_reported = is_within_store and is_refused and f"`{path}` is stored without the requested metadata" in outcome.errors
+        lacking = [name for name, _ in wanted - copy.attributes.items()]
+        if any(not is_reported or name in (ENCRYPTION, TAGS) or copy.attributes.get(name) != transfer.entry.attributes.get(name) for name in lacking):
             yield path
 
 
