@@ -237,7 +237,7 @@ def keeps_leading_slashes(difference: Difference) -> bool:
     if difference.is_attribute:
         # The copy replaces an object of equal content, which mc misses.
         transfer, is_missed = difference.transfer(), difference.mc.before.get(difference.path) == difference.mc.after.get(difference.path)
-        asked = promises.requested(command) | {STORAGE_CLASS: name for name in command.values("--storage-class")}
+        asked = promises.requested(command) | dict(zip([STORAGE_CLASS], command.values("--storage-class"), strict=False))
         return bool(transfer and "//" in transfer.source and is_missed and difference.found == (transfer.entry.attributes | asked).get(difference.name))
     exact = [one for one in odd if any("//" in path for path in promises.at(difference.basalt, one))]
     is_stray = difference.found is None and difference.path not in difference.basalt.before
