@@ -480,6 +480,7 @@ fn seeds_that_were_found_stay_good() {
                 check_bit_rot(seed);
                 continue;
             }
+            "backup-moves" => world::backup::moves::run(seed),
             "node" => world::run(seed),
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::generation::{is_end, steady};
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::request::{Certificate, Digest, Reply, Request, SlotDigest};
+use basalt_engine::request::{Certificate, Digest, Refusal, Reply, Request, SlotDigest};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Key, Keyspace, OperationId, SetIndex, Slot, VersionId,
@@ -250,7 +250,7 @@ impl InvariantChecker {
         self.answers += 1;
         let said = match reply {
             // The drive has rejoined without its keys while the request was waiting.
-            Reply::Digest(digest)
+            Reply::Digest(digest) | Reply::Refused { refusal: Refusal::OldEpoch(_), digest }
                 if !speaker.voting && steady(digest.generation) > steady(asked.generation) =>
             {
                 Said::default()

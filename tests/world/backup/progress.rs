@@ -2,6 +2,7 @@
 
 use basalt_engine::record::{Kind, Layout};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
+use basalt_net::layout::PARTITIONS;
 use basalt_store::register::range::Range;
 use basalt_store::{Result, StorageClass};
 use futures_util::future::try_join_all;
@@ -72,11 +73,11 @@ impl Move {
     pub(super) async fn moves_keys(self, store: &SimStore) -> Result<bool> {
         let assignment = store.registers().current_assignment().await?;
         let (counts, moves) = (assignment.counts(), assignment.moves());
-        Ok(match self {
-            _ if !moves.is_empty() => moves.iter().any(|one| one.is_open),
-            Self::Rebalance => counts.get(1).is_some_and(|count| *count > 0),
-            _ => counts[usize::from(SOURCE.0)] == 0,
-        })
+        let unopened = moves.iter().filter(|one| !one.is_open).map(|one| one.partitions.len());
+        // A move has several steps, and the target keeps the partitions of earlier ones.
+        let at_first = if self == Self::Decommission { PARTITIONS / 2 } else { 0 };
+        let least = usize::from(at_first) + unopened.sum::<usize>();
+        Ok(counts.get(1).is_some_and(|count| usize::from(*count) > least))
     }
 
     /// `is_ordered` says whether the operator has done what starts the move.
@@ -93,9 +94,11 @@ impl Move {
                 self.moves_keys(store).await?,
                 awaited > 0 || assignment.has_moves_left() || has_forwarded_data(store).await?,
             ),
-            Self::Decommission | Self::Reshape => {
-                (self.moves_keys(store).await?, assignment.decommission().is_some())
-            }
+            Self::Decommission | Self::Reshape => (
+                self.moves_keys(store).await?,
+                assignment.decommission().is_some()
+                    || assignment.counts()[usize::from(SOURCE.0)] > 0,
+            ),
             Self::Overflow => {
                 let has_work = awaited > 0 || overflow::remaining(store).await?.is_some();
                 (is_ordered || has_work, has_work)
