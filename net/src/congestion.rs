@@ -25,8 +25,7 @@ const TARGET: Duration = Duration::from_millis(400);
 pub const ADJUST_INTERVAL: Duration = Duration::from_millis(200);
 /// The lowest limit, in requests for each drive.
 const DEPTH_MIN: u32 = 2;
-/// The limit on prompt drives. The bounded queues to other cores and nodes would otherwise refuse
-/// requests before any delay shows.
+/// The limit on prompt drives. With twice as many, writes fail on saturated cores before any delay shows.
 const DEPTH_MAX: u32 = 256;
 /// The limit ends when no request has waited for this long.
 const LIMIT_LASTS: Duration = Duration::from_secs(10);

@@ -36,7 +36,7 @@ pub trait Service: 'static {
     /// Passes a peer's [beacon](crate::changes) on. A node that is still starting ignores it.
     /// Earlier releases send no `time`.
     fn beacon(&self, _from: NodeIndex, _has_changed: bool, _time: Option<WallMs>) {}
-    /// A node that is still starting has no downloads, and therefore none.
+    /// Where connections report how long their shards wait. `None` while the node starts.
     fn reply_backlog(&self) -> Option<ReplyBacklog> {
         None
     }

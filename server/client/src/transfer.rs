@@ -226,7 +226,7 @@ impl Transfer<'_> {
                         }
                         let what = format!(
                             "`{target}` is stored without the requested metadata, and may lack its \
-                             retention or encryption too. Its replacement failed, so remove it"
+                             retention or encryption too. Its replacement failed"
                         );
                         Error { what, ..error }
                     });
