@@ -25,7 +25,8 @@ const TARGET: Duration = Duration::from_millis(400);
 pub const ADJUST_INTERVAL: Duration = Duration::from_millis(200);
 /// The lowest limit, in requests for each drive.
 const DEPTH_MIN: u32 = 2;
-/// The limit on prompt drives. With twice as many, writes fail on saturated cores before any delay shows.
+/// The limit on prompt drives. With twice as many, saturated cores fill the drives' journal queues before any
+/// delay shows, and writes fail.
 const DEPTH_MAX: u32 = 256;
 /// The limit ends when no request has waited for this long.
 const LIMIT_LASTS: Duration = Duration::from_secs(10);

@@ -165,9 +165,10 @@ impl ErasureSets {
         self.state.latencies.loads.iter().all(is_free)
     }
 
-    /// Whether work may be sent to the set without [`Self::wait_for_room`].
+    /// Whether work may be sent to the set without [`Self::wait_for_room`]. While the drives reply promptly,
+    /// only new requests wait: the cores are busy then, and a second wait would cost them more time.
     pub(crate) fn has_room(&self, set: SetIndex) -> bool {
-        self.load(set).is_free()
+        self.load(set).is_free() || !self.is_overloaded(set)
     }
 
     /// For work that has begun. The caller sends its requests before it awaits anything else.
