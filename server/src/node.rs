@@ -73,6 +73,7 @@ use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
+use basalt_store::payload::long_reads::LongReads;
 use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_store::staging::long_writes::LongWrites;
@@ -245,6 +246,7 @@ pub fn run(
         locked_secrets: Arc::default(),
         warnings,
         long_writes: LongWrites::default(),
+        long_reads: LongReads::default(),
         clock: OnceLock::new(),
         owners,
         silences: StallDetector::default(),
@@ -313,6 +315,7 @@ struct Shared {
     locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
     warnings: Warnings,
     long_writes: LongWrites,
+    long_reads: LongReads,
     clock: OnceLock<NodeClock>,
     initial_buckets: Arc<server::InitialBuckets>,
     reads: Arc<SharedReads>,
@@ -437,6 +440,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     store.sets().start_with_pending(shared.plan.pending_sets);
     store.sets().share_warnings(shared.warnings.clone());
     store.stager().share_long_writes(shared.long_writes.clone());
+    store.payload_io().share_long_reads(shared.long_reads.clone());
     store.set_shared_memory(shared.config.shared_memory.clone());
     store.payload_io().share_reads(Arc::clone(&shared.reads));
     store.minio().allow_random_etags(shared.config.settings.skips_md5);

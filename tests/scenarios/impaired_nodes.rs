@@ -8,6 +8,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_store::warnings::Warning;
 use basalt_store::{Body, Error, ObjectInfo, Span};
+use basalt_world::contract::checked_restarts::{await_readiness, may_stop};
 use basalt_world::monitor::{connectivity, inventory};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, body, tell};
@@ -120,9 +121,14 @@ fn a_download_survives_an_overwrite_and_the_stop_of_any_other_node() {
     }
 }
 
-#[test]
-fn a_download_survives_an_overwrite_between_two_restarts() {
-    let setting = Setting { drives: 8, parity: 2, ..four_by_four() };
+/// Begins a download while node 2 is offline, and brings that node back. `between` must overwrite the object,
+/// and returns whether node 3 may stop.
+fn download_across_restarts(
+    is_full: bool,
+    between: impl AsyncFn(&ScriptedCluster) -> bool + 'static,
+) {
+    let segments = if is_full { 14 } else { 1000 };
+    let setting = Setting { drives: 8, parity: 2, segments, ..four_by_four() };
     tell(7, setting, async move |cluster| {
         let ScriptedCluster { machine, shared, .. } = cluster;
         cluster.put("key", 26 * MIB).await.unwrap();
@@ -133,13 +139,47 @@ fn a_download_survives_an_overwrite_between_two_restarts() {
         let mut received = download.next().await.unwrap().unwrap().to_vec();
         cluster.recover().await;
         cluster.pass(3 * SECOND).await;
-        cluster.put("key", 3).await.unwrap();
-        cluster.pass(2 * SECOND).await;
-        processes::kill(machine, shared, 3, false);
+        let stops = between(cluster).await;
+        if stops {
+            processes::kill(machine, shared, 3, false);
+        }
         while let Some(piece) = download.next().await.expect("the download goes on") {
             received.extend_from_slice(&piece);
         }
         assert!(received == body(1, 26 * MIB));
+        drop(download);
+        assert!(stops || may_stop(cluster, 3, None).await, "the download has ended");
+    });
+}
+
+async fn overwrite(cluster: &ScriptedCluster) {
+    cluster.put("key", 3).await.unwrap();
+    cluster.pass(2 * SECOND).await;
+}
+
+#[test]
+fn a_download_survives_an_overwrite_between_two_restarts() {
+    download_across_restarts(false, async |cluster| {
+        overwrite(cluster).await;
+        true
+    });
+}
+
+#[test]
+fn a_full_node_knows_the_downloads_once_it_is_ready() {
+    download_across_restarts(true, async |cluster| {
+        await_readiness(cluster, 2).await;
+        overwrite(cluster).await;
+        true
+    });
+}
+
+#[test]
+fn a_node_may_not_stop_while_a_download_lacks_the_shards_of_the_previous_one() {
+    download_across_restarts(true, async |cluster| {
+        overwrite(cluster).await;
+        assert!(!may_stop(cluster, 3, None).await);
+        false
     });
 }
 

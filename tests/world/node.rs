@@ -29,6 +29,7 @@ use basalt_net::quorum::Quorums;
 use basalt_net::reachability::Reachability;
 use basalt_net::view::View;
 use basalt_net::wire::handshake::{ChannelKind, topology_hash};
+use basalt_store::payload::long_reads::LongReads;
 use basalt_store::payload::sharing::SharedReads;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_store::staging::long_writes::LongWrites;
@@ -262,7 +263,7 @@ impl Node {
             lost_after: machine.lost_after,
             admitted_bytes_max: machine.admitted_bytes_max,
         };
-        let long_writes = LongWrites::default();
+        let (long_writes, long_reads) = (LongWrites::default(), LongReads::default());
         let reach = process.reach.clone();
         let shared_reads = SharedReads::new(&SharedMemory::new(4 * machine.admitted_bytes_max));
         let store = |(index, core): (usize, &SimRuntime)| {
@@ -290,6 +291,7 @@ impl Node {
                 local_changes::start(&store, peers, index == 0);
             }
             store.stager().share_long_writes(long_writes.clone());
+            store.payload_io().share_long_reads(long_reads.clone());
             store.payload_io().set_job_transport(jobs);
             store.payload_io().share_reads(shared_reads.clone());
             if let Some(files) = &machine.minio {

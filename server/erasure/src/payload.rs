@@ -32,6 +32,7 @@ mod decode;
 pub mod delegation;
 pub mod heal;
 pub mod layout;
+pub mod long_reads;
 mod manifest_cache;
 mod manifests;
 pub mod minio;
@@ -68,6 +69,7 @@ pub struct PayloadState {
     shared_reads: OnceCell<Arc<SharedReads>>,
     /// Each large download on this core holds a clone.
     downloads: Rc<()>,
+    long_reads: RefCell<long_reads::LongReads>,
     reply_backlog: OnceCell<ReplyBacklog>,
     tier_transport: RefCell<Option<TierTransport>>,
     tier_budgets: TierBudgets,
@@ -91,6 +93,7 @@ impl PayloadState {
             read_copies: ReadCopyPolicy::default(),
             shared_reads: OnceCell::new(),
             downloads: Rc::default(),
+            long_reads: RefCell::default(),
             reply_backlog: OnceCell::new(),
             tier_transport: RefCell::default(),
             tier_budgets: TierBudgets::new(budget_bytes),

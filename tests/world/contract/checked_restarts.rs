@@ -99,7 +99,7 @@ async fn restart(cluster: &ScriptedCluster, prng: &mut Prng, node: usize) {
     processes::all_serve(shared, world, WAIT_MAX).await;
 }
 
-async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
+pub async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
     let node = cluster.shared.nodes.borrow()[number].clone().expect("it serves");
     let (places, snapshot) =
         (inventory(&cluster.machine, number), Rc::<RefCell<SetsSnapshot>>::default());
@@ -112,7 +112,7 @@ async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
 }
 
 /// The check for one drive of the node, or else for all of it.
-async fn may_stop(
+pub async fn may_stop(
     cluster: &ScriptedCluster,
     number: usize,
     drive: Option<(SetIndex, DriveIndex)>,

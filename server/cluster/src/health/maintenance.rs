@@ -4,7 +4,7 @@
 //! STANDARD, which have all their shards. Any other acknowledged version is unsettled on one of the voting drives
 //! that remain, because a read quorum meets every write quorum. The shards of these versions are counted one by one.
 //! MinIO's unconverted objects need a read quorum of the drives that have their files.
-//! [`peer_check`] adds what the other nodes reach, and their writes in flight.
+//! [`peer_check`] adds what the other nodes reach, and their uploads and downloads.
 //! The work is bounded by [`UNSETTLED_MAX`] keys for each set and by [`DEADLINE`]; beyond either, the node has to stay.
 
 use std::time::Duration;
@@ -73,7 +73,9 @@ impl MaintenanceBlocker {
             Self::PeerQuorum(node) => {
                 format!("node {node} reaches no write quorum without {stopping}")
             }
-            Self::Writes(node) => format!("an upload through node {node} needs {stopping}"),
+            Self::Writes(node) => {
+                format!("an upload or download through node {node} needs {stopping}")
+            }
             Self::SilentPeer(node) => format!("node {node} did not answer the check"),
             Self::Timeout => format!("the check did not finish within {} s", DEADLINE.as_secs()),
         }
@@ -108,7 +110,7 @@ pub async fn check_drives(
     let checks = async {
         check_without(store, places, last, stopping, call).await?;
         let here = &places.nodes[usize::from(places.this.0)].endpoint;
-        match store.stager().has_write_that_needs(stopping).await {
+        match store.stager().has_transfer_that_needs(stopping).await {
             true => Err(MaintenanceBlocker::Writes(here.clone())),
             false => Ok(()),
         }

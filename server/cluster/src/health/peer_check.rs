@@ -1,5 +1,5 @@
 //! The part of the maintenance check that only other nodes can answer: whether they can do without some
-//! drives. Each must reach a write quorum without them, and have no write in flight that needs them.
+//! drives. Each must reach a write quorum without them, and have no upload or download that needs them.
 
 use std::collections::BTreeSet;
 
@@ -56,8 +56,8 @@ pub async fn report_writes(store: Store, name: String) -> CallAnswer {
         all.filter(|position| drives.contains(&(set, *position))).collect()
     };
     let answer = match question {
-        AWAIT => store.stager().has_write_that_awaits(of_set).await,
-        _ => store.stager().has_write_that_needs(of_set).await,
+        AWAIT => store.stager().has_transfer_that_awaits(of_set).await,
+        _ => store.stager().has_transfer_that_needs(of_set).await,
     };
     CallAnswer::Report(answer.to_string())
 }

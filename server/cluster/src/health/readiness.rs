@@ -59,7 +59,8 @@ impl Readiness {
         }
     }
 
-    /// Whether an upload through a peer has yet to rebuild the shards that this node lost in its restart.
+    /// Whether an upload through a peer has yet to rebuild the shards that this node lost in its restart, or a
+    /// download lacks them. The question also makes the peers announce their downloads to this node's drives.
     async fn is_awaited_by_writes(
         &self,
         inventory: &DeploymentInventory,

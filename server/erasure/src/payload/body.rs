@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_engine::drive::READ_GRACE_PERIOD;
@@ -15,6 +16,7 @@ use futures_util::future::{Either, LocalBoxFuture, join};
 
 use super::PayloadIo;
 use super::layout::Content;
+use super::long_reads::LongRead;
 use super::minio::{MinioBody, StoredObserver};
 use super::prefetch::Prefetched;
 use super::read::early::EarlyRequests;
@@ -46,6 +48,7 @@ pub struct ObjectBody {
     kept: Option<Moment>,
     /// When they last confirmed it.
     confirmed: Option<Moment>,
+    listed: Option<LongRead>,
     turn: ReadAdmission,
     /// The operation of the record and the bytes of its object, if they are on the drives.
     wanted: Option<(OperationId, Span)>,
@@ -98,6 +101,7 @@ impl ObjectBody {
             prefetched: Prefetched::default(),
             kept: None,
             confirmed: None,
+            listed: None,
             turn: ReadAdmission::default(),
             wanted: None,
             download: None,
@@ -324,9 +328,10 @@ impl ObjectBody {
     }
 
     /// Has drives keep what is still to come. Whether it is there.
-    fn keep(&self) -> impl Future<Output = bool> + use<> {
-        let (payloads, payload_io) = (self.payloads(), self.payload_io.clone());
-        async move { payload_io.sets().keep(payloads.into_iter()).await }
+    fn keep(&mut self) -> impl Future<Output = bool> + use<> {
+        let (payloads, payload_io) = (Arc::<[_]>::from(self.payloads()), self.payload_io.clone());
+        self.listed = Some(payload_io.add_long_read(payloads.clone()));
+        async move { payload_io.sets().keep(payloads.iter().cloned()).await }
     }
 
     /// Those of which bytes are still to come.
@@ -343,7 +348,8 @@ impl ObjectBody {
         let now = self.payload_io.runtime().now();
         if self.kept.is_some_and(|kept| now.since(kept) >= KEEP_AGAIN) {
             self.kept = Some(now);
-            self.payload_io.runtime().spawn(self.keep().map(drop));
+            let keeping = self.keep();
+            self.payload_io.runtime().spawn(keeping.map(drop));
         }
     }
 

@@ -252,7 +252,7 @@ pub(super) async fn unsealed_on(
     (with, without)
 }
 
-async fn ask(
+pub(super) async fn ask(
     stager: &Stager,
     (set, drives): (SetIndex, DriveSet),
     request: Request,
