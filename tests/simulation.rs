@@ -33,6 +33,7 @@ const CONTRACT: u64 = 45;
 const GROWING: u64 = 220;
 const DECOMMISSIONS: u64 = 100;
 const RESHAPES: u64 = 60;
+const FULL_MOVES: u64 = 40;
 const WIDENING: u64 = 30;
 /// Four for each kind of move.
 const BACKED_UP_MOVES: u64 = 24;
@@ -336,6 +337,11 @@ fn a_reshape_holds_the_invariants() {
 }
 
 #[test]
+fn a_move_from_full_drives_ends() {
+    hold("a_move_from_full_drives_ends", FULL_MOVES, world::full_moves::run);
+}
+
+#[test]
 fn a_pool_is_reshaped_by_a_rolling_restart() {
     hold("a_pool_is_reshaped_by_a_rolling_restart", ROLLING, world::rolling::run_reshape);
 }
@@ -491,6 +497,7 @@ fn seeds_that_were_found_stay_good() {
             "growing" => growing(seed),
             "decommission" => decommission::run(seed),
             "reshape" => world::reshape::run(seed),
+            "full-moves" => world::full_moves::run(seed),
             "rolling-reshape" => world::rolling::run_reshape(seed),
             "widening" => world::widening::run(seed),
             "churning" => churning(seed),

@@ -357,6 +357,10 @@ impl Record {
     pub fn needs_payload(&self) -> bool {
         self.payload_count() > 0 && !matches!(self.kind(), Kind::Lost | Kind::Relocated)
     }
+    /// Whether the version is lost, but still lists the payloads that a returning drive could complete.
+    pub fn may_be_found_again(&self) -> bool {
+        self.kind() == Kind::Lost && self.payload_count() > 0
+    }
     #[inline]
     pub fn payload(&self, index: usize) -> Layout {
         Layout::read(self.payload_slice(index))

@@ -179,6 +179,8 @@ pub enum Request {
         payload: PayloadId,
         first_block: u64,
         blocks: u64,
+        /// Whether the drive keeps the payload for further reads, even if its record is replaced.
+        keeps: bool,
     },
     ReadSmall {
         payload: PayloadId,

@@ -22,6 +22,7 @@ pub mod contract;
 mod convergence;
 pub mod decommission;
 pub mod degraded;
+pub mod full_moves;
 pub mod history;
 pub mod inspect;
 pub mod invariants;

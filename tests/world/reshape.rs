@@ -131,9 +131,9 @@ async fn limit_room(mut client: Client, seed: u64) {
         }
     };
     for turn in (0..TURNS_WITH_LITTLE_ROOM).rev() {
-        // The margin is 1/16 of a drive for one source, and 1/8 for the others.
+        // Copies always leave 1/128 of a drive free for one source, and 1/64 for the others.
         let (room, factor) =
-            (prng.below(ROOM_BYTES_MAX) >> prng.below(8), [16, 16, 8][prng.index(3)]);
+            (prng.below(ROOM_BYTES_MAX) >> prng.below(8), [128, 128, 64][prng.index(3)]);
         let size = move |free: u64| match turn {
             0 => real_bytes,
             _ => real_bytes.max(free.saturating_sub(room) * factor),

@@ -122,8 +122,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Release { payload } => self.free(payload, |_| true).await,
             Request::Holds { payloads } => self.holds(&payloads).await,
             Request::Keep { payloads } => self.keep(&payloads).await,
-            Request::ReadRun { payload, first_block, blocks } => {
-                self.read_run(payload, first_block, blocks).await
+            Request::ReadRun { payload, first_block, blocks, keeps } => {
+                self.read_run(payload, first_block, blocks, keeps).await
             }
             Request::DoubtShard { payload, key } => self.mark_shard_corrupt(payload, key).await,
             Request::List(request) => {

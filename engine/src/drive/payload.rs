@@ -226,6 +226,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         payload: PayloadId,
         first_block: u64,
         blocks: u64,
+        keeps: bool,
     ) -> Result<Reply> {
         self.load_payload_row(payload).await?;
         let (run, from) = (first_block / RUN_BLOCKS, first_block % RUN_BLOCKS);
@@ -247,7 +248,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let start = block_of(extents, checksum_block(run));
             let run_blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
             let mutation = held.map_or(0, |held| held.mutation);
-            if !is_last {
+            if keeps && !is_last {
                 state.readers.note(payload, self.runtime.now());
             }
             let cached = match from {

@@ -63,6 +63,11 @@ fn capacity_beside(spare_percent: u64, held_bytes: u64, free_bytes: u64, sharing
     held_bytes.max(own - own / 100 * spare_percent)
 }
 
+/// The bytes that a new drive can hold before the old one in its directory, which has `twin_bytes`, frees any.
+pub fn first_capacity_bytes(free_bytes: u64, twin_bytes: u64) -> u64 {
+    capacity_with_twin(SPARE_PERCENT, 0, free_bytes, twin_bytes)
+}
+
 /// As [`capacity_beside`], if a twin takes `twin_bytes` of the same share. The two leave the spare together.
 /// A new drive may take half of it, because the old one frees space only once both are formatted.
 fn capacity_with_twin(

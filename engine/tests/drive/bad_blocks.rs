@@ -85,7 +85,9 @@ async fn lost_payloads(drive: &Rc<SimDrive>) -> BTreeSet<u128> {
         lost.insert(id);
     }
     let payload = PayloadId(IN_RUNS);
-    let is_whole = match drive.handle(Request::ReadRun { payload, first_block: 0, blocks: 3 }).await
+    let is_whole = match drive
+        .handle(Request::ReadRun { payload, first_block: 0, blocks: 3, keeps: true })
+        .await
     {
         Reply::Run(read) => RunChecksums::parse(&read.buffer[..BLOCK_BYTES])
             .is_ok_and(|checksums| checksums.verify(&read.buffer[BLOCK_BYTES..]).is_ok()),

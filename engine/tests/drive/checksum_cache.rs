@@ -36,7 +36,10 @@ async fn stage(drive: &Rc<SimDrive>, shard: usize) {
 /// Reads to the end of the shard, which leaves no read lease. Returns false for a corrupt checksum block.
 async fn read(drive: &Rc<SimDrive>, shard: usize, first_block: u64) -> bool {
     let blocks = BLOCKS - first_block;
-    match drive.handle(Request::ReadRun { payload: PAYLOAD, first_block, blocks }).await {
+    match drive
+        .handle(Request::ReadRun { payload: PAYLOAD, first_block, blocks, keeps: true })
+        .await
+    {
         Reply::Run(read) => {
             let data = &read.buffer[read.data_start_blocks as usize * BLOCK_BYTES..];
             assert_eq!(verify_blocks(PAYLOAD, shard, first_block, data, &read.checksums), Ok(()));

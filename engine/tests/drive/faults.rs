@@ -332,7 +332,8 @@ fn wrong_payload_is_found_when_it_is_read_or_verified() {
     with_drive(&disk, 3, |drive, _| async move {
         check_run(&drive, PayloadId(3), 5).await;
         // The checksum block never landed: the drive sees it by itself.
-        let read = Request::ReadRun { payload: PayloadId(4), first_block: 0, blocks: 5 };
+        let read =
+            Request::ReadRun { payload: PayloadId(4), first_block: 0, blocks: 5, keeps: true };
         let reply = drive.handle(read).await;
         assert!(matches!(reply, Reply::Failed(Error::Corrupt { .. })), "{reply:?}");
         let mark_corrupt = Request::DoubtShard { payload: PayloadId(4), key: key("unknown") };

@@ -403,7 +403,7 @@ fn a_shard_longer_than_a_segment_reads_back_in_any_piece() {
             check_piece(&drive, payload, first_block, count, &data).await;
         }
         for (first_block, count) in [(250, 10), (1290, 11), (1300, 1), (0, 0), (0, 257)] {
-            let read = Request::ReadRun { payload, first_block, blocks: count };
+            let read = Request::ReadRun { payload, first_block, blocks: count, keeps: true };
             let reply = drive.handle(read).await;
             assert!(matches!(reply, Reply::Failed(Error::Limit { .. })), "{reply:?}");
         }
@@ -423,7 +423,7 @@ async fn check_piece(
     blocks: u64,
     data: &[u8],
 ) {
-    let reply = drive.handle(Request::ReadRun { payload, first_block, blocks }).await;
+    let reply = drive.handle(Request::ReadRun { payload, first_block, blocks, keeps: true }).await;
     let Reply::Run(read) = reply else { panic!("{first_block}, {blocks}: {reply:?}") };
     let start = read.data_start_blocks as usize * BLOCK_BYTES;
     let found = &read.buffer[start..start + blocks as usize * BLOCK_BYTES];

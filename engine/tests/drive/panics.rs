@@ -127,7 +127,7 @@ async fn work<R: Runtime>(drive: &Rc<Drive<R, Panicking>>, runtime: &R) -> Vec<u
             Request::StageOpen { payload, key, operation, length_blocks: 6 },
             Request::StageWrite { payload, run: 0, buffer: run_buffer(payload, 6, 0).into() },
             Request::StageSeal { payload },
-            Request::ReadRun { payload, first_block: 0, blocks: 6 },
+            Request::ReadRun { payload, first_block: 0, blocks: 6, keeps: true },
             Request::ReadSmall { payload: PayloadId(1) },
         ] {
             let failed = matches!(drive.handle(request).await, Reply::Failed(_));

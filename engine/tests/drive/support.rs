@@ -281,7 +281,7 @@ pub(crate) async fn stage_run(
 
 /// Reads a shard of one run and compares every byte.
 pub(crate) async fn check_run(drive: &Rc<SimDrive>, payload: PayloadId, blocks: u64) {
-    match drive.handle(Request::ReadRun { payload, first_block: 0, blocks }).await {
+    match drive.handle(Request::ReadRun { payload, first_block: 0, blocks, keeps: true }).await {
         Reply::Run(read) => {
             let start = read.data_start_blocks as usize * BLOCK_BYTES;
             let data = &read.buffer[start..start + blocks as usize * BLOCK_BYTES];

@@ -91,7 +91,12 @@ fn heal(disk: &SimDisk, lost: &[u128]) {
         assert_eq!(found.map(|found| found.payload.0), lost.contains(&50).then_some(50));
         put_long(&drive, 60).await;
         for id in lost.iter().filter(|id| **id <= SHARDS) {
-            let read = Request::ReadRun { payload: PayloadId(*id), first_block: 0, blocks: BLOCKS };
+            let read = Request::ReadRun {
+                payload: PayloadId(*id),
+                first_block: 0,
+                blocks: BLOCKS,
+                keeps: true,
+            };
             if let Reply::Run(read) = drive.handle(read).await {
                 assert!(read.buffer.ends_with(&[0; 4096]), "shard {id} was overwritten");
             }
@@ -156,7 +161,12 @@ fn a_drive_that_cannot_grow_back_serves_what_it_has() {
     with_drive(&disk, 2, |drive, runtime| async move {
         idle(&runtime).await;
         for id in 1..=SHARDS {
-            let read = Request::ReadRun { payload: PayloadId(id), first_block: 0, blocks: BLOCKS };
+            let read = Request::ReadRun {
+                payload: PayloadId(id),
+                first_block: 0,
+                blocks: BLOCKS,
+                keeps: true,
+            };
             let failed = matches!(drive.handle(read).await, Reply::Failed(_));
             assert_eq!(failed, unreadable.contains(&id), "shard {id}");
         }

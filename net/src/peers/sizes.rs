@@ -87,7 +87,12 @@ mod tests {
     #[test]
     fn a_read_is_small_by_what_all_drives_return_together() {
         let channel = |kib: u64, drives_asked| {
-            let read = Request::ReadRun { payload: PayloadId(1), first_block: 0, blocks: kib / 4 };
+            let read = Request::ReadRun {
+                payload: PayloadId(1),
+                first_block: 0,
+                blocks: kib / 4,
+                keeps: true,
+            };
             channel_for(&[(DriveIndex(0), Request::Status), (DriveIndex(1), read)], drives_asked)
         };
         assert_eq!(channel(4, 1), ChannelKind::Small, "a footer");

@@ -313,8 +313,8 @@ impl World {
         let buffer = SharedBuffer::from(buffer);
         let requests = vec![
             (DriveIndex(0), Request::StageWrite { payload, run: 3, buffer }),
-            (DriveIndex(1), Request::ReadRun { payload, first_block: 0, blocks: 7 }),
-            (DriveIndex(5), Request::ReadRun { payload, first_block: 0, blocks: 1 }),
+            (DriveIndex(1), Request::ReadRun { payload, first_block: 0, blocks: 7, keeps: true }),
+            (DriveIndex(5), Request::ReadRun { payload, first_block: 0, blocks: 1, keeps: true }),
         ];
         let (sender, mut replies) = expect(requests.len());
         self.peers.ask(NodeIndex(1), SetIndex(0), requests, sender);
@@ -513,7 +513,7 @@ fn no_protocol_step_waits_for_the_pages_of_background_work() {
 fn read_blocks(world: &World, drives: &[DriveIndex], blocks: u64) -> Replies {
     let (sender, replies) = Replies::expect(drives.len());
     let read = |drive: &DriveIndex| {
-        (*drive, Request::ReadRun { payload: PayloadId(1), first_block: 0, blocks })
+        (*drive, Request::ReadRun { payload: PayloadId(1), first_block: 0, blocks, keeps: true })
     };
     world.peers.ask(NodeIndex(1), SetIndex(0), drives.iter().map(read).collect(), sender);
     replies

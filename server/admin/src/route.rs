@@ -69,6 +69,7 @@ pub enum PoolCall {
     RebalanceStatus,
     StartRebalance,
     StopRebalance,
+    MarkLost,
     Decommission,
     Cancel,
 }
@@ -119,6 +120,7 @@ impl<'a> AdminRoute<'a> {
             ("GET", "rebalance/status") => Self::OfPools(PoolCall::RebalanceStatus),
             ("POST", "rebalance/start") => Self::OfPools(PoolCall::StartRebalance),
             ("POST", "rebalance/stop") => Self::OfPools(PoolCall::StopRebalance),
+            ("POST", "rebalance/mark-lost") => Self::OfPools(PoolCall::MarkLost),
             ("POST", "pools/decommission") => Self::OfPools(PoolCall::Decommission),
             ("POST", "pools/cancel") => Self::OfPools(PoolCall::Cancel),
             ("GET", "datausageinfo") => Self::Known(StatusQuery::DataUsageInfo),

@@ -85,7 +85,7 @@ pub enum Error {
     Unreadable { set: SetIndex, short_by: u32 },
     /// The payload is gone for good, with drives that were replaced.
     #[error(
-        "version {version} is lost: the drives that held its data on erasure {} were replaced; \
+        "version {version} is lost: too little of its data remains on erasure {}; \
          delete the object, or write it again",
         set_name::of(*set)
     )]

@@ -32,6 +32,7 @@ mod open_ended;
 mod overflow;
 pub mod restage;
 mod shards;
+pub mod space;
 mod spool;
 pub mod stage;
 mod values;
@@ -62,7 +63,7 @@ pub struct StagerState {
     /// `None` while compression is off.
     compression: RefCell<Option<Policy>>,
     compression_counts: RefCell<CompressionCounts>,
-    spaces: overflow::SpaceCache,
+    spaces: space::SpaceCache,
     long_writes: RefCell<long_writes::LongWrites>,
 }
 
@@ -86,7 +87,7 @@ impl StagerState {
             hashing: Hashing::default(),
             compression: RefCell::default(),
             compression_counts: RefCell::default(),
-            spaces: overflow::SpaceCache::default(),
+            spaces: space::SpaceCache::default(),
             long_writes: RefCell::default(),
             write_budget,
         })

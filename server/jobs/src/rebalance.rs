@@ -8,11 +8,15 @@ mod closing;
 pub(crate) mod commands;
 #[cfg(test)]
 pub(crate) mod decommission_tests;
+mod lost;
+pub(crate) mod obstacle;
 mod open_uploads;
 pub(crate) mod overflow;
 #[cfg(test)]
 mod overflow_tests;
+mod partial_release;
 pub(crate) mod partitions;
+mod pass;
 pub(crate) mod payloads;
 pub(crate) mod recode;
 #[cfg(test)]

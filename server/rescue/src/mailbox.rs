@@ -114,7 +114,7 @@ impl<S: Storage> RescueMailbox<S> {
             Request::ReadSmall { payload } => {
                 return Box::pin(async move { drives.read_small((set, position), payload).await });
             }
-            Request::ReadRun { payload, first_block, blocks } => {
+            Request::ReadRun { payload, first_block, blocks, .. } => {
                 let blocks = (first_block, blocks);
                 return Box::pin(
                     async move { drives.read_run((set, position), payload, blocks).await },

@@ -14,8 +14,8 @@ use super::parts::{
     record,
 };
 use super::{
-    VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_DIGEST_WITH_SHARD, VERSION_READ_COPIES,
-    VERSION_STAGE_LAST, VERSION_STAGE_WHOLE, VERSION_TURNS,
+    VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_COPY_RUN, VERSION_DIGEST_WITH_SHARD,
+    VERSION_READ_COPIES, VERSION_STAGE_LAST, VERSION_STAGE_WHOLE, VERSION_TURNS,
 };
 use crate::wire::Malformed;
 
@@ -221,6 +221,12 @@ pub(super) enum Request {
         key: Bytes,
         ticket: u64,
     },
+    // Since version 15.
+    CopyRun {
+        payload: u128,
+        first_block: u64,
+        blocks: u64,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -358,7 +364,12 @@ impl Request {
             },
             From::Discard { payload } => Self::Discard { payload: payload.0 },
             From::Release { payload } => Self::Release { payload: payload.0 },
-            From::ReadRun { payload, first_block, blocks } => {
+            From::ReadRun { payload, first_block, blocks, keeps: false }
+                if version >= VERSION_COPY_RUN =>
+            {
+                Self::CopyRun { payload: payload.0, first_block, blocks }
+            }
+            From::ReadRun { payload, first_block, blocks, .. } => {
                 Self::ReadRun { payload: payload.0, first_block, blocks }
             }
             From::ReadSmall { payload } => Self::ReadSmall { payload: payload.0 },
@@ -544,10 +555,12 @@ impl ArchivedRequest {
             },
             Self::Discard { payload } => To::Discard { payload: PayloadId(payload.to_native()) },
             Self::Release { payload } => To::Release { payload: PayloadId(payload.to_native()) },
-            Self::ReadRun { payload, first_block, blocks } => To::ReadRun {
+            Self::ReadRun { payload, first_block, blocks }
+            | Self::CopyRun { payload, first_block, blocks } => To::ReadRun {
                 payload: PayloadId(payload.to_native()),
                 first_block: first_block.to_native(),
                 blocks: blocks.to_native(),
+                keeps: matches!(self, Self::ReadRun { .. }),
             },
             Self::ReadSmall { payload } => {
                 To::ReadSmall { payload: PayloadId(payload.to_native()) }

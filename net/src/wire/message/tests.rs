@@ -99,7 +99,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::StageSmall { payload, key: key("a"), operation, shard: shard() },
         Request::Discard { payload },
         Request::Release { payload },
-        Request::ReadRun { payload, first_block: 256, blocks: 17 },
+        Request::ReadRun { payload, first_block: 256, blocks: 17, keeps: true },
         Request::ReadSmall { payload },
         Request::Holds { payloads: vec![payload, PayloadId(0)] },
         Request::Keep { payloads: vec![PayloadId(0), payload] },
@@ -133,6 +133,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::RecordSetCount { formed: 3, last_pool: 0 },
         Request::TakeTurn { key: key("a"), ticket: 13 },
         Request::EndTurn { key: key("a"), ticket: 13 },
+        Request::ReadRun { payload, first_block: 256, blocks: 17, keeps: false },
     ]
 }
 

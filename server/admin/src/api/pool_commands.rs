@@ -14,11 +14,13 @@ use crate::route::PoolCall;
 use crate::status::reshape::ReshapeCall;
 use crate::status::{StatusQuery, pools};
 
+const KEY_BYTES_MAX: usize = 1024;
+
 impl PoolCall {
     pub(super) fn action(self) -> Action {
         match self {
             Self::RebalanceStatus | Self::StartRebalance | Self::StopRebalance => Action::Rebalance,
-            Self::Decommission | Self::Cancel => Action::Decommission,
+            Self::Decommission | Self::Cancel | Self::MarkLost => Action::Decommission,
         }
     }
 }
@@ -29,6 +31,9 @@ impl AdminApi {
         call: PoolCall,
         parameters: &Parameters,
     ) -> Result<String, S3Error> {
+        if call == PoolCall::MarkLost {
+            return self.mark_lost(parameters.one("bucket"), parameters.one("key")).await;
+        }
         if call != PoolCall::RebalanceStatus
             && self.store.sets().may_rebalance()
             && self.store.rebalancer().reshape().await?.is_some_and(|it| !it.phase.is_finished())
@@ -52,6 +57,20 @@ impl AdminApi {
             request.classes = classes.map_err(|error| Error::Reshape(error.one_line()))?;
         }
         Ok((self.admin)(StatusQuery::Reshape(call)).await?)
+    }
+
+    async fn mark_lost(&self, bucket: &str, key: &str) -> Result<String, S3Error> {
+        let rebalancer = self.store.rebalancer();
+        if bucket.is_empty() || key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Err(
+                AdminError::because(Reason::InvalidArgument, "name a bucket and a key").into()
+            );
+        } else if !self.store.sets().may_rebalance() {
+            return Err(AdminError::from(Reason::RebalanceNotStarted).into());
+        }
+        let versions = rebalancer.mark_lost(bucket, key.as_bytes()).await;
+        let versions = versions.map_err(|error| refusal(Reason::RebalanceRefused, error))?;
+        Ok(serde_json::json!({ "versions": versions }).to_string())
     }
 
     async fn decommission(&self, call: PoolCall, parameters: &Parameters) -> Result<(), S3Error> {

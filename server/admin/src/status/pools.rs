@@ -51,6 +51,13 @@ pub(crate) fn message(
             && let Some(decommission) = moves.assignment.decommission_of(SetIndex(numbers.start))
         {
             add_progress(&mut pool["decommissionInfo"], decommission, moves);
+            if matches!(decommission.phase, Phase::Draining | Phase::Closing) {
+                moves.add_obstacle(
+                    &mut pool["decommissionInfo"],
+                    &decommission.sets,
+                    (places, sets),
+                );
+            }
         }
         pool
     });
@@ -67,11 +74,18 @@ fn add_progress(info: &mut Value, decommission: &Decommission, moves: &Rebalance
     info["objectsDecommissioned"] =
         totals().map(|set| set.keys + set.keys_of_open_move).sum::<u64>().into();
     info["bytesDecommissioned"] = bytes.into();
+    info["versionsLost"] = totals().map(|set| set.lost).sum::<u64>().into();
     if decommission.phase == Phase::Complete {
         // Its drives are no longer polled.
         info["totalSize"] = decommission.capacity_bytes.into();
         info["currentSize"] = decommission.capacity_bytes.into();
     } else {
+        // The drives were polled at another time, so a released object could count twice.
+        if let Some(left) = totals().map(|set| set.left_bytes).sum::<Option<u64>>()
+            && decommission.phase == Phase::Draining
+        {
+            info["bytesLeft"] = left.into();
+        }
         info["objectsDecommissionedFailed"] =
             totals().map(|set| set.failed_logs + set.failed_payloads).sum::<u64>().into();
         info["bytesDecommissionedFailed"] =

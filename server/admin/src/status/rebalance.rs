@@ -4,12 +4,14 @@
 //! A pool is reported as completed only when no move is running or due, and each of its erasure
 //! sets has verified under the current assignment that it holds no data of other sets.
 
+use std::ops::Range;
 use std::rc::Rc;
 
-use basalt_cluster::health::SetState;
+use basalt_cluster::health::{DriveState, SetState};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::seam::Clock;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
@@ -21,6 +23,7 @@ use super::pools::sum_without_parity;
 use super::usage::NEVER;
 
 const NANOS_PER_MS: u64 = 1_000_000;
+const OFFLINE_DRIVES_NAMED: usize = 8;
 
 pub(crate) struct RebalanceInputs {
     pub(super) assignment: Rc<Assignment>,
@@ -51,6 +54,12 @@ impl RebalanceInputs {
                 false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
             };
             let all = sum_without_parity(places, sets, id, |drive| drive.capacity_bytes).max(1);
+            if entry["status"] == "Started" {
+                self.add_obstacle(&mut entry, &pool.set_numbers(), (places, sets));
+                if entry["stalled"] == true {
+                    entry["progress"]["eta"] = 0.into();
+                }
+            }
             entry["id"] = id.into();
             entry["used"] =
                 (sum_without_parity(places, sets, id, used_bytes) as f64 / all as f64).into();
@@ -58,6 +67,35 @@ impl RebalanceInputs {
         });
         let pools: Vec<Value> = pools.collect();
         json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
+    }
+
+    /// Says whether the data of the `sources` is stalled, and what holds it up.
+    pub(super) fn add_obstacle(
+        &self,
+        entry: &mut Value,
+        sources: &Range<u16>,
+        (places, sets): (&DeploymentInventory, &[SetState]),
+    ) {
+        let sources = &self.moved[sources.start.into()..sources.end.into()];
+        let is_stalled = sources.iter().all(|set| set.is_stalled(self.now_ms));
+        // A cancelled reshape waits for the other pool.
+        let mut obstacle = sources.iter().chain(&self.moved).find_map(|set| set.obstacle.clone());
+        let offline = sets.iter().flat_map(|set| {
+            let all = DriveSet::all(set.quorums.drives).iter();
+            let offline = all.filter(|drive| set.drive_state(*drive) == DriveState::Offline);
+            offline.map(|drive| places.drive(set.set, drive).name.as_str())
+        });
+        let offline = Vec::from_iter(offline.take(OFFLINE_DRIVES_NAMED)).join(", ");
+        if !offline.is_empty() && (is_stalled || obstacle.is_some()) {
+            let cause = obstacle
+                .as_deref()
+                .unwrap_or("drives are offline; bring them back or replace them");
+            obstacle = Some(format!("{cause}. Offline: {offline}"));
+        }
+        entry["stalled"] = is_stalled.into();
+        if let Some(obstacle) = obstacle {
+            entry["obstacle"] = obstacle.into();
+        }
     }
 
     fn of_sources(&self, sets: &[RebalanceTotals]) -> Value {
@@ -77,6 +115,7 @@ impl RebalanceInputs {
         };
         json!({
             "status": status,
+            "versionsLost": each(|set| set.lost).sum::<u64>(),
             "progress": {
                 "objects": keys,
                 "versions": keys,

@@ -12,7 +12,9 @@ use basalt_config::topology::Pool;
 use basalt_config::topology::reshape::{LayoutChange, Layouts};
 use basalt_engine::drive::announced_bytes;
 use basalt_engine::runtime::file_system::Space;
-use basalt_engine::runtime::files::{PREVIOUS_FOLDER, capacity_bytes, held_bytes};
+use basalt_engine::runtime::files::{
+    PREVIOUS_FOLDER, capacity_bytes, first_capacity_bytes, held_bytes,
+};
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_engine::units::BLOCK_BYTES;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
@@ -23,12 +25,19 @@ use super::{NodeReshape, REPORT_TIMEOUT, Reshaper};
 use crate::drives::{self, DATA_FILE, DriveRequirements, State, Volume, device, previous};
 use crate::format::LocationContents;
 
+/// The part of its file system that a new drive needs for the first copies, as a divisor.
+const FIRST_ROOM_DIVISOR: u64 = 64;
+
 #[derive(Default, Debug, Serialize, Deserialize)]
 pub(super) struct NodeCheck {
     pub(super) obstacles: Vec<String>,
     pub(super) notes: Vec<String>,
     /// The capacity of the node's smallest drive in the new pool, once the old pool is gone.
     pub(super) drive_bytes: Option<u64>,
+    /// Whether each new drive in an old drive's directory can begin in the space that even a full drive leaves
+    /// to its file system.
+    #[serde(default)]
+    pub(super) can_begin_beside_full_drives: bool,
 }
 
 impl Reshaper {
@@ -94,6 +103,9 @@ impl NodeReshape {
         }
         self.check_credentials(layouts, &mut check);
         check.drive_bytes = drive_bytes(&old, &new, &given.directories_in(&layouts.after));
+        check.can_begin_beside_full_drives =
+            new.iter().filter(|it| old.contains(it)).all(|it| can_begin_in(it));
+        check.notes.extend(shared_file_systems(&new));
         check
     }
 
@@ -172,10 +184,36 @@ fn cannot_punch(directory: &Path) -> bool {
     file.is_ok_and(|file| fallocate(&file, punch, 0, BLOCK_BYTES as u64) == Err(Errno::OPNOTSUPP))
 }
 
+fn device_of(path: &PathBuf) -> Option<u64> {
+    fs::metadata(path).ok().filter(|it| it.is_dir()).map(|it| it.dev())
+}
+
+/// A note for each file system that has several of these directories.
+fn shared_file_systems(directories: &[PathBuf]) -> impl Iterator<Item = String> {
+    let mut by_device = BTreeMap::<_, Vec<_>>::new();
+    for (device, path) in directories.iter().filter_map(|path| Some((device_of(path)?, path))) {
+        by_device.entry(device).or_default().push(path.display().to_string());
+    }
+    by_device.into_values().filter(|paths| paths.len() > 1).map(|paths| {
+        format!(
+            "{} share one file system: they divide its space, and its loss counts as {} drive losses; \
+             mount a drive at each",
+            paths.join(", "),
+            paths.len()
+        )
+    })
+}
+
+fn can_begin_in(directory: &Path) -> bool {
+    let space = File::open(directory).ok().and_then(|file| Space::of(&file).ok());
+    space.zip(held_bytes(&directory.join(DATA_FILE))).is_some_and(|(space, held)| {
+        let room = announced_bytes(first_capacity_bytes(space.free_bytes, held));
+        room >= (space.free_bytes + held) / FIRST_ROOM_DIVISOR
+    })
+}
+
 /// Each file system divides its free space among `all` directories on it. The space of the `old` drives goes to the `new` ones.
 fn drive_bytes(old: &[PathBuf], new: &[PathBuf], all: &[PathBuf]) -> Option<u64> {
-    let device_of =
-        |path: &PathBuf| fs::metadata(path).ok().filter(|it| it.is_dir()).map(|it| it.dev());
     let sum_by_device = |paths: &[PathBuf], figure: fn(&Path) -> u64| {
         let mut sums = BTreeMap::new();
         for (device, path) in paths.iter().filter_map(|path| Some((device_of(path)?, path))) {

@@ -146,15 +146,17 @@ impl Reshaper {
             drive_bytes: rebalancer.smallest_drive_bytes(old_sets.clone()).await,
             sets: old_sets,
         };
-        let drive_bytes = self
-            .check_nodes((&change, &old.sets), &layouts, &mut findings)
-            .await
-            .unwrap_or(old.drive_bytes);
+        let (drive_bytes, can_begin) =
+            self.check_nodes((&change, &old.sets), &layouts, &mut findings).await;
+        let drive_bytes = drive_bytes.unwrap_or(old.drive_bytes);
         let new = ReshapeSide { sets: sets.count()..sets.count() + after.sets as u16, drive_bytes };
         let capacities = vec![drive_bytes * (after.data_drives() / after.sets) as u64; after.sets];
         let (bytes, keys) = rebalancer.reshape_size(old.sets.clone()).await?;
         let shares_drives = !layouts.combined.shared_directories().is_empty();
-        match rebalancer.check_reshape(old.sets.clone(), &capacities, shares_drives).await {
+        match rebalancer
+            .check_reshape(old.sets.clone(), &capacities, shares_drives && !can_begin)
+            .await
+        {
             Err(PoolError::Store(error)) => return Err(error),
             checked => findings.obstacles.extend(checked.err().map(|error| error.to_string())),
         }
@@ -174,7 +176,7 @@ impl Reshaper {
             set_drive_count: set_drives.filter(|_| !change.new.is_from_file()),
             nearest_good: after
                 .nearest_good(before, request.classes)
-                .filter(|_| !findings.doubts.is_empty()),
+                .filter(|_| !findings.doubts.is_empty() || after.holds_no_more_than(before)),
             findings,
         };
         let deployment = sets.deployment().to_string();
@@ -260,16 +262,17 @@ impl Reshaper {
         })
     }
 
-    /// Returns the capacity of the smallest drive that the new pool has on the present nodes.
+    /// Returns the capacity of the smallest drive that the new pool has on the present nodes, and whether
+    /// all of them can begin beside full drives.
     async fn check_nodes(
         &self,
         change: (&LayoutChange, &Range<u16>),
         layouts: &Layouts,
         findings: &mut Findings,
-    ) -> Option<u64> {
+    ) -> (Option<u64>, bool) {
         let (name, nodes) = (format!("{CHECK_REPORT}{}", json!(change)), nodes_of(&layouts.before));
         let checks = join_all(nodes.iter().map(|node| self.ask::<NodeCheck>(*node, &name))).await;
-        let mut capacities = Vec::new();
+        let (mut capacities, mut can_begin) = (Vec::new(), true);
         for (node, check) in nodes.iter().zip(checks) {
             let check = check.unwrap_or_else(|reason| NodeCheck {
                 obstacles: vec![format!("it cannot be checked, because {reason}")],
@@ -279,13 +282,14 @@ impl Reshaper {
             findings.obstacles.extend(check.obstacles.into_iter().map(named));
             findings.notes.extend(check.notes.into_iter().map(named));
             capacities.extend(check.drive_bytes);
+            can_begin &= check.can_begin_beside_full_drives;
         }
         if layouts.combined.nodes.len() > nodes.len() {
             findings.notes.push(
                 "the figures assume that the drives of the new nodes are as large".to_owned(),
             );
         }
-        capacities.into_iter().min()
+        (capacities.into_iter().min(), can_begin)
     }
 }
 
@@ -300,6 +304,9 @@ impl Findings {
             self.doubts.push(
                 "the new layout gains nothing: it neither holds nor tolerates more".to_owned(),
             );
+        } else if after.holds_no_more_than(before) {
+            self.notes
+                .push("the added drives tolerate more losses, but add no capacity".to_owned());
         }
     }
 }

@@ -5,7 +5,7 @@
 pub mod moved;
 mod overflow;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use basalt_engine::backoff::Backoff;
 use basalt_engine::seam::{Clock, Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, PayloadMoveProgress};
+use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, Obstacle, PayloadMoveProgress};
 use basalt_store::placement::assignment::{Assignment, Move};
 use basalt_store::warnings::Warning;
 use basalt_store::{Result, Store, set_name};
@@ -27,7 +27,7 @@ use moved::{RebalanceTotals, latest_decommission};
 
 /// Shorter than the restart of a restored set.
 const SET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two steps, while keys are moving and otherwise.
+/// Between two steps, while another worker or a timer is awaited and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a step without progress.
@@ -43,7 +43,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
     if !store.sets().may_rebalance() {
         return;
     }
-    let moved = Rc::new(Cell::new(None));
+    let (moved, overflow_obstacle) = (Rc::default(), Rc::default());
     let worker = SetRebalancer {
         store: store.clone(),
         set,
@@ -53,20 +53,32 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         clean_at: None,
         stalled_steps: 0,
         offline_since: None,
+        obstacle: None,
+        data_obstacle: None,
+        overflow_obstacle: Rc::clone(&overflow_obstacle),
+        was_held_up: false,
         moved: Rc::clone(&moved),
     };
-    let returning = overflow::OverflowReturn { store: store.clone(), set };
+    let returning =
+        overflow::OverflowReturn { store: store.clone(), set, obstacle: overflow_obstacle };
     let returning = runner.clone().task(Scope::Set(set), ownership.clone(), |_| returning);
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
     join3(task, returning, save_totals_forever(&store, set, &moved)).await;
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
-async fn save_totals_forever(store: &Store, set: SetIndex, moved: &Cell<Option<RebalanceTotals>>) {
+async fn save_totals_forever(
+    store: &Store,
+    set: SetIndex,
+    moved: &RefCell<Option<RebalanceTotals>>,
+) {
     let mut written = None;
     loop {
         store.runtime().sleep(SAVE_INTERVAL).await;
-        let Some(moved) = moved.get().filter(|moved| Some(*moved) != written) else { continue };
+        let Some(moved) = Option::clone(&moved.borrow()).filter(|it| Some(it) != written.as_ref())
+        else {
+            continue;
+        };
         match moved.write(store, set).await {
             Ok(()) => written = Some(moved),
             Err(error) => {
@@ -89,13 +101,21 @@ pub(super) struct SetRebalancer {
     is_interrupted: bool,
     /// When no set was last found to be older than a move.
     sets_checked_at: Option<Moment>,
+    /// What holds up the current step, the last pass over the forwarding records, and that over the overflow records.
+    obstacle: Option<Obstacle>,
+    data_obstacle: Option<Obstacle>,
+    overflow_obstacle: Rc<RefCell<Option<Obstacle>>>,
+    /// Whether the last step had an obstacle of its own, so that this one probably repeats its scan.
+    was_held_up: bool,
     /// `None` while another node works.
-    moved: Rc<Cell<Option<RebalanceTotals>>>,
+    moved: Rc<RefCell<Option<RebalanceTotals>>>,
 }
 
 /// The result of a step.
 enum Activity {
     Busy,
+    /// Another worker or a timer has to act first.
+    Waiting,
     Stalled,
     Idle,
 }
@@ -110,6 +130,11 @@ impl Worker for SetRebalancer {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let activity = self.advance(context.reporter()).await;
+        let failure = activity.as_ref().err().map(|error| Obstacle::Interrupted(error.to_string()));
+        let obstacle = self.obstacle.take().or(failure.filter(|_| self.is_interrupted));
+        self.was_held_up = obstacle.is_some();
+        let obstacle = obstacle.max(self.data_obstacle.clone()).map(|it| it.to_string());
+        self.note(|moved| RebalanceTotals { obstacle, ..moved });
         if let (Err(error), false) =
             (&activity, std::mem::replace(&mut self.is_interrupted, activity.is_err()))
         {
@@ -117,7 +142,8 @@ impl Worker for SetRebalancer {
         }
         let stalled = std::mem::take(&mut self.stalled_steps);
         Ok(match activity? {
-            Activity::Busy => Next::After(BUSY_INTERVAL),
+            Activity::Busy => Next::Now,
+            Activity::Waiting => Next::After(BUSY_INTERVAL),
             Activity::Stalled => {
                 self.stalled_steps = stalled + 1;
                 Next::After(STALLED.ceiling(stalled))
@@ -127,19 +153,23 @@ impl Worker for SetRebalancer {
     }
 
     async fn skip(&mut self) -> Next {
-        self.moved.set(None);
-        self.offline_since = None;
+        self.moved.take();
+        (self.offline_since, self.data_obstacle) = (None, None);
         Next::Interval
     }
 }
 
 impl SetRebalancer {
     fn note(&self, change: impl FnOnce(RebalanceTotals) -> RebalanceTotals) {
-        self.moved.set(self.moved.get().map(change));
+        self.moved.replace(self.moved.take().map(change));
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.store.runtime().wall().0
     }
 
     fn rest(&mut self, assignment: u32) {
-        let (at_rest, ended_ms) = (Some(assignment), self.store.runtime().wall().0);
+        let (at_rest, ended_ms) = (Some(assignment), self.now_ms());
         self.at_rest = at_rest;
         self.note(|moved| match moved.at_rest == at_rest {
             true => moved,
@@ -172,12 +202,10 @@ impl SetRebalancer {
             );
         }
         let assignment = self.store.registers().current_assignment().await?;
-        if self
-            .moved
-            .get()
-            .is_none_or(|moved| moved.decommission != latest_decommission(&assignment))
-        {
-            self.moved.set(RebalanceTotals::read(&self.store, set, &assignment).await.ok());
+        let counted = self.moved.borrow().as_ref().map(|moved| moved.decommission);
+        if counted != Some(latest_decommission(&assignment)) {
+            let totals = RebalanceTotals::read(&self.store, set, &assignment).await;
+            self.moved.replace(totals.ok());
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -218,6 +246,7 @@ impl SetRebalancer {
                          put its newer drives back, or accept the loss with `basalt admin activate ALIAS`"
                     );
                 }
+                self.obstacle = Some(Obstacle::OlderSet(set));
                 return true;
             }
         }
@@ -240,14 +269,17 @@ impl SetRebalancer {
             self.drop_offline_drives(walked.unheard).await?;
         }
         if !walked.unheard.is_empty() {
+            self.obstacle = Some(Obstacle::Drive(self.set));
             return Ok(Activity::Stalled);
         }
+        self.obstacle = walked.obstacle;
         if walked.failed == 0 || walked.ended > 0 || assignment.is_paused() {
-            return Ok(Activity::Busy);
+            let now = self.store.registers().assignment_cache().known();
+            return Ok(if now.moves().contains(one) { Activity::Waiting } else { Activity::Busy });
         }
         // Keys that keep failing must not delay the data of the others.
         let followed = self.rebalance_payloads(reporter).await?;
-        Ok(if followed.ended > 0 { Activity::Busy } else { Activity::Stalled })
+        Ok(if followed.has_advanced() { Activity::Busy } else { Activity::Stalled })
     }
 
     /// Lets the data follow the keys that have moved, and then begins the next move.
@@ -270,14 +302,15 @@ impl SetRebalancer {
         match rebalancer.begin_move_from(set).await? {
             MoveStart::NothingLeft => {}
             MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),
-            MoveStart::Again => return Ok(Activity::Busy),
-            MoveStart::AwaitsRoom(_) if followed.ended > 0 => return Ok(Activity::Busy),
+            MoveStart::Again => return Ok(Activity::Waiting),
+            MoveStart::AwaitsRoom(_) if followed.has_advanced() => return Ok(Activity::Waiting),
             MoveStart::AwaitsRoom(to) => {
                 tracing::info!(
                     from = set.0,
                     to = to.0,
-                    "the reshape is waiting for free space; if that lasts, bring offline drives back or delete objects"
+                    "the move is waiting for free space on its destination"
                 );
+                self.obstacle = Some(Obstacle::Space(to));
                 return Ok(Activity::Stalled);
             }
             MoveStart::AwaitsPurge(to) => {
@@ -286,24 +319,30 @@ impl SetRebalancer {
                     to = to.0,
                     "rebalancing is waiting for the destination to purge keys that left it earlier"
                 );
+                self.obstacle = Some(Obstacle::Purge(to));
                 return Ok(Activity::Stalled);
             }
         }
         let is_draining =
             assignment.decommission().is_some_and(|one| one.draining.contains(&set.0));
         if is_clean && is_draining {
-            let is_drained = rebalancer.note_drained(assignment, set).await?;
-            return Ok(if is_drained { Activity::Busy } else { Activity::Stalled });
+            if rebalancer.note_drained(assignment, set).await? {
+                return Ok(Activity::Busy);
+            }
+            let remaining = rebalancer.remaining_data(assignment, set).await?;
+            let cause = Option::clone(&self.overflow_obstacle.borrow());
+            self.obstacle = remaining.map(|it| cause.unwrap_or(Obstacle::Remaining(it)));
+            return Ok(Activity::Stalled);
         }
         if is_clean && assignment.moves().is_empty() {
             self.rest(assignment.number);
         }
-        Ok(match followed.ended {
-            1.. => Activity::Busy,
-            0 if self.clean_at.is_some() || self.at_rest == Some(assignment.number) => {
+        Ok(match followed.has_advanced() {
+            true => Activity::Busy,
+            false if self.clean_at.is_some() || self.at_rest == Some(assignment.number) => {
                 Activity::Idle
             }
-            0 => Activity::Stalled,
+            false => Activity::Stalled,
         })
     }
 
@@ -355,6 +394,7 @@ impl SetRebalancer {
             self.note(|moved| RebalanceTotals {
                 keys_of_open_move: walked.moving - walked.failed,
                 failed_logs: moved.failed_logs.max(walked.failed),
+                advanced_ms: if self.was_held_up { moved.advanced_ms } else { self.now_ms() },
                 left_ms,
                 ..moved
             });
@@ -402,19 +442,24 @@ impl SetRebalancer {
         Ok(walked)
     }
 
-    async fn rebalance_payloads(&self, reporter: &Reporter) -> Result<PayloadMoveProgress> {
+    async fn rebalance_payloads(&mut self, reporter: &Reporter) -> Result<PayloadMoveProgress> {
         let set = self.set;
-        let (before, mut counted) = (self.moved.get().unwrap_or_default(), 0);
+        let (before, mut counted) =
+            (Option::clone(&self.moved.borrow()).unwrap_or_default(), (0, 0));
         let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
+        let held = rebalancer.held_bytes(set).await;
         let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
-            reporter
-                .add_processed(followed.bytes - std::mem::replace(&mut counted, followed.bytes));
+            let last = std::mem::replace(&mut counted, (followed.ended, followed.bytes));
+            reporter.add_processed(followed.bytes - last.1);
             let left_ms = report.left_ms(now(), followed.seals);
             self.note(|moved| RebalanceTotals {
                 bytes: before.bytes + followed.bytes,
+                left_bytes: held.map(|held| held.saturating_sub(followed.bytes)),
+                lost: before.lost + followed.lost,
+                advanced_ms: if last == counted { moved.advanced_ms } else { self.now_ms() },
                 failed_payloads: moved.failed_payloads.max(followed.failed),
                 failed_bytes: moved.failed_bytes.max(followed.failed_bytes),
                 left_ms,
@@ -437,6 +482,7 @@ impl SetRebalancer {
             failed_bytes: followed.failed_bytes,
             ..moved
         });
+        self.data_obstacle.clone_from(&followed.obstacle);
         reporter.finish_pass();
         if followed.ended > 0 {
             let (objects, bytes) = (followed.ended, followed.bytes);

@@ -68,11 +68,14 @@ impl Tolerance {
         self.parity < other.parity || self.node_losses < other.node_losses
     }
 
-    /// Whether it has no fewer drives than `before`, and neither holds nor tolerates more.
+    /// Whether it has no fewer drives than `before`, and no more capacity.
+    pub fn holds_no_more_than(self, before: Self) -> bool {
+        self.drives >= before.drives && self.data_drives() <= before.data_drives()
+    }
+
+    /// Whether it does not tolerate more either.
     pub fn gains_nothing_over(self, before: Self) -> bool {
-        self.drives >= before.drives
-            && self.data_drives() <= before.data_drives()
-            && !before.tolerates_less_than(self)
+        self.holds_no_more_than(before) && !before.tolerates_less_than(self)
     }
 
     /// The layout with the fewest drives beyond these that tolerates as much as `before`, and that

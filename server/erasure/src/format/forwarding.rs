@@ -2,9 +2,9 @@
 //! the log starts on the new set, and identifies that set (`docs/internals/rebalancing.md`).
 //!
 //! A forwarding record references the payloads of the record that it replaces, so the old set keeps
-//! and heals them until a tombstone follows.
+//! and heals them until a tombstone follows, or a forwarding record that lists fewer of them.
 
-use basalt_engine::record::{FORWARDING_BYTES_MAX, Fields, Kind, Lineage, Record};
+use basalt_engine::record::{FORWARDING_BYTES_MAX, Fields, Kind, Layout, Lineage, Record};
 use basalt_engine::units::{OperationId, SetIndex, Slot};
 use basalt_net::reader::Head;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -85,6 +85,20 @@ pub fn sealed(record: &Record) -> Option<ForwardingRecord> {
     });
     let fields = Fields { kind, operation, lineage, metadata, ..record.fields() };
     Some(ForwardingRecord { to, head: (at, Record::encode(&fields)) })
+}
+
+/// The record that follows `before` and retains only `payloads`, which hold `size` bytes of the object. Its head is
+/// [`Kind::Relocated`], so that nothing takes these payloads for the whole version.
+pub fn narrowed(
+    before: &Record,
+    payloads: Vec<Layout>,
+    size: u64,
+    operation: OperationId,
+) -> Record {
+    let ForwardingRecord { to, head: (slot, head) } = sealed(before).expect("a forwarding record");
+    assert!(!payloads.is_empty(), "a tombstone releases the last payload");
+    let head = Record::encode(&Fields { kind: Kind::Relocated, payloads, size, ..head.fields() });
+    seal(&(slot, head), to, operation)
 }
 
 #[cfg(test)]

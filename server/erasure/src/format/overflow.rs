@@ -63,7 +63,7 @@ pub fn is_overflow(key: &Key) -> bool {
 }
 
 /// The records of one object are adjacent.
-pub(crate) fn key(owner: &Key, payload: PayloadId) -> Key {
+pub fn key(owner: &Key, payload: PayloadId) -> Key {
     let object = crc64(object_of(owner).as_bytes());
     let name = format!("{OVERFLOW}{object:016x}/{:0PAYLOAD_DIGITS$x}", payload.0);
     Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())

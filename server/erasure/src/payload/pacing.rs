@@ -108,10 +108,11 @@ impl PayloadIo {
         self.chosen_drive_workers().unwrap_or(WORKERS_DEFAULT)
     }
 
-    /// A new budget for one core that moves data off all drives of `set`. An object spends a fifth of
-    /// its turn on its records.
-    pub fn budget_for_set(&self, set: SetIndex) -> Rc<Budget> {
-        let workers = self.drive_workers() * self.sets().drive_count(set) * 5 / 4;
+    /// A new budget for one core that moves data from one set to others. The wider side counts. An object
+    /// spends a fifth of its turn on its records.
+    pub fn budget_for_move(&self) -> Rc<Budget> {
+        let drives = self.sets().indexes().map(|set| self.sets().drive_count(set)).max();
+        let workers = self.drive_workers() * drives.unwrap_or(1) * 5 / 4;
         Budget::new(WORKER_BYTES * workers as u64, self.runtime())
     }
 

@@ -99,6 +99,8 @@ pub struct PayloadReader {
     /// Shards that were reported to their drives as corrupt.
     reported: ShardSet,
     read_copy: Option<Box<ReadCopyRequest>>,
+    /// Whether the drives keep the payload for a while after each read.
+    keeps: bool,
 }
 
 /// Whether a reader is subject to admission, and whether it has started. A started read is not
@@ -180,6 +182,7 @@ impl PayloadReader {
             avoid,
             reported,
             read_copy: None,
+            keeps: true,
         }
     }
 
@@ -188,6 +191,10 @@ impl PayloadReader {
         let turn = ReadAdmission { has_begun: true, ..self.turn.clone() };
         let reader = Self::new(self.payload_io.clone(), self.key.clone(), layout, span, turn);
         Self { resumed_bytes: self.resumed_bytes, ..reader }.of_download(self.download.clone())
+    }
+
+    pub(crate) fn without_keeping(self) -> Self {
+        Self { keeps: false, ..self }
     }
 
     pub(super) fn of_download(self, download: Option<Rc<Download>>) -> Self {
@@ -471,7 +478,8 @@ impl PayloadReader {
     }
 
     fn requests(&self, window: &WindowShards, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
-        let request = |shard| window.window_of(&self.layout, shard).request(&self.layout);
+        let request =
+            |shard| window.window_of(&self.layout, shard).request_keeping(&self.layout, self.keeps);
         shards.iter().map(|shard| (self.layout.drive_of(shard), request(shard))).collect()
     }
 

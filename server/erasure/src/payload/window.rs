@@ -181,6 +181,10 @@ impl Window {
     }
 
     pub fn request(&self, layout: &Layout) -> Request {
+        self.request_keeping(layout, true)
+    }
+
+    pub(super) fn request_keeping(&self, layout: &Layout, keeps: bool) -> Request {
         if layout.is_small() {
             return Request::ReadSmall { payload: layout.payload };
         }
@@ -188,7 +192,7 @@ impl Window {
         assert_eq!(self.shard.start % block, 0, "windows begin with a block");
         let first_block = self.shard.start / block;
         let blocks = self.shard.end.div_ceil(block) - first_block;
-        Request::ReadRun { payload: layout.payload, first_block, blocks }
+        Request::ReadRun { payload: layout.payload, first_block, blocks, keeps }
     }
 
     /// The window's bytes of shard `shard`, if the reply has them and they are right.

@@ -290,7 +290,7 @@ impl Registers {
         // same payloads as the moved versions, so those payloads still count as referenced.
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_forwarded();
         while let Some((archive, record)) = archives.next_here(self).await? {
-            is_all &= record.kind() != Kind::Lost;
+            is_all &= !record.may_be_found_again();
             let manifest = record.payloads().next().map(|layout| layout.payload);
             let manifest = manifest.filter(|_| record.form() == PayloadForm::Manifest);
             let known = manifest.and_then(|id| self.state.version_cache.ids_listed_by(id));

@@ -33,6 +33,11 @@ pub fn adopt(upload: &Key, layout: Layout) -> Layout {
     Layout { payload: PayloadId(family | layout.payload.0 & RANDOM_BITS), ..layout }
 }
 
+/// Gives the layout's payload id the group prefix of `other`.
+pub fn adopt_group(other: PayloadId, layout: Layout) -> Layout {
+    Layout { payload: PayloadId(other.0 & !RANDOM_BITS | layout.payload.0 & RANDOM_BITS), ..layout }
+}
+
 /// Groups whose objects may have been deleted or replaced.
 #[derive(Default)]
 pub(crate) struct PartGroupsToCheck {

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::record::{Kind, Record};
+use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Orphan, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex};
@@ -85,6 +85,16 @@ impl Registers {
             released.is_put_off |= !is_all;
         }
         released
+    }
+
+    /// Frees those of `parts` that no record of `object` on `set` lists, without waiting for the scan. A
+    /// decided manifest must have listed them.
+    pub async fn release_former_parts(&self, set: SetIndex, object: &Key, parts: &[Layout]) {
+        let here = parts.iter().filter(|layout| layout.set == set.0);
+        let holders = Holders::from_iter(here.map(|it| (it.payload, it.drives().iter().collect())));
+        if !holders.is_empty() && self.sets().require_current(set).await.is_ok() {
+            self.for_records().release_parts_of(set, object.clone(), holders).await;
+        }
     }
 
     /// Frees those of an object's relocated payloads that its versions no longer list. Returns the
@@ -172,7 +182,7 @@ impl Registers {
         let listed = match &head {
             None if self.sets().generation(set) <= 1 => return Ok(None),
             None => Vec::new(),
-            Some((_, record)) if record.kind() == Kind::Lost => return Ok(None),
+            Some((_, record)) if record.may_be_found_again() => return Ok(None),
             Some((_, record)) => self.payload_io().payloads_of(object, record).await?,
         };
         let mut listed: BTreeSet<PayloadId> = listed

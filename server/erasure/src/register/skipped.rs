@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_secs(3600);
 const WARNINGS_MAX: usize = 50;
 
 /// A bucket and a key.
-type Item = (String, Vec<u8>);
+pub type Item = (String, Vec<u8>);
 
 /// For each job, when its period began and the items that it has warned about since.
 #[derive(Default)]
@@ -105,6 +105,12 @@ impl Registers {
         key: &Key,
         error: &(impl std::fmt::Display + ?Sized),
     ) {
+        let (bucket, name) = self.names_of(key).await;
+        self.report_skipped(job, (&bucket, &name), error);
+    }
+
+    /// The bucket and the object that a stored key belongs to. The bucket is empty if it is unknown.
+    pub async fn names_of(&self, key: &Key) -> Item {
         let object = match key.space() {
             Keyspace::Versions => archived_in(key).map(|(object, _)| object),
             Keyspace::Uploads | Keyspace::Parts => object_key(key),
@@ -115,7 +121,6 @@ impl Registers {
             // The key is worth logging even if the bucket's name cannot be read.
             _ => Box::pin(self.cached_bucket_name(key.bucket())).await.ok().flatten(),
         };
-        let name = object.as_ref().unwrap_or(key).name();
-        self.report_skipped(job, (bucket.as_deref().unwrap_or_default(), name), error);
+        (bucket.unwrap_or_default(), object.as_ref().unwrap_or(key).name().to_vec())
     }
 }

@@ -129,9 +129,9 @@ impl Write {
         Self::seal(key, record, before)
     }
 
-    /// Deletes a forwarding record whose payloads are no longer needed.
-    pub fn end_forwarding(key: Key, tombstone: Record, before: &KeyRead) -> Self {
-        Self { ends_forwarding: true, ..Self::shared(key, tombstone, before) }
+    /// Follows a forwarding record with a tombstone, or with one that retains fewer payloads.
+    pub fn end_forwarding(key: Key, record: Record, before: &KeyRead) -> Self {
+        Self { ends_forwarding: true, ..Self::shared(key, record, before) }
     }
 
     /// A record that deletes the key.

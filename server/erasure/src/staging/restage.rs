@@ -93,25 +93,48 @@ async fn spread_now(
 }
 
 /// A stored payload as a body to write.
-pub struct FromDrives(PayloadReader);
+pub struct FromDrives(PayloadReader, Option<Error>);
 
 impl FromDrives {
     pub fn new(stager: &Stager, key: &Key, layout: &Layout) -> Self {
         let span = Span { start: 0, end: layout.bytes };
-        Self(PayloadReader::new(
-            stager.payload_io(),
-            key.clone(),
-            layout.clone(),
-            span,
-            ReadAdmission::default(),
-        ))
+        Self(
+            PayloadReader::new(
+                stager.payload_io(),
+                key.clone(),
+                layout.clone(),
+                span,
+                ReadAdmission::default(),
+            ),
+            None,
+        )
+    }
+
+    /// For a copy that replaces the payload: its space is free as soon as no record lists it.
+    #[must_use]
+    pub fn without_keeping(self) -> Self {
+        Self(self.0.without_keeping(), None)
+    }
+
+    /// Reads the payload, and discards the bytes.
+    pub async fn read_all(mut self) -> Result<()> {
+        while self.0.next().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Why the body has ended early.
+    pub fn into_failure(self) -> Option<Error> {
+        self.1
     }
 }
 
 impl Source for FromDrives {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
         // What cannot be read is missing at the end, and nothing comes of the write.
-        self.0.next().await.map_err(|_| SourceError::Incomplete)
+        self.0.next().await.map_err(|error| {
+            self.1 = Some(error);
+            SourceError::Incomplete
+        })
     }
 
     /// The record keeps its ETag, so nothing uses the MD5 of the payload.

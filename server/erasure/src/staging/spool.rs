@@ -232,8 +232,12 @@ impl Spool {
     async fn read(&self, chunk: &Chunk) -> Result<Bytes> {
         // A drive that was late once is asked again.
         for drive in chunk.drives.iter().rev().cycle().take(2 * chunk.drives.len()) {
-            let request =
-                Request::ReadRun { payload: chunk.payload, first_block: 0, blocks: chunk.blocks() };
+            let request = Request::ReadRun {
+                payload: chunk.payload,
+                first_block: 0,
+                blocks: chunk.blocks(),
+                keeps: true,
+            };
             let Ok(Reply::Run(mut run)) = self.ask(*drive, request).await else { continue };
             let start = run.data_start_blocks as usize * BLOCK_BYTES;
             let Some(sealed) = run.buffer.get_mut(start..start + chunk.bytes) else { continue };

@@ -45,7 +45,11 @@ impl Rebalancer {
     }
 
     /// What a set without keys and forwarding records still holds.
-    async fn remaining_data(&self, seen: &Assignment, set: SetIndex) -> Result<Option<&str>> {
+    pub async fn remaining_data(
+        &self,
+        seen: &Assignment,
+        set: SetIndex,
+    ) -> Result<Option<&'static str>> {
         const OVERFLOW: &str = "data that the pool took while another pool was full";
         let minio = self.store.minio();
         if minio.deployment().is_ok_and(|files| set.0 < files.set_count())

@@ -61,9 +61,16 @@ pub enum PoolError {
     #[error("the data does not fit: an erasure set would receive {} MiB, but can take only {} MiB before it is {percent} % full; add drives or delete objects", needed.div_ceil(1 << 20), available >> 20)]
     NoSpaceToReshape { needed: u64, available: u64, percent: u64 },
     #[error(
-        "the drives are more than {percent} % full, which leaves no room for the move; delete objects, or add a pool instead"
+        "the drives are more than {percent} % full, and their file systems have no room to begin the move; enlarge them, free some space, or add a pool instead"
     )]
     NoRoomToReshape { percent: u64 },
+    #[error("every version of the object can be read, so none was marked as lost")]
+    Readable,
+    #[error(
+        "a drive of erasure {} is offline or healing, and may have the missing data; bring it back or replace it first",
+        set_name::of(*set)
+    )]
+    MayBeReadable { set: SetIndex },
     #[error(transparent)]
     Store(#[from] Error),
 }

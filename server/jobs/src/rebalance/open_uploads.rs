@@ -16,7 +16,8 @@ use basalt_store::register::write::Write;
 use basalt_store::upload::{UploadLocation, is_of_store};
 
 use super::Rebalancer;
-use super::payloads::{ForwardedKey, JOB};
+use super::pass::Pass;
+use super::payloads::ForwardedKey;
 
 /// After this long, no client is assumed to wait for a completion any more.
 const COMPLETION_TIMEOUT_MS: u64 = 60_000;
@@ -32,6 +33,7 @@ impl Rebalancer {
     /// Moves the parts among `seals`.
     pub(super) async fn move_open_parts(
         &self,
+        pass: &Pass,
         home: SetIndex,
         seals: &[ForwardedKey],
     ) -> MovedParts {
@@ -42,11 +44,11 @@ impl Rebalancer {
             .collect();
         let (mut released, mut failed) = (BTreeSet::new(), BTreeSet::new());
         for parts in parts.chunk_by(|one, next| upload_key(one) == upload_key(next)) {
-            match self.move_parts_of_upload(home, parts, &mut failed).await {
+            match self.move_parts_of_upload(pass, home, parts, &mut failed).await {
                 Ok(moved) => released.extend(moved),
                 Err(error) => {
                     failed.extend(parts.iter().copied().cloned());
-                    self.store.registers().report_skipped_key(JOB, parts[0], &error).await;
+                    self.note_failure(pass, parts[0], &error).await;
                 }
             }
         }
@@ -55,6 +57,7 @@ impl Rebalancer {
 
     async fn move_parts_of_upload(
         &self,
+        pass: &Pass,
         home: SetIndex,
         parts: &[&Key],
         failed: &mut BTreeSet<Key>,
@@ -98,11 +101,11 @@ impl Rebalancer {
             }
         }
         for part in parts {
-            match self.move_part(home, part).await {
+            match self.move_part(pass, home, part).await {
                 Ok(is_whole) => moved.extend(is_whole.then(|| Key::clone(part))),
                 Err(error) => {
                     failed.insert(Key::clone(part));
-                    self.store.registers().report_skipped_key(JOB, part, &error).await;
+                    self.note_failure(pass, part, &error).await;
                 }
             }
         }
@@ -124,7 +127,7 @@ impl Rebalancer {
     }
 
     /// Returns whether the part is safe on `home`.
-    async fn move_part(&self, home: SetIndex, part: &Key) -> Result<bool> {
+    async fn move_part(&self, pass: &Pass, home: SetIndex, part: &Key) -> Result<bool> {
         let before = self.store.registers().read_key(home, part).await?;
         if let Some(record) =
             before.live().filter(|record| record.payloads().any(|layout| layout.set != home.0))
@@ -132,6 +135,11 @@ impl Rebalancer {
             if record.kind() != Kind::Data {
                 return Ok(false);
             }
+            let bytes = record.payload(0).bytes;
+            let Some(_grant) = pass.room.take(self, home, (bytes, bytes)).await else {
+                self.note_no_room(pass, (home, part), bytes).await;
+                return Ok(false);
+            };
             let (fields, copy) = self.rewritten(home, part, record, &before).await?;
             let unchanged = Condition::Record(record.operation());
             self.store

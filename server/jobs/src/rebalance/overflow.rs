@@ -22,8 +22,12 @@ use futures_util::{StreamExt, stream};
 
 use super::Rebalancer;
 use super::arrivals::KEPT_AFTER_RESTORE;
+use super::obstacle::Obstacle;
 use super::open_uploads::MovedParts;
+use super::pass::Pass;
 use super::payloads::{KEPT_AFTER_LOSS, ReferencedPayloads};
+use super::rewrite::copies_any;
+use super::versions::WaitingVersions;
 use crate::Jobs;
 
 const JOB: &str = "overflow";
@@ -33,15 +37,17 @@ const IN_FLIGHT: usize = 4;
 const AGE_MIN_MS: u64 = 60_000;
 
 const KEPT_FOR_LOST: &str = "one of its versions is lost, and may list data that another erasure \
-    set keeps. Delete that version to free the data";
+    set keeps. Delete that version, or use `basalt admin rebalance mark-lost`, to free the data";
 
 /// The result of a pass over a set's overflow records.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct OverflowProgress {
     pub records: u64,
     /// The records that were deleted, and the size of their payloads.
     pub ended: u64,
     pub bytes: u64,
+    /// Set at the end of the pass.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// Closed records of one object.
@@ -63,7 +69,8 @@ impl Rebalancer {
         Box::pin(async move {
             let (registers, skipped) = (self.store.registers(), SkippedItems::new(JOB));
             let mut range = Range::all(set, overflow::prefix()).skipping_failures(Some(&skipped));
-            let mut done = OverflowProgress::default();
+            let (mut done, mut pass) = (OverflowProgress::default(), Pass::new(self, set).await?);
+            pass.releases_lost = registers.assignment().await?.is_leaving(set);
             while range.has_more() {
                 let mut page = Vec::new();
                 for entry in range.next_page(&registers).await? {
@@ -74,15 +81,19 @@ impl Rebalancer {
                     }
                 }
                 done.records += page.len() as u64;
-                for ended in Box::pin(self.end_page(set, &page)).await {
+                for ended in Box::pin(self.end_page(&pass, &page)).await {
                     (done.ended, done.bytes) = (done.ended + 1, done.bytes + ended.record.size());
                 }
-                progress(done);
+                progress(done.clone());
             }
             if done.records + skipped.count() == done.ended {
                 self.note_nothing_kept(JOB, set);
             }
-            Ok(OverflowProgress { records: done.records + skipped.count(), ..done })
+            Ok(OverflowProgress {
+                records: done.records + skipped.count(),
+                obstacle: pass.obstacle(),
+                ..done
+            })
         })
     }
 
@@ -93,9 +104,9 @@ impl Rebalancer {
     }
 
     /// Returns the records that were deleted.
-    async fn end_page<'a>(&self, set: SetIndex, page: &'a [Overflow]) -> Vec<&'a Overflow> {
+    async fn end_page<'a>(&self, pass: &Pass, page: &'a [Overflow]) -> Vec<&'a Overflow> {
         let close = async |records: &'a [Overflow]| {
-            self.or_report(&records[0], self.close_due(set, records).await).await.flatten()
+            self.or_report(&records[0], self.close_due(pass.source, records).await).await.flatten()
         };
         let objects = page.chunk_by(|one, next| one.object() == next.object());
         let closed: Vec<_> = stream::iter(objects).map(close).buffered(IN_FLIGHT).collect().await;
@@ -112,7 +123,7 @@ impl Rebalancer {
             fenced.extend(is_fenced[&home].then_some(object));
         }
         let end = async |object: Closed<'a>| {
-            let ended = Box::pin(self.end_closed(set, &object)).await;
+            let ended = Box::pin(self.end_closed(pass, &object)).await;
             self.or_report(object.records[0], ended).await.unwrap_or_default()
         };
         stream::iter(fenced).map(end).buffered(IN_FLIGHT).concat().await
@@ -174,17 +185,13 @@ impl Rebalancer {
     }
 
     /// Returns the records that were deleted.
-    async fn end_closed<'a>(
-        &self,
-        set: SetIndex,
-        closed: &Closed<'a>,
-    ) -> Result<Vec<&'a Overflow>> {
+    async fn end_closed<'a>(&self, pass: &Pass, closed: &Closed<'a>) -> Result<Vec<&'a Overflow>> {
         let unneeded = match &closed.home {
-            Some((home, routed)) => routed.unneeded((set, *home), closed).await?,
+            Some((home, routed)) => routed.unneeded(pass, *home, closed).await?,
             None => closed.records.clone(),
         };
         for one in &unneeded {
-            self.store.registers().delete_overflow(set, one).await?;
+            self.store.registers().delete_overflow(pass.source, one).await?;
         }
         Ok(unneeded)
     }
@@ -192,10 +199,11 @@ impl Rebalancer {
     /// Copies the object's payloads to `home` if that is due, and returns the records that nothing needs.
     async fn unneeded<'a>(
         &self,
-        (set, home): (SetIndex, SetIndex),
+        pass: &Pass,
+        home: SetIndex,
         Closed { records, returns, .. }: &Closed<'a>,
     ) -> Result<Vec<&'a Overflow>> {
-        let (object, mut listed) = (records[0].object(), None);
+        let (set, object, mut listed) = (pass.source, records[0].object(), None);
         let owners: BTreeMap<Key, _> =
             records.iter().map(|one| (one.owner.clone(), one.record.clone())).collect();
         for owner in owners.keys().chain([&object]).collect::<BTreeSet<_>>() {
@@ -204,22 +212,24 @@ impl Rebalancer {
         let mut parts = MovedParts::default();
         if *returns {
             if self.store.registers().assignment().await?.is_leaving(set) {
-                parts = Box::pin(self.move_open_parts(home, &Vec::from_iter(owners))).await;
+                parts = Box::pin(self.move_open_parts(pass, home, &Vec::from_iter(owners))).await;
             }
-            Box::pin(self.move_payloads(home, &object)).await?;
+            Box::pin(self.move_payloads(pass, home, &object)).await?;
         }
         // In this order: an upload that begins later may still be needed.
-        let rewritings = self.rewritings(home, &object, &[]).await?;
+        let (rewritings, mut waiting) =
+            (self.rewritings(home, &object, &[]).await?, WaitingVersions::default());
         if *returns || !rewritings.is_empty() {
-            if !Box::pin(self.move_payloads(home, &object)).await? {
+            let Some(versions) = Box::pin(self.move_payloads(pass, home, &object)).await? else {
                 return Ok(Vec::new());
-            }
-            for names in &rewritings {
+            };
+            waiting = versions;
+            for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.versions)) {
                 self.end_rewriting(names, &mut listed).await?;
             }
         }
         let mut unneeded = Vec::new();
-        for one in records {
+        for one in records.iter().filter(|one| !waiting.payloads.contains(&one.payload)) {
             let has_own_record = *returns && home == set && one.owner.space() == Keyspace::Objects;
             if has_own_record && !self.listed_once(home, &object, &mut listed).await?.has_lost
                 || home != set && parts.released.contains(&one.owner)

@@ -15,20 +15,22 @@ use basalt_store::register::bucket_scan::BucketScan;
 use basalt_store::register::cluster::Consistency;
 use basalt_store::register::range::Range as KeyRange;
 use basalt_store::register::routing::assignment_key;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
+use super::obstacle::Obstacle;
 use super::room::Room;
-use super::space::shares;
+use super::space::{partitions_per_move, shares};
 use crate::Jobs;
 
 /// Logs that are taken over at the same time.
-const IN_FLIGHT: usize = 16;
+const IN_FLIGHT: usize = 32;
 /// Keys that one scan request asks for.
 const SCAN_KEYS: u32 = 512;
 
 /// The progress of a scan over a source set's keys.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct LogMoveProgress {
     pub keys: u64,
     /// Those of the partitions that move.
@@ -39,6 +41,8 @@ pub struct LogMoveProgress {
     pub ended: u64,
     /// Drives of the source that did not answer throughout.
     pub unheard: DriveSet,
+    /// Why the first key has failed.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// The result of [`Rebalancer::begin_move_from`].
@@ -51,7 +55,7 @@ pub enum MoveStart {
     Again,
     /// This set had the partitions before, and has not purged their keys yet.
     AwaitsPurge(SetIndex),
-    /// This set shares its drives with the source, and has too little free space for more data.
+    /// This set has too little free space for more data.
     AwaitsRoom(SetIndex),
 }
 
@@ -164,19 +168,20 @@ impl Rebalancer {
             let moving: Vec<_> =
                 keys.iter().filter_map(|key| Some((key, partition_of(key)?))).collect();
             walked.moving += moving.len() as u64;
-            for keys in moving.chunks(IN_FLIGHT) {
-                let taken =
-                    join_all(keys.iter().map(|(key, _)| self.end_at_source(one, key))).await;
-                for (&(key, partition), taken) in keys.iter().zip(taken) {
-                    *counts.entry(partition).or_default() += 1;
-                    if let Err(error) = taken {
-                        walked.failed += 1;
-                        failed.insert(partition);
-                        self.store.registers().report_skipped_key("rebalance", key, &error).await;
+            let taking = moving.iter().map(|(key, _)| self.end_at_source(one, key));
+            let taken: Vec<_> = stream::iter(taking).buffered(IN_FLIGHT).collect().await;
+            for (&(key, partition), taken) in moving.iter().zip(taken) {
+                *counts.entry(partition).or_default() += 1;
+                if let Err(error) = taken {
+                    walked.failed += 1;
+                    failed.insert(partition);
+                    self.store.registers().report_skipped_key("rebalance", key, &error).await;
+                    if walked.obstacle.is_none() {
+                        walked.obstacle = Some(self.obstacle_of(key, &error).await);
                     }
                 }
             }
-            progress(walked);
+            progress(walked.clone());
             match next {
                 Some(next) => after = Some(next),
                 None => break,
@@ -186,6 +191,7 @@ impl Rebalancer {
             walked.failed += 1;
             let registers = self.store.registers();
             registers.report_skipped_key("rebalance", &key, &Error::BucketUnreadable).await;
+            walked.obstacle = Some(self.object_obstacle(&key, Error::BucketUnreadable).await);
             return Ok(walked);
         }
         let left = failed.first().zip(failed.last()).map_or(0..0, |(first, last)| *first..last + 1);
@@ -248,10 +254,18 @@ impl Rebalancer {
             if seen.surplus(from) == 0 {
                 return Ok(MoveStart::NothingLeft);
             }
-            let most =
-                self.space(from).await?.partitions_per_move(seen.counts()[usize::from(from.0)]);
+            let Some(Move { to, .. }) = seen.next_move(from, 1) else {
+                return Ok(MoveStart::Again);
+            };
+            // Both sets count, because data moves after its partitions. A shared drive's capacity shrinks meanwhile.
+            let (source, counts) = (self.space(from).await?, seen.counts());
+            let most = partitions_per_move(
+                source.capacity.max(seen.share_bytes(from)),
+                source.used + self.space(to).await?.used,
+                counts[usize::from(from.0)] + counts[usize::from(to.0)],
+            );
             let Some(one) = seen.next_move(from, most) else { return Ok(MoveStart::Again) };
-            if !Room::for_source(self, from).await?.take(self, one.to, 0).await {
+            if !Room::for_source(self, from).await?.has_any(self, one.to).await {
                 return Ok(MoveStart::AwaitsRoom(one.to));
             }
             for set in [from, one.to] {

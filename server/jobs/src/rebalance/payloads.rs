@@ -13,8 +13,8 @@
 //! Objects are worked on concurrently within a byte budget, and other cores and nodes copy the large
 //! ones ([`basalt_store::payload::delegation`]).
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
-use basalt_store::error::{Error, Result};
+use basalt_store::error::Result;
 use basalt_store::format::epoch;
 use basalt_store::format::forwarding::sealed;
 use basalt_store::format::upload::object_key;
@@ -33,20 +33,24 @@ use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::register::write::Write;
 use basalt_store::repair::settle::{LARGE_BYTES, SettleOutcome};
+use basalt_store::upload::UploadLocation;
 use basalt_store::version::{archived_in, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
 use super::arrivals::KEPT_AFTER_RESTORE;
+use super::obstacle::Obstacle;
 use super::open_uploads::MovedParts;
-use super::rewrite::copies_any;
-use super::room::Room;
+use super::pass::Pass;
+use super::rewrite::{STEP_BYTES_MAX, copies_any, upload_on};
 use super::versions::WaitingVersions;
 use crate::{Jobs, core_state};
 
 pub(super) const JOB: &str = "rebalance";
-/// What an object takes of the budget: at least this much for its records, and at most the windows
-/// that it has in flight.
+/// What a small object takes of the budget: one worker's part, and more if too many would run at once.
+const SMALL_OBJECT_BYTES: u64 = 5 << 18;
+const SMALL_OBJECTS_MAX: u64 = 64;
+/// What a large one takes: at least this much for its records, and at most the windows that it has in flight.
 const OBJECT_BYTES_MIN: u64 = 8 << 20;
 const OBJECT_BYTES_MAX: u64 = 24 << 20;
 /// The objects that a core copies for others at the same time. Its clients need its time and memory too.
@@ -63,26 +67,37 @@ pub(super) const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was gi
     see docs/operating/lost-set.md";
 
 /// The result of a scan over a set's forwarding records.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct PayloadMoveProgress {
     /// Seals that were worked on.
     pub seals: u64,
     /// Those whose payload was brought home, or needed by nobody.
     pub ended: u64,
-    /// What they had coded.
+    /// The bytes that were released.
     pub bytes: u64,
     /// Those that stay because of an error, and the size of their records' data.
     pub failed: u64,
     pub failed_bytes: u64,
     /// Keys that could not be read, and may be seals.
     pub unread: u64,
+    /// Versions that have moved as lost.
+    pub lost: u64,
+    /// Set at the end of the pass.
+    pub obstacle: Option<Obstacle>,
 }
 
 impl PayloadMoveProgress {
-    fn add(&mut self, seal: &Record, outcome: SealOutcome) {
-        self.seals += 1;
+    /// Whether the pass has released anything.
+    pub fn has_advanced(&self) -> bool {
+        self.ended > 0 || self.bytes > 0
+    }
+
+    fn add(&mut self, seal: &Record, outcome: &SealOutcome) {
+        self.seals += u64::from(!matches!(outcome, SealOutcome::Narrowed(_)));
         let (count, bytes) = match outcome {
             SealOutcome::Kept => return,
+            SealOutcome::Replaced => return self.ended += 1,
+            SealOutcome::Narrowed(next) => return self.bytes += seal.size() - next.size(),
             SealOutcome::Ended => (&mut self.ended, &mut self.bytes),
             SealOutcome::Failed => (&mut self.failed, &mut self.failed_bytes),
         };
@@ -92,9 +107,13 @@ impl PayloadMoveProgress {
 }
 
 /// What a pass did with one forwarding record.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum SealOutcome {
     Kept,
+    /// This record follows it, and retains fewer payloads.
+    Narrowed(Record),
+    /// Overflow records retain its payloads instead.
+    Replaced,
     Ended,
     Failed,
 }
@@ -116,9 +135,8 @@ struct ForwardedKeys {
 }
 
 /// The state of a scan over a set's forwarding records.
-struct Pass {
+struct Scan {
     budget: Rc<Budget>,
-    room: Rc<Room>,
     /// Whether the next seals may belong to the object of the previous ones.
     is_within_object: bool,
     /// When the assignment was last read.
@@ -136,6 +154,10 @@ pub(crate) fn object_of(key: &Key) -> Option<Key> {
     }
 }
 
+fn is_of_version(key: &Key) -> bool {
+    matches!(key.space(), Keyspace::Objects | Keyspace::Versions)
+}
+
 fn bytes_of(seals: &[ForwardedKey]) -> u64 {
     seals.iter().map(|(_, seal)| seal.size()).sum()
 }
@@ -146,81 +168,106 @@ impl Rebalancer {
     pub async fn rebalance_payloads(
         &self,
         set: SetIndex,
-        mut progress: impl FnMut(PayloadMoveProgress),
+        progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
-        let (mut followed, skip_log) = (PayloadMoveProgress::default(), SkippedItems::new(JOB));
-        let budget = self.store.payload_io().budget_for_set(set);
-        let room = Rc::new(Room::for_source(self, set).await?);
-        let checked_at = self.store.runtime().now();
-        let mut pass =
-            Pass { budget, room, is_within_object: false, checked_at, interruption: None };
+        let (pass, skip_log) = (Pass::new(self, set).await?, SkippedItems::new(JOB));
+        let (budget, checked_at) =
+            (self.store.payload_io().budget_for_move(), self.store.runtime().now());
+        let mut scan = Scan { budget, is_within_object: false, checked_at, interruption: None };
+        let state = RefCell::new((PayloadMoveProgress::default(), progress));
+        let report = |seal: &Record, outcome: &SealOutcome| {
+            let (followed, progress) = &mut *state.borrow_mut();
+            followed.add(seal, outcome);
+            followed.lost = pass.lost.get();
+            progress(followed.clone());
+        };
         for space in SPACES {
             for incarnation in self.store.sets().incarnations(set, &[space]).await? {
                 let range = Range::all(set, Key::new(space, incarnation, b""));
                 let range =
                     range.with_markers().with_forwarded().skipping_failures(Some(&skip_log));
                 let keys = ForwardedKeys { range, ahead: None };
-                self.follow_all(set, keys, &mut pass, |seals, outcomes| {
-                    seals.iter().zip(outcomes).for_each(|((_, seal), it)| followed.add(seal, it));
-                    progress(followed);
-                })
-                .await;
-                if let Some(interruption) = pass.interruption {
+                self.follow_all(&pass, keys, &mut scan, &report).await;
+                if let Some(interruption) = scan.interruption {
+                    let (followed, _) = state.into_inner();
                     // A paused pass has left at least one seal.
-                    followed.seals += 1;
-                    return interruption.map(|()| followed);
+                    let seals = followed.seals + 1;
+                    return interruption.map(|()| PayloadMoveProgress { seals, ..followed });
                 }
             }
         }
+        let (mut followed, _) = state.into_inner();
         // What could not be listed may be seals, so the set is not at rest.
         followed.unread = skip_log.count();
         followed.seals += followed.unread;
         if followed.failed + followed.unread == 0 {
             self.note_nothing_kept(JOB, set);
         }
-        Ok(followed)
+        Ok(PayloadMoveProgress { obstacle: pass.obstacle(), ..followed })
     }
 
     /// Works on the objects of `keys` as the budget allows, and reports each. Those that have begun are
     /// finished even if the pass is interrupted.
     async fn follow_all(
         &self,
-        set: SetIndex,
+        pass: &Pass,
         keys: ForwardedKeys,
-        pass: &mut Pass,
-        mut report: impl FnMut(&[ForwardedKey], Vec<SealOutcome>),
+        scan: &mut Scan,
+        report: &dyn Fn(&Record, &SealOutcome),
     ) {
-        let room = &Rc::clone(&pass.room);
-        let objects = stream::unfold((keys, pass), |(mut keys, pass)| async move {
-            let next = self.next_unless_paused(set, &mut keys, pass).await;
+        let objects = stream::unfold((keys, scan), |(mut keys, scan)| async move {
+            let next = self.next_unless_paused(pass.source, &mut keys, scan).await;
             let seals = next.unwrap_or_else(|error| {
-                pass.interruption = Some(Err(error));
+                scan.interruption = Some(Err(error));
                 None
             })?;
-            let configured = self.store.payload_io().budget_for_set(set);
-            if configured.limit_bytes() != pass.budget.limit_bytes() && !pass.is_within_object {
-                pass.budget = configured;
+            let configured = self.store.payload_io().budget_for_move();
+            if configured.limit_bytes() != scan.budget.limit_bytes() && !scan.is_within_object {
+                scan.budget = configured;
             }
-            pass.is_within_object = seals.len() == FORWARDED_MAX;
+            scan.is_within_object = seals.len() == FORWARDED_MAX;
+            let limit = scan.budget.limit_bytes();
             // The seals of an object with too many for one turn take all of it, and so follow each other.
-            let of_seals = pass.budget.limit_bytes() * seals.len() as u64 / FORWARDED_MAX as u64;
-            let bytes = bytes_of(&seals).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX).max(of_seals);
-            Some(((seals, pass.budget.admit(bytes).await), (keys, pass)))
+            let of_seals = limit * seals.len() as u64 / FORWARDED_MAX as u64;
+            let bytes = match bytes_of(&seals) {
+                ..=LARGE_BYTES => SMALL_OBJECT_BYTES.max(limit / SMALL_OBJECTS_MAX),
+                bytes => bytes.clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX),
+            };
+            Some(((seals, scan.budget.admit(bytes.max(of_seals)).await), (keys, scan)))
         });
         let followed = objects.map(|(seals, admitted)| async move {
             let _admitted = admitted;
-            let outcomes = match self.delete_forwarding_records(set, &seals, room).await {
+            self.follow_object(pass, seals, report).await;
+        });
+        followed.buffer_unordered(usize::MAX).collect::<()>().await;
+    }
+
+    /// Goes on with an object as long as the source releases some of its parts.
+    async fn follow_object(
+        &self,
+        pass: &Pass,
+        mut seals: Vec<ForwardedKey>,
+        report: &dyn Fn(&Record, &SealOutcome),
+    ) {
+        while !seals.is_empty() {
+            let outcomes = match self.delete_forwarding_records(pass, &seals).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => {
-                    self.store.registers().report_skipped_key(JOB, &seals[0].0, &error).await;
+                    self.note_failure(pass, &seals[0].0, &error).await;
                     vec![SealOutcome::Failed; seals.len()]
                 }
             };
-            (seals, outcomes)
-        });
-        let mut followed = pin!(followed.buffer_unordered(usize::MAX));
-        while let Some((seals, outcomes)) = followed.next().await {
-            report(&seals, outcomes);
+            let goes_on = outcomes.iter().any(|it| matches!(it, SealOutcome::Narrowed(_)));
+            for ((key, seal), outcome) in std::mem::take(&mut seals).into_iter().zip(outcomes) {
+                if goes_on && matches!(outcome, SealOutcome::Kept | SealOutcome::Failed) {
+                    seals.push((key, seal));
+                    continue;
+                }
+                report(&seal, &outcome);
+                if let SealOutcome::Narrowed(next) = outcome {
+                    seals.push((key, next));
+                }
+            }
         }
     }
 
@@ -228,18 +275,18 @@ impl Rebalancer {
         &self,
         set: SetIndex,
         keys: &mut ForwardedKeys,
-        pass: &mut Pass,
+        scan: &mut Scan,
     ) -> Result<Option<Vec<ForwardedKey>>> {
         let seals = self.next_forwarded(set, keys).await?;
         if seals.is_empty() {
             return Ok(None);
         }
-        if self.store.runtime().now().since(pass.checked_at) >= PAUSE_CHECK_INTERVAL {
+        if self.store.runtime().now().since(scan.checked_at) >= PAUSE_CHECK_INTERVAL {
             self.store.registers().read_assignment().await?;
-            pass.checked_at = self.store.runtime().now();
+            scan.checked_at = self.store.runtime().now();
         }
         let is_paused = self.store.registers().assignment_cache().known().is_paused();
-        pass.interruption = is_paused.then_some(Ok(()));
+        scan.interruption = is_paused.then_some(Ok(()));
         Ok((!is_paused).then_some(seals))
     }
 
@@ -278,17 +325,17 @@ impl Rebalancer {
         let moving = async {
             let registers = self.store.registers();
             let Some(partition) = registers.partition_of_key(object).await? else {
-                return Ok(true);
+                return Ok(());
             };
             let assignment = registers.assignment().await?;
             if assignment.is_paused()
                 || assignment.move_of(partition).is_some_and(|one| !one.is_open)
             {
-                return Ok(false);
+                return Ok(());
             }
             let home = assignment.set(partition);
             let routed = self.store.with_scope(KeyScope::Request { partition, home }).rebalancer();
-            routed.move_payloads(home, object).await
+            routed.move_payloads(&Pass::delegated(home), home, object).await.map(drop)
         };
         if let Err(error) = Box::pin(moving).await {
             tracing::debug!(?object, %error, "object not moved for another core");
@@ -298,14 +345,14 @@ impl Rebalancer {
     /// Ends those seals of one object whose payload nothing needs any more.
     async fn delete_forwarding_records(
         &self,
-        set: SetIndex,
+        pass: &Pass,
         seals: &[ForwardedKey],
-        room: &Room,
     ) -> Result<Vec<SealOutcome>> {
-        let all_kept = || Ok(vec![SealOutcome::Kept; seals.len()]);
+        let (set, all_kept) = (pass.source, || Ok(vec![SealOutcome::Kept; seals.len()]));
         let (mut at_home, mut listed, mut parts) =
             (vec![None; seals.len()], None, MovedParts::default());
         let (mut home, mut doubt, mut waiting) = (None, None, WaitingVersions::default());
+        let mut stays_here = false;
         if let Some(partition) = self.store.registers().partition_of_key(&seals[0].0).await? {
             let assignment = self.store.registers().assignment().await?;
             let moving = assignment.move_of(partition);
@@ -316,29 +363,18 @@ impl Rebalancer {
             // Every step on the new set fails if the partition moves on.
             let routed =
                 self.store.with_scope(KeyScope::Request { partition, home: set }).rebalancer();
-            // Without room, what is copied already is still released.
-            let has_room = Box::pin(routed.take_room(room, set, seals)).await?;
-            let limit = (!has_room).then_some(room);
-            if let Some(object) = object_of(&seals[0].0)
-                && bytes_of(seals) > LARGE_BYTES
-                && has_room
-            {
-                self.store.payload_io().delegate_move([from, set], &object, bytes_of(seals)).await;
-                if self.store.registers().assignment_cache().known().is_paused() {
-                    return all_kept();
-                }
+            Box::pin(routed.delegate(pass, set, seals)).await?;
+            if self.store.registers().assignment_cache().known().is_paused() {
+                return all_kept();
             }
             if moving.is_some() {
                 // Listings need the seals until the move ends, but the data can be copied now.
                 if seals[0].0.space() == Keyspace::Objects {
-                    Box::pin(routed.move_payloads_within(limit, set, &seals[0].0)).await?;
+                    Box::pin(routed.move_payloads(pass, set, &seals[0].0)).await?;
                 }
                 return all_kept();
             }
-            for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
-                let read = routed.store.registers().read_key(set, key).await?;
-                *at_home = read.head().map(|(_, record)| record.operation());
-            }
+            at_home = routed.operations_on(set, seals).await?;
             let absent = seals.iter().zip(&at_home).filter(|(_, at_home)| at_home.is_none());
             let absent = absent.map(|(seal, _)| seal).find(|(_, seal)| seal.payload_count() > 0);
             if Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await? {
@@ -348,8 +384,8 @@ impl Rebalancer {
                 let may_be_lost = Box::pin(routed.may_be_lost_in_restore((via, set), key)).await?;
                 doubt = may_be_lost.then_some(KEPT_AFTER_RESTORE);
             }
-            if Box::pin(self.take_room_for_parts(room, set, seals)).await {
-                parts = Box::pin(routed.move_open_parts(set, seals)).await;
+            if seals[0].0.space() == Keyspace::Parts {
+                parts = Box::pin(routed.move_open_parts(pass, set, seals)).await;
             }
             if let Some(object) = &object_of(&seals[0].0) {
                 let has_parts = |(key, seal): &ForwardedKey| {
@@ -358,18 +394,35 @@ impl Rebalancer {
                         || seal.etag().parts > 0
                         || seal.payload_count() > 1
                         || seal.form() == PayloadForm::Manifest
+                        || sealed(seal).is_some_and(|it| it.head.1.kind() == Kind::Relocated)
                 };
-                // In this order: an upload that begins later may still be needed.
-                let rewritings = match seals.iter().any(has_parts) {
+                // In this order: an upload that begins later may still be needed, unless the walk has begun it.
+                let has_parts = seals.iter().any(has_parts);
+                let mut rewritings = match has_parts {
                     true => routed.rewritings(set, object, seals).await?,
                     false => Vec::new(),
                 };
-                match routed.move_payloads_within(limit, set, object).await? {
+                match routed.move_payloads(pass, set, object).await? {
                     Some(versions) => waiting = versions,
                     None => return all_kept(),
                 }
-                for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.versions)) {
+                let changed = waiting.changed.iter().filter(|_| has_parts);
+                rewritings.extend(changed.map(|version| upload_on(set, object, *version)));
+                // A key cannot return before its forwarding record has ended.
+                stays_here = waiting.lacks_room
+                    && !waiting.has_failed
+                    && assignment.is_leaving(set)
+                    && !assignment.is_leaving(from)
+                    && !self.store.minio().may_have_keys();
+                let is_over =
+                    |it: &&UploadLocation| stays_here || !copies_any(it, &waiting.versions);
+                for names in rewritings.iter().filter(is_over) {
                     routed.end_rewriting(names, &mut listed).await?;
+                }
+                if !waiting.changed.is_empty() {
+                    let now = routed.operations_on(set, seals).await?;
+                    // Absence was judged above.
+                    at_home.iter_mut().zip(now).for_each(|(it, now)| *it = it.and(now.or(*it)));
                 }
             }
             home = Some((routed, set));
@@ -378,35 +431,46 @@ impl Rebalancer {
         for (seal, at_home) in seals.iter().zip(at_home) {
             if let Some(doubt) = doubt.filter(|_| at_home.is_none() && seal.1.payload_count() > 0) {
                 self.report_kept(JOB, (set, &seal.0), doubt).await;
+                pass.note(self.object_obstacle(&seal.0, doubt).await);
                 outcomes.push(SealOutcome::Failed);
                 continue;
             }
             let ending = async {
                 match &home {
-                    _ if waiting.need(&seal.1) => Ok(false),
+                    Some((routed, home)) if waiting.need(&seal.1) => {
+                        let Some(object) = object_of(&seal.0).filter(|_| is_of_version(&seal.0))
+                        else {
+                            return Ok(SealOutcome::Kept);
+                        };
+                        let listed = routed.listed_once(*home, &object, &mut listed).await?;
+                        Box::pin(self.release_some(
+                            (set, *home),
+                            seal,
+                            (listed, &waiting),
+                            stays_here,
+                        ))
+                        .await
+                    }
                     Some((routed, home))
                         if !parts.released.contains(&seal.0)
                             && routed
                                 .needs_forwarding_record((set, *home), seal, at_home, &mut listed)
                                 .await? =>
                     {
-                        Ok(false)
+                        Ok(SealOutcome::Kept)
                     }
-                    _ => self.delete_forwarding_record(set, &seal.0, &seal.1).await.map(|()| true),
+                    _ => {
+                        self.delete_forwarding_record(set, seal).await.map(|()| SealOutcome::Ended)
+                    }
                 }
             };
             outcomes.push(match ending.await {
-                Ok(true) => {
-                    if !waiting.versions.is_empty() {
-                        tracing::debug!(key = ?seal.0, "released while other versions wait for room");
-                    }
-                    SealOutcome::Ended
+                Ok(SealOutcome::Kept) if waiting.has_failed || parts.failed.contains(&seal.0) => {
+                    SealOutcome::Failed
                 }
-                Ok(false) if waiting.has_failed => SealOutcome::Failed,
-                Ok(false) if parts.failed.contains(&seal.0) => SealOutcome::Failed,
-                Ok(false) => SealOutcome::Kept,
+                Ok(outcome) => outcome,
                 Err(error) => {
-                    self.store.registers().report_skipped_key(JOB, &seal.0, &error).await;
+                    self.note_failure(pass, &seal.0, &error).await;
                     SealOutcome::Failed
                 }
             });
@@ -414,27 +478,49 @@ impl Rebalancer {
         Ok(outcomes)
     }
 
-    /// Whether all versions of the seals' object may be copied to `home` now.
-    async fn take_room(&self, room: &Room, home: SetIndex, seals: &[ForwardedKey]) -> Result<bool> {
-        let Some(object) = object_of(&seals[0].0).filter(|_| room.limits(home)) else {
-            return Ok(true);
+    /// Has another core copy a large object, if all of it has room.
+    async fn delegate(&self, pass: &Pass, home: SetIndex, seals: &[ForwardedKey]) -> Result<()> {
+        let Some(object) = object_of(&seals[0].0).filter(|_| bytes_of(seals) > LARGE_BYTES) else {
+            return Ok(());
         };
-        let bytes = self.bytes_to_move(home, &object).await?;
-        Ok(room.take_beside_margin(self, home, bytes).await)
+        if let bytes @ 1..=STEP_BYTES_MAX = self.bytes_to_move(home, &object).await?
+            && pass.room.is_ample(self, home, bytes).await
+            && let Some(_grant) = pass.room.take(self, home, (bytes, bytes)).await
+        {
+            self.store.payload_io().delegate_move([pass.source, home], &object, bytes).await;
+        }
+        Ok(())
     }
 
-    async fn take_room_for_parts(
+    /// The operation of each key's head on `home`.
+    async fn operations_on(
         &self,
-        room: &Room,
         home: SetIndex,
         seals: &[ForwardedKey],
-    ) -> bool {
-        let (key, bytes) = (&seals[0].0, bytes_of(seals));
-        let fits = key.space() != Keyspace::Parts || room.take(self, home, bytes).await;
-        if !fits {
-            self.report_if_large(room, key, bytes).await;
+    ) -> Result<Vec<Option<OperationId>>> {
+        let mut operations = Vec::new();
+        for (key, _) in seals {
+            let read = self.store.registers().read_key(home, key).await?;
+            operations.push(read.head().map(|(_, record)| record.operation()));
         }
-        fits
+        Ok(operations)
+    }
+
+    /// Releases what the `waiting` versions have on `home` by now. If the rest `stays_here`, the seal ends.
+    async fn release_some(
+        &self,
+        (set, home): (SetIndex, SetIndex),
+        seal: &ForwardedKey,
+        (listed, waiting): (&ReferencedPayloads, &WaitingVersions),
+        stays_here: bool,
+    ) -> Result<SealOutcome> {
+        // Only the records that the walk has seen are known to be safe.
+        let needed = &listed.payloads | &waiting.payloads;
+        if stays_here && self.leave_to_overflow((set, home), seal, &needed).await? {
+            return self.delete_forwarding_record(set, seal).await.map(|()| SealOutcome::Replaced);
+        }
+        let narrowed = self.narrow(set, seal, &|payload| needed.contains(payload)).await?;
+        Ok(narrowed.map_or(SealOutcome::Kept, SealOutcome::Narrowed))
     }
 
     /// Whether `home` replaced a lost set and has no record of the object that `key` belongs to.
@@ -457,8 +543,6 @@ impl Rebalancer {
         listed: &mut Option<ReferencedPayloads>,
     ) -> Result<bool> {
         let (object, head) = (object_of(key), sealed(seal).map(|sealed| sealed.head.1));
-
-        let head_is_lost = head.as_ref().is_some_and(|head| head.kind() == Kind::Lost);
         let operation = head.map_or(seal.operation(), |record| record.operation());
         let is_current = at_home == Some(operation);
         let Some(Layout { payload, .. }) = seal.payloads().find(|layout| layout.set == set.0)
@@ -467,9 +551,6 @@ impl Rebalancer {
             return Ok(is_current && !self.is_safe_on(home, key).await?);
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
-            if is_current && head_is_lost {
-                return Err(Error::Lost { set: home, version: seal.version() });
-            }
             // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
             let listed = self.listed_once(home, object, listed).await?;
             return Ok(is_current || listed.payloads.contains(&payload));
@@ -520,7 +601,7 @@ impl Rebalancer {
                     .iter()
                     .map(|one| one.payload),
             );
-            has_lost = record.kind() == Kind::Lost || !is_all;
+            has_lost = record.may_be_found_again() || !is_all;
         }
         Ok(known.insert(ReferencedPayloads { payloads, has_lost }))
     }
@@ -528,18 +609,24 @@ impl Rebalancer {
     async fn delete_forwarding_record(
         &self,
         set: SetIndex,
-        key: &Key,
-        seal: &Record,
+        (key, seal): &ForwardedKey,
     ) -> Result<()> {
-        let read = self.store.registers().read_key_here(set, key).await?;
+        let registers = self.store.registers();
+        let read = registers.read_key_here(set, key).await?;
         if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
             return Ok(());
         }
+        let parts = match seal.form() == PayloadForm::Manifest && is_of_version(key) {
+            // The scan finds the parts of a manifest that cannot be read.
+            true => self.store.payload_io().parts_payloads(key, seal).await.unwrap_or_default(),
+            false => Vec::new(),
+        };
         // It goes on saying whether there were versions, whose archives may have seals of their own.
-        let tombstone = self.store.registers().tombstone().with_lineage(seal.lineage());
-        self.store
-            .registers()
-            .write_key(set, Write::end_forwarding(key.clone(), tombstone, &read))
-            .await
+        let tombstone = registers.tombstone().with_lineage(seal.lineage());
+        registers.write_key(set, Write::end_forwarding(key.clone(), tombstone, &read)).await?;
+        if let Some(object) = object_of(key) {
+            Box::pin(registers.release_former_parts(set, &object, &parts)).await;
+        }
+        Ok(())
     }
 }

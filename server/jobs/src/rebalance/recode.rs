@@ -4,7 +4,7 @@
 //! A version is coded again only while every drive of its set takes writes. It keeps its old shards
 //! until the new record is decided, as in any overwrite.
 
-use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, Record};
+use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_store::Feature;
@@ -16,12 +16,14 @@ use basalt_store::placement::KeyLocation;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::upload::{RECODING_MS, UploadLocation, begun_ms};
-use basalt_store::version::{VersionSelector, archived_in, archives_of, may_have_archives};
+use basalt_store::version::{archives_of, may_have_archives};
 use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
 use super::payloads::object_of;
-use super::rewrite::{Purpose, recoding_id};
+use super::rewrite::{Purpose, STEP_BYTES_MAX, Selection, first_that_fit, recoding_id};
+use super::room::Room;
+use super::versions::Version;
 use crate::Jobs;
 
 const JOB: &str = "widening";
@@ -78,19 +80,52 @@ impl Rebalancer {
         Box::pin(async move {
             self.store.sets().require(Feature::RECODING).await?;
             let Some((home, routed)) = self.settled_home(key).await? else { return Ok(false) };
-            let read = routed.store.registers().read_key(home, key).await?;
-            let Some((slot, record)) = read.head() else { return Ok(false) };
-            if !routed.is_due(home, key, record, goal).await? {
-                return Ok(false);
+            let (object, room) = (object_of(key).expect("it is a version"), Room::new());
+            loop {
+                let read = routed.store.registers().read_key(home, key).await?;
+                let Some(version) = Version::of(key, &read) else { return Ok(false) };
+                if !routed.is_due(home, key, version.record, goal).await? {
+                    return Ok(false);
+                }
+                let names = upload_at(home, &object, recoding_id(version.record));
+                match routed.recode_some((&names, &room), version, goal).await? {
+                    Some(0) => return Ok(true),
+                    Some(_) => {}
+                    None => return Ok(false),
+                }
             }
-            let which = archived_in(key).map_or(VersionSelector::of(*slot, record), |(_, it)| it);
-            let purpose = Purpose::Recode(goal);
-            let is_done =
-                routed.rewrite_version(purpose, (home, key), record, which, &read).await?;
-            let (object, id) = (object_of(key).expect("it is a version"), recoding_id(record));
-            routed.end_rewriting(&upload_at(home, &object, id), &mut None).await?;
-            Ok(is_done)
         })
+    }
+
+    /// Codes as many parts of the version again as there is room for, and frees the old ones. Returns the
+    /// number of parts that remain, or `None` if the version has changed.
+    async fn recode_some(
+        &self,
+        (names, room): (&UploadLocation, &Room),
+        version: Version<'_>,
+        goal: Recode,
+    ) -> Result<Option<usize>> {
+        let (home, record) = (names.place.set, version.record);
+        let mut due = self.store.payload_io().parts_payloads(version.key, record).await?;
+        due.retain(|layout| goal.changes(self, record, layout));
+        let grant = match &due[..] {
+            [] | [_] => None,
+            [first, ..] => {
+                let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
+                room.take(self, home, (first.bytes, most)).await
+            }
+        };
+        // Without room, the drives refuse the first part.
+        let only =
+            Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes)));
+        let written = self.rewrite_version(Purpose::Recode(goal), home, version, &only).await?;
+        self.end_rewriting(names, &mut None).await?;
+        let left = due.len() - only.len();
+        if left > 0 && written.is_some() && record.form() == PayloadForm::Manifest {
+            let replaced = &due[..only.len()];
+            self.store.registers().release_former_parts(home, &names.object, replaced).await;
+        }
+        Ok(written.map(|_| left))
     }
 
     /// Widens the versions of `set` that follow the key `after`, and finishes interrupted copies.
@@ -164,18 +199,16 @@ impl Rebalancer {
         };
         // Only a new record ends the upload, so one is written even if the version is as it should be by now.
         let read = routed.store.registers().read_key(home, &version).await?;
-        let Some((slot, record)) = read.head().filter(|(_, it)| recoding_id(it) == id) else {
-            return Ok(false);
-        };
-        let payloads = routed.store.payload_io().payloads_of(&version, record).await?;
+        let found = Version::of(&version, &read).filter(|it| recoding_id(it.record) == id);
+        let Some(found) = found else { return Ok(false) };
+        let payloads = routed.store.payload_io().payloads_of(&version, found.record).await?;
         if payloads.iter().any(|layout| layout.set != home.0) {
             return Ok(false);
         }
-        let which = archived_in(&version).map_or(VersionSelector::of(*slot, record), |(_, it)| it);
-        let purpose = Purpose::Recode(Recode::UpdateParity);
-        let is_done =
-            routed.rewrite_version(purpose, (home, &version), record, which, &read).await?;
-        routed.end_rewriting(&names, &mut None).await.map(|()| is_done)
+        match routed.recode_some((&names, &Room::new()), found, Recode::UpdateParity).await? {
+            Some(1..) => self.recode(&version, Recode::UpdateParity).await,
+            left => Ok(left.is_some()),
+        }
     }
 
     async fn is_due(

@@ -159,12 +159,13 @@ impl Rebalancer {
     }
 
     /// Checks that the pool of `old` sets can be reshaped now, and that its data fits into new sets of
-    /// these usable `capacities`.
+    /// these usable `capacities`. `needs_free_space`: new drives share a directory with old ones, and could not
+    /// begin in the space that those leave to the file system.
     pub fn check_reshape<'a>(
         &'a self,
         old: Range<u16>,
         capacities: &'a [u64],
-        shares_drives: bool,
+        needs_free_space: bool,
     ) -> Outcome<'a, ()> {
         Box::pin(async move {
             self.require(Feature::RESHAPE).await?;
@@ -184,7 +185,7 @@ impl Rebalancer {
                 let Space { capacity, free, .. } = spaces[usize::from(set)];
                 free < capacity / 100 * (100 - PLAN_PERCENT_MAX)
             };
-            if shares_drives && old.clone().any(is_full) {
+            if needs_free_space && old.clone().any(is_full) {
                 return Err(PoolError::NoRoomToReshape { percent: PLAN_PERCENT_MAX });
             }
             spaces.extend(capacities.iter().map(|&capacity| Space {

@@ -16,7 +16,9 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Fields, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Random;
-use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex, VersionId};
+use basalt_engine::units::{
+    DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex, VersionId,
+};
 use basalt_store::Content;
 use basalt_store::api::{Condition, Source, StorageClass};
 use basalt_store::error::Result;
@@ -39,6 +41,23 @@ use super::recode::Recode;
 
 /// Parts that are written again at the same time.
 const PARTS_IN_FLIGHT: usize = 4;
+/// After this many bytes of its parts, a version gets a new record, and the old parts are released.
+pub(super) const STEP_BYTES_MAX: u64 = 4 << 30;
+
+/// The parts of a version that are written again. The others stay as they are.
+pub(super) type Selection = BTreeSet<PayloadId>;
+
+/// The first of `parts`, and those after it that fit into `bytes` with it.
+pub(super) fn first_that_fit<'a>(
+    parts: impl IntoIterator<Item = &'a Layout>,
+    bytes: u64,
+) -> impl Iterator<Item = PayloadId> {
+    parts.into_iter().scan(0, move |sum, layout| {
+        let is_first = *sum == 0;
+        *sum += layout.bytes;
+        (is_first || *sum <= bytes).then_some(layout.payload)
+    })
+}
 
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
@@ -56,12 +75,12 @@ impl Rebalancer {
         record: &Record,
         before: &KeyRead,
     ) -> Result<(Fields, Option<SmallShard>)> {
-        self.rewritten_for(Purpose::Move, home, key, record, before).await
+        self.rewritten_for((Purpose::Move, None), home, key, record, before).await
     }
 
     pub(super) async fn rewritten_for(
         &self,
-        purpose: Purpose,
+        (purpose, only): (Purpose, Option<&Selection>),
         home: SetIndex,
         key: &Key,
         record: &Record,
@@ -71,8 +90,16 @@ impl Rebalancer {
         let first_drive = DriveIndex((self.store.runtime().random_u64() % drives) as u8);
         let place = KeyLocation { set: home, first_drive };
         let operation = OperationId(self.store.runtime().random_u128());
-        let rewriting =
-            PayloadRewrite { rebalancer: self, purpose, place, key, record, before, operation };
+        let rewriting = PayloadRewrite {
+            rebalancer: self,
+            purpose,
+            only,
+            place,
+            key,
+            record,
+            before,
+            operation,
+        };
         let (operation, payloads, copy) = rewriting.payloads().await?;
         Ok((Fields { operation, payloads, ..record.fields() }, copy))
     }
@@ -107,24 +134,24 @@ impl Rebalancer {
         Ok(found)
     }
 
-    /// The bytes of the version in `key` that an interrupted move has copied already.
-    pub(super) async fn copied_bytes(
+    /// The payloads of the version in `key` that have a copy in its internal upload.
+    pub(super) async fn copied_parts(
         &self,
         home: SetIndex,
         key: &Key,
         record: &Record,
-    ) -> Result<u64> {
+    ) -> Result<Selection> {
         if record.payload_count() == 1 && record.form() != PayloadForm::Manifest {
-            return Ok(0);
+            return Ok(Selection::new());
         }
         let object = archived_in(key).map_or_else(|| key.clone(), |(object, _)| object);
-        let place = KeyLocation { set: home, first_drive: DriveIndex(0) };
-        let names = upload_of(place, &object, record.version());
-        let (mut parts, mut bytes) = (Range::all(home, names.parts), 0);
+        let names = upload_on(home, &object, record.version());
+        let (mut parts, mut copied) = (Range::all(home, names.parts), Selection::new());
         while let Some((_, part)) = parts.next(&self.store.registers()).await? {
-            bytes += part.payloads().filter(|it| it.set == home.0).map(|it| it.bytes).sum::<u64>();
+            let is_here = part.payloads().any(|it| it.set == home.0);
+            copied.extend(is_here.then_some(PayloadId(part.version().0)));
         }
-        Ok(bytes)
+        Ok(copied)
     }
 
     /// Ends one of the [`Self::rewritings`], after its version has moved or was deleted.
@@ -166,6 +193,11 @@ fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLoca
     UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
 }
 
+/// The same, for steps that stage no payload.
+pub(super) fn upload_on(set: SetIndex, object: &Key, version: VersionId) -> UploadLocation {
+    upload_of(KeyLocation { set, first_drive: DriveIndex(0) }, object, version)
+}
+
 /// Whether one of `versions` moves by the upload of these `names`.
 pub(super) fn copies_any(names: &UploadLocation, versions: &BTreeSet<VersionId>) -> bool {
     let upload = |version: &VersionId| upload_of(names.place, &names.object, *version).upload;
@@ -180,6 +212,7 @@ pub(super) fn recoding_id(record: &Record) -> u128 {
 struct PayloadRewrite<'a> {
     rebalancer: &'a Rebalancer,
     purpose: Purpose,
+    only: Option<&'a Selection>,
     place: KeyLocation,
     key: &'a Key,
     record: &'a Record,
@@ -206,10 +239,7 @@ impl PayloadRewrite<'_> {
         let is_restored = restore_of(&self.record.extension()).is_some();
         match &own[..] {
             [only] if self.record.etag().parts == 0 || is_restored => {
-                let mut body = self.body(only);
-                let staged = self
-                    .stage(self.key, self.operation, (Content::of(only), only), &mut body)
-                    .await?;
+                let staged = self.copy(self.key, self.operation, only).await?;
                 Ok((staged.operation, staged.layout.into_iter().collect(), staged.copy))
             }
             _ => Ok((self.operation, self.parts(own).await?, None)),
@@ -244,7 +274,7 @@ impl PayloadRewrite<'_> {
             Purpose::Move => layout.set == set.0,
             Purpose::Recode(goal) => !goal.changes(self.rebalancer, self.record, layout),
         };
-        if stays {
+        if stays || self.only.is_some_and(|only| !only.contains(&layout.payload)) {
             return Ok(layout.clone());
         }
         let key = names.part(number);
@@ -257,8 +287,7 @@ impl PayloadRewrite<'_> {
             return Ok(Layout { part: layout.part, ..there });
         }
         let operation = OperationId(self.rebalancer.store.runtime().random_u128());
-        let mut body = self.body(layout);
-        let staged = self.stage(&key, operation, (Content::of(layout), layout), &mut body).await?;
+        let staged = self.copy(&key, operation, layout).await?;
         let class = StorageClass::from_stored(self.record.class());
         let record = self.rebalancer.store.uploads().internal_part(names, version, class, &staged);
         let moved = record.payload(0);
@@ -288,7 +317,10 @@ impl PayloadRewrite<'_> {
         stage::stage(&stager, key, operation, layout, body).await
     }
 
-    fn body(&self, layout: &Layout) -> FromDrives {
-        FromDrives::new(&self.rebalancer.store.stager(), self.key, layout)
+    async fn copy(&self, key: &Key, operation: OperationId, layout: &Layout) -> Result<Staged> {
+        let mut body =
+            FromDrives::new(&self.rebalancer.store.stager(), self.key, layout).without_keeping();
+        let staged = self.stage(key, operation, (Content::of(layout), layout), &mut body).await;
+        staged.map_err(|error| body.into_failure().unwrap_or(error))
     }
 }

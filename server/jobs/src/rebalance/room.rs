@@ -1,12 +1,15 @@
-//! Limits the copies of a reshape to the free space of the drives that the two pools share.
+//! Limits the copies of a move to the free space of its destination (`docs/internals/rebalancing.md`,
+//! "Space").
 //!
-//! The source that holds the most data needs the smaller margin. The others can then never take the
-//! space that it needs to free its own.
+//! In a reshape, the source that holds the most data needs the smaller margins. The others can then never
+//! take the space that it needs to free its own.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
 use basalt_store::api::StorageClass;
@@ -15,32 +18,104 @@ use basalt_store::error::Result;
 use super::Rebalancer;
 use super::reshape::ReshapeSide;
 
-/// The part of a drive that copies leave free for clients, as a divisor.
+/// The part of a drive that copies leave free for clients while they can, as a divisor.
 const MARGIN_DIVISOR: u64 = 16;
+/// Within that margin, the part that they take at a time. Clients leave twice as much.
+const RESERVED_DIVISOR: u64 = 64;
+/// The part that they always leave free.
+const FLOOR_DIVISOR: u64 = 128;
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(1);
+/// Between two measurements while a copy waits.
+const RECHECK: Duration = Duration::from_millis(100);
+/// After a copy, the drives may take this long to report the space that its source has freed.
+const RELEASE_TIME: Duration = Duration::from_secs(3);
 
-/// The room for one pass of one source. It is unlimited unless the source is part of a reshape.
-#[derive(Default)]
+/// The room for one pass of one source.
 pub(super) struct Room {
-    /// The sets that receive the data, and the bytes that must stay free on their drives.
-    limit: Option<(ReshapeSide, u64)>,
-    /// The free bytes of each set's fullest drive, less what was admitted since they were measured.
-    free: RefCell<BTreeMap<SetIndex, (Moment, u64)>>,
+    /// The sets that receive the data of a reshape. Their drives do not report their final size.
+    reshaped: Option<ReshapeSide>,
+    /// Zero if the room is unlimited.
+    margins: u64,
+    sets: RefCell<BTreeMap<SetIndex, Measurement>>,
+    copies: Rc<Copies>,
+}
+
+/// In bytes on the fullest drive of a set.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Limits {
+    /// For all copies together.
+    shared: u64,
+    /// For a copy that runs alone.
+    alone: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Measurement {
+    at: Moment,
+    /// Less what was granted since.
+    limits: Limits,
+}
+
+#[derive(Default)]
+struct Copies {
+    /// The bytes for each drive that were granted, and may not be written yet.
+    running: RefCell<BTreeMap<SetIndex, u64>>,
+    last_ended: Cell<Option<Moment>>,
+}
+
+/// Room for `bytes` of objects. Drop it when they are written.
+pub(super) struct Grant {
+    pub bytes: u64,
+    taken: (SetIndex, u64),
+    copies: Rc<Copies>,
+    clock: RuntimeHandle,
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        *self.copies.running.borrow_mut().entry(self.taken.0).or_default() -= self.taken.1;
+        self.copies.last_ended.set(Some(self.clock.now()));
+    }
+}
+
+impl Limits {
+    fn of(free: u64, drive_bytes: u64, margins: u64) -> Self {
+        let above = |divisor: u64| free.saturating_sub(margins * (drive_bytes / divisor));
+        let alone = above(FLOOR_DIVISOR);
+        Self { shared: above(MARGIN_DIVISOR).max(alone.min(drive_bytes / RESERVED_DIVISOR)), alone }
+    }
+
+    fn less(self, bytes: u64) -> Self {
+        Self { shared: self.shared.saturating_sub(bytes), alone: self.alone.saturating_sub(bytes) }
+    }
+}
+
+fn data_drives(rebalancer: &Rebalancer, set: SetIndex) -> u64 {
+    let sets = rebalancer.store.sets();
+    sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard))
 }
 
 impl Room {
+    pub(super) fn new() -> Self {
+        Self { reshaped: None, margins: 1, sets: RefCell::default(), copies: Rc::default() }
+    }
+
+    pub(super) fn unlimited() -> Self {
+        Self { margins: 0, ..Self::new() }
+    }
+
     pub(super) async fn for_source(rebalancer: &Rebalancer, source: SetIndex) -> Result<Self> {
         if rebalancer.store.registers().assignment_cache().known().decommission().is_none() {
-            return Ok(Self::default());
+            return Ok(Self::new());
         }
         let plan = rebalancer.reshape().await?.filter(|plan| !plan.phase.is_finished());
         let Some((from, to)) = plan.as_ref().map(|plan| plan.direction()) else {
-            return Ok(Self::default());
+            return Ok(Self::new());
         };
         // While a reshape is reverted, the old pool still copies the data of the keys that have left it.
         let (from, to) = if to.sets.contains(&source.0) { (to, from) } else { (from, to) };
         if !from.sets.contains(&source.0) {
-            return Ok(Self::default());
+            return Ok(Self::new());
         }
         let mut held = BTreeMap::new();
         for set in from.sets.clone().map(SetIndex).filter(|_| from.sets.len() > 1) {
@@ -48,61 +123,101 @@ impl Room {
             held.insert(set, drives.iter().map(|drive| drive.payload_bytes).max());
         }
         let margins = if held.get(&source) == held.values().max() { 1 } else { 2 };
-        let margin = margins * (to.drive_bytes / MARGIN_DIVISOR);
-        Ok(Self { limit: Some((to.clone(), margin)), free: RefCell::default() })
+        Ok(Self { reshaped: Some(to.clone()), margins, ..Self::new() })
     }
 
-    /// Whether an object of `bytes` may lack room although the others have some.
-    pub(super) fn is_large(&self, bytes: u64) -> bool {
-        self.limit.as_ref().is_some_and(|(_, margin)| bytes > *margin)
+    /// Whether anything may be copied to `set`.
+    pub(super) async fn has_any(&self, rebalancer: &Rebalancer, set: SetIndex) -> bool {
+        self.limits(rebalancer, set, MEASUREMENT_LIFETIME).await.alone > 0
     }
 
-    pub(super) fn limits(&self, set: SetIndex) -> bool {
-        self.limit.as_ref().is_some_and(|(to, _)| to.sets.contains(&set.0))
-    }
-
-    /// Whether `bytes` that cannot be divided may be copied to `set` now. They may use half of the margin.
-    pub(super) async fn take(&self, rebalancer: &Rebalancer, set: SetIndex, bytes: u64) -> bool {
-        self.take_leaving(rebalancer, set, bytes, |margin| margin / 2).await
-    }
-
-    /// The same, without using any of the margin.
-    pub(super) async fn take_beside_margin(
+    /// Whether `bytes` may be copied to `set` now, beside other copies.
+    pub(super) async fn is_ample(
         &self,
         rebalancer: &Rebalancer,
         set: SetIndex,
         bytes: u64,
     ) -> bool {
-        self.take_leaving(rebalancer, set, bytes, |margin| margin).await
+        let limits = self.limits(rebalancer, set, MEASUREMENT_LIFETIME).await;
+        bytes.div_ceil(data_drives(rebalancer, set)) <= limits.shared
     }
 
-    async fn take_leaving(
+    /// Grants between `least` and `most` bytes on `set`. It waits for the space that other copies free.
+    pub(super) async fn take(
         &self,
         rebalancer: &Rebalancer,
         set: SetIndex,
-        bytes: u64,
-        left: fn(u64) -> u64,
-    ) -> bool {
-        let Some((_, margin)) = self.limit.as_ref().filter(|_| self.limits(set)) else {
-            return true;
-        };
-        let (sets, now) = (rebalancer.store.sets(), rebalancer.store.runtime().now());
-        let is_current = |(at, _): &(Moment, u64)| now.since(*at) < MEASUREMENT_LIFETIME;
-        if !self.free.borrow().get(&set).is_some_and(is_current) {
-            let drives = rebalancer.statuses(set).await;
-            let free = drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0);
-            let mut all = self.free.borrow_mut();
-            // Another object may have measured meanwhile, and taken its part.
-            if !all.get(&set).is_some_and(is_current) {
-                all.insert(set, (rebalancer.store.runtime().now(), free));
+        (least, most): (u64, u64),
+    ) -> Option<Grant> {
+        let (data, clock) = (data_drives(rebalancer, set), rebalancer.store.runtime());
+        let (least, mut lifetime) = (least.div_ceil(data).max(1), MEASUREMENT_LIFETIME);
+        loop {
+            let limits = self.limits(rebalancer, set, lifetime).await;
+            let is_alone = self.copies.running.borrow().values().all(|bytes| *bytes == 0);
+            if least <= limits.shared || is_alone && least <= limits.alone {
+                let shard = most.div_ceil(data).min(limits.shared).max(least);
+                self.sets.borrow_mut().entry(set).and_modify(|it| it.limits = limits.less(shard));
+                *self.copies.running.borrow_mut().entry(set).or_default() += shard;
+                let (copies, clock) = (Rc::clone(&self.copies), clock.clone());
+                return Some(Grant { bytes: shard * data, taken: (set, shard), copies, clock });
             }
+            let is_recent = |ended: Moment| clock.now().since(ended) < RELEASE_TIME;
+            if is_alone && !self.copies.last_ended.get().is_some_and(is_recent) {
+                return None;
+            }
+            clock.sleep(RECHECK).await;
+            lifetime = RECHECK;
         }
-        let data =
-            sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard));
-        let (mut all, shard) = (self.free.borrow_mut(), bytes.div_ceil(data));
-        let (_, free) = all.get_mut(&set).expect("it was measured");
-        let fits = *free > *margin && *free - left(*margin) >= shard;
-        *free -= if fits { shard } else { 0 };
-        fits
+    }
+
+    async fn limits(&self, rebalancer: &Rebalancer, set: SetIndex, lifetime: Duration) -> Limits {
+        let (sets, clock) = (rebalancer.store.sets(), rebalancer.store.runtime());
+        if self.margins == 0 {
+            return Limits { shared: u64::MAX, alone: u64::MAX };
+        }
+        let began = clock.now();
+        let current =
+            || self.sets.borrow().get(&set).copied().filter(|it| began.since(it.at) < lifetime);
+        if let Some(known) = current() {
+            return known.limits;
+        }
+        // Other objects go on with the last measurement meanwhile.
+        self.sets.borrow_mut().entry(set).and_modify(|it| it.at = began);
+        let running = || self.copies.running.borrow().get(&set).copied().unwrap_or(0);
+        let (is_first, before) = (current().is_none(), running());
+        let drives = rebalancer.statuses(set).await;
+        if let Some(known) = current().filter(|_| is_first) {
+            return known.limits;
+        }
+        let planned = self.reshaped.as_ref().filter(|it| it.sets.contains(&set.0));
+        let reported = drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0);
+        let limits = match drives.iter().map(|drive| drive.free_bytes).min() {
+            Some(free) if drives.len() >= sets.quorums(set).accept => {
+                Limits::of(free, planned.map_or(reported, |it| it.drive_bytes), self.margins)
+                    .less(before.max(running()))
+            }
+            // The copy fails, and names the drives.
+            _ => Limits { shared: 0, alone: u64::MAX },
+        };
+        self.sets.borrow_mut().insert(set, Measurement { at: clock.now(), limits });
+        limits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_leave_the_margin_to_clients_and_take_the_reserve_in_small_steps() {
+        let limits = |free, margins| {
+            let Limits { shared, alone } = Limits::of(free, 1280, margins);
+            (shared, alone)
+        };
+        assert_eq!(
+            [500, 90, 40, 25, 10].map(|free| limits(free, 1)),
+            [(420, 490), (20, 80), (20, 30), (15, 15), (0, 0)]
+        );
+        assert_eq!(limits(20, 2), (0, 0));
     }
 }

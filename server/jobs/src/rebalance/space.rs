@@ -5,14 +5,13 @@ use basalt_store::api::StorageClass;
 use basalt_store::error::{Error, Result};
 use basalt_store::placement::PARTITIONS;
 use basalt_store::placement::assignment::{Assignment, SHARE_BYTES};
+pub(super) use basalt_store::staging::space::FILL_PERCENT_MAX;
 
 use super::Rebalancer;
 use crate::Jobs;
 
 /// An estimate of what a key takes in the index of a drive.
 const KEY_BYTES: u64 = 256;
-/// How full a decommission may make a set.
-pub(super) const FILL_PERCENT_MAX: u64 = 95;
 /// A full set is drained in about this many moves. A cancellation takes effect between two.
 const MOVES_PER_SET: u64 = 16;
 
@@ -24,12 +23,10 @@ pub(super) struct Space {
     pub free: u64,
 }
 
-impl Space {
-    /// For a set that has `partitions`.
-    pub(super) fn partitions_per_move(self, partitions: u16) -> u16 {
-        let per_partition = self.used / u64::from(partitions.max(1));
-        (self.capacity / MOVES_PER_SET / per_partition.max(1)).clamp(1, PARTITIONS.into()) as u16
-    }
+/// For a source of this `capacity`, if `partitions` hold `bytes`.
+pub(super) fn partitions_per_move(capacity: u64, bytes: u64, partitions: u16) -> u16 {
+    let per_partition = bytes / u64::from(partitions.max(1));
+    (capacity / MOVES_PER_SET / per_partition.max(1)).clamp(1, PARTITIONS.into()) as u16
 }
 
 pub(super) fn share(capacity: u64) -> u32 {
@@ -63,6 +60,15 @@ impl Rebalancer {
             spaces[usize::from(set.0)] = self.space(set).await?;
         }
         Ok(spaces)
+    }
+
+    /// The bytes of objects on the set, by the mean of the drives that answer.
+    pub async fn held_bytes(&self, set: SetIndex) -> Option<u64> {
+        let (drives, sets) = (self.statuses(set).await, self.store.sets());
+        let data =
+            sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard));
+        let sum: u64 = drives.iter().map(|drive| drive.payload_bytes).sum();
+        Some(sum.checked_div(drives.len() as u64)? * data)
     }
 
     /// The smallest and the fullest drive count for all.

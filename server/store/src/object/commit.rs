@@ -66,7 +66,7 @@ impl RoutedKey {
             let layout =
                 stager.layout(operation, self.place, class, Content::of(&first), &before)?;
             let mut layout =
-                stager.with_room(key, class, layout).await.expect("a payload is not empty");
+                stager.with_room(key, class, layout).await?.expect("a payload is not empty");
             if key.space() == Keyspace::Parts
                 && let Some(upload) = upload_key(key)
             {

@@ -99,7 +99,7 @@ impl Objects {
             Content::uncompressed(bytes, 0),
             before,
         )?;
-        let layout = stager.with_room(key, put.class, layout).await;
+        let layout = stager.with_room(key, put.class, layout).await?;
         let offered_id = self.offer_preview(&put, &prepared, operation);
         let encoding = stager.encoding(&put.key, || &put.metadata, put.size, object_key);
         let staged = stager.stage_body((key, operation), layout, encoding, body).await?;

@@ -307,7 +307,7 @@ impl Repair {
     ) -> LocalBoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let (slot, lost) = head;
-            if lost.kind() != Kind::Lost || lost.payload_count() == 0 {
+            if !lost.may_be_found_again() {
                 return Ok(false);
             }
             let found = found_record(lost, OperationId(self.runtime().random_u128()));
@@ -375,7 +375,9 @@ fn after_update(key: &Key, slot: Slot, record: Record) -> Record {
 fn first_of(layout: &Layout) -> Request {
     match layout.is_small() {
         true => Request::ReadSmall { payload: layout.payload },
-        false => Request::ReadRun { payload: layout.payload, first_block: 0, blocks: 1 },
+        false => {
+            Request::ReadRun { payload: layout.payload, first_block: 0, blocks: 1, keeps: true }
+        }
     }
 }
 

@@ -169,7 +169,7 @@ impl Uploads {
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), size);
         let content = Content::uncompressed(bytes, part_number);
         let layout = stager.layout(operation, names.place, upload.class, content, before)?;
-        let layout = stager.with_room(part, upload.class, layout).await;
+        let layout = stager.with_room(part, upload.class, layout).await?;
         let layout = layout.map(|layout| part_groups::adopt(&names.upload, layout));
         let metadata = || decode_metadata(upload.attributes.clone()).unwrap_or_default().0;
         let encoding = stager.encoding(names.object.name(), metadata, size, object_key.as_ref());

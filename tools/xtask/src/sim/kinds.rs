@@ -35,6 +35,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("growing", 6, "a_growing_deployment_holds_the_invariants"),
     store("decommission", 4, "a_decommissioned_pool_is_not_needed"),
     store("reshape", 4, "a_reshape_holds_the_invariants"),
+    store("full-moves", 1, "a_move_from_full_drives_ends"),
     store("rolling-reshape", 2, "a_pool_is_reshaped_by_a_rolling_restart"),
     store("widening", 2, "objects_return_to_full_width"),
     store("rolling-pools", 2, "pools_change_by_rolling_restarts_without_a_failed_request"),

@@ -1,5 +1,7 @@
 //! `admin decommission` and `admin rebalance`.
 
+use std::collections::BTreeSet;
+
 use basalt_wire::date;
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -34,6 +36,8 @@ pub(crate) enum Rebalance {
     Status { alias: String },
     /// Pause it
     Stop { alias: String },
+    /// Give up the data of an object's unreadable versions, so that a rebalance, decommission or reshape can end
+    MarkLost { alias: String, bucket: String, key: String },
 }
 
 impl Decommission {
@@ -58,7 +62,10 @@ impl Decommission {
                 let pools = pools.context(|| format!("cannot list the pools of `{alias}`"))?;
                 let head = ["POOL", "DRIVES", "USED", "STATUS"].map(str::to_owned);
                 let rows = [head].into_iter().chain(pools.items().iter().map(decommission_row));
-                session.output.print(&pools, table(&Vec::from_iter(rows)));
+                let obstacles = pools.items().iter().map(|pool| &pool["decommissionInfo"]);
+                session
+                    .output
+                    .print(&pools, with_obstacles(table(&Vec::from_iter(rows)), obstacles));
                 Ok(())
             }
         }
@@ -90,13 +97,36 @@ pub(super) fn decommission_status(pool: &Value) -> String {
                 date::parse_iso(pool["lastUpdate"].text()).unwrap_or(0).saturating_sub(began_ms)
                     / 1000;
             let left = info["bytesLeft"].as_u64().unwrap_or(used_bytes(pool));
-            format!("Draining: {}", progress(info["bytesDecommissioned"].number(), left, seconds))
+            let done = info["bytesDecommissioned"].number();
+            let bytes = match info["stalled"] == true {
+                true => format!("{}, nothing is moving", progress(done, left, 0)),
+                false => progress(done, left, seconds),
+            };
+            format!(
+                "Draining: {bytes}; {} moved",
+                count(info["objectsDecommissioned"].number(), "key")
+            )
         }
     };
     if let failed @ 1.. = info["objectsDecommissionedFailed"].number() {
         status += &format!("; {} failed, see the server's log", count(failed, "object"));
     }
-    status
+    status + &lost_versions(info).map(|it| format!("; {it}")).unwrap_or_default()
+}
+
+pub(super) fn lost_versions(info: &Value) -> Option<String> {
+    let lost = info["versionsLost"].number();
+    (lost > 0).then(|| format!("{} moved as lost, see the server's log", count(lost, "version")))
+}
+
+/// Appends a line for each obstacle that the `entries` name.
+pub(super) fn with_obstacles<'a>(
+    text: String,
+    entries: impl IntoIterator<Item = &'a Value>,
+) -> String {
+    let obstacles =
+        BTreeSet::from_iter(entries.into_iter().filter_map(|it| it["obstacle"].as_str()));
+    obstacles.into_iter().fold(text, |text, obstacle| format!("{text}\nObstacle: {obstacle}"))
 }
 
 /// The bytes so far, their rate, and the time that the rest needs at that rate.
@@ -122,7 +152,19 @@ impl Rebalance {
                 let head = ["POOL", "USED", "STATUS"].map(str::to_owned);
                 let rows =
                     [head].into_iter().chain(status["pools"].items().iter().map(rebalance_row));
-                session.output.print(&status, table(&Vec::from_iter(rows)));
+                let text = with_obstacles(table(&Vec::from_iter(rows)), status["pools"].items());
+                session.output.print(&status, text);
+                return Ok(());
+            }
+            Self::MarkLost { alias, bucket, key } => {
+                let call = admin::call("POST", "rebalance/mark-lost");
+                let marked =
+                    session.remote(&alias)?.json(&call.query("bucket", &bucket).query("key", &key));
+                let marked = marked.context(|| format!("cannot mark `{bucket}/{key}` as lost"))?;
+                let versions = count(marked["versions"].number(), "version");
+                session
+                    .output
+                    .success(marked, format!("Marked {versions} of `{bucket}/{key}` as lost."));
                 return Ok(());
             }
         };
@@ -146,6 +188,7 @@ fn rebalance_row(pool: &Value) -> [String; 3] {
         }
         status => format!("{status}: {moved}"),
     };
+    let status = status + &lost_versions(pool).map(|it| format!("; {it}")).unwrap_or_default();
     let used = format!("{:.1}%", 100.0 * pool["used"].as_f64().unwrap_or(0.0));
     [(pool["id"].number() + 1).to_string(), used, status]
 }

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::pools::decommission_status;
+use super::pools::{decommission_status, lost_versions};
 use crate::error::{Context, Error, Result};
 use crate::output::{Field, table};
 use crate::remote::admin;
@@ -159,8 +159,11 @@ fn status_text(status: &Value) -> String {
         command_line(&status["commandLine"]),
     ];
     let progress = Some(decommission_status(&status["leavingPool"]));
-    lines.extend(progress.filter(|progress| progress.starts_with("Draining")));
-    lines.extend(status["waitingFor"].as_str().map(|obstacle| format!("Obstacle: {obstacle}")));
+    let info = &status["leavingPool"]["decommissionInfo"];
+    lines.extend(progress.filter(|it| it.starts_with("Draining")).or_else(|| lost_versions(info)));
+    let obstacles =
+        [&status["waitingFor"], &info["obstacle"]].into_iter().filter_map(Value::as_str);
+    lines.extend(obstacles.map(|obstacle| format!("Obstacle: {obstacle}")));
     let nodes = status["nodes"].items().iter();
     lines.extend(nodes.map(|it| format!("{}: {}", it["node"].text(), it["action"].text())));
     lines.join("\n")

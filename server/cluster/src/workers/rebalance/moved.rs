@@ -8,7 +8,11 @@ use basalt_store::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+const STALLED_AFTER_MS: u64 = 60_000;
+/// The same, if there is an obstacle.
+const HELD_UP_AFTER_MS: u64 = 4_000;
+
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RebalanceTotals {
     /// The number of sets in the deployment. Counting restarts when it grows.
@@ -27,6 +31,14 @@ pub struct RebalanceTotals {
     /// Other keys whose data the latest pass could not move, and its size as far as it is known.
     pub failed_payloads: u64,
     pub failed_bytes: u64,
+    /// Versions that have moved as lost.
+    pub lost: u64,
+    /// The bytes that the set still holds, measured together with `bytes`.
+    pub left_bytes: Option<u64>,
+    /// When keys or bytes last moved.
+    pub advanced_ms: u64,
+    /// What holds up some or all of the work, with its remedy.
+    pub obstacle: Option<String>,
     /// What the walk that is under way will still take, about.
     pub left_ms: u64,
     /// The number of the assignment under which nothing was left to do, at `ended_ms`.
@@ -44,12 +56,18 @@ impl RebalanceTotals {
             .unwrap_or(Self { sets, decommission, began_ms, ..Self::default() }))
     }
 
+    /// Whether nothing moves, so that no time can be estimated. One copy may take a while.
+    pub fn is_stalled(&self, now_ms: u64) -> bool {
+        let idle_ms = now_ms.saturating_sub(self.advanced_ms.max(self.began_ms));
+        idle_ms >= if self.obstacle.is_some() { HELD_UP_AFTER_MS } else { STALLED_AFTER_MS }
+    }
+
     /// Stores the counts, unless another node has stored more progress: that node may never write
     /// again.
-    pub async fn write(self, store: &Store, set: SetIndex) -> Result<()> {
+    pub async fn write(&self, store: &Store, set: SetIndex) -> Result<()> {
         let before = store.values().get_for_update(&name(set)).await?;
         let stays = |kept: Self| {
-            kept == self
+            kept == *self
                 || (kept.sets, kept.decommission, kept.at_rest)
                     > (self.sets, self.decommission, self.at_rest)
         };
@@ -58,7 +76,7 @@ impl RebalanceTotals {
         }
         store
             .values()
-            .update(before, Some(serde_json::to_vec(&self).expect("numbers").into()))
+            .update(before, Some(serde_json::to_vec(self).expect("numbers and text").into()))
             .await
     }
 }

@@ -1,11 +1,12 @@
 //! Schedules the passes over a set's overflow records (`docs/internals/overflow.md`).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_jobs::{Jobs, OverflowProgress};
+use basalt_jobs::{Jobs, Obstacle, OverflowProgress};
 use basalt_store::Store;
 
 use crate::runner::{Context, Next, Schedule, StepResult, Worker};
@@ -17,6 +18,8 @@ const IDLE_FACTOR: u32 = 4;
 pub(super) struct OverflowReturn {
     pub store: Store,
     pub set: SetIndex,
+    /// Of the last pass.
+    pub obstacle: Rc<RefCell<Option<Obstacle>>>,
 }
 
 impl Worker for OverflowReturn {
@@ -39,9 +42,10 @@ impl Worker for OverflowReturn {
         let count = |done: OverflowProgress| {
             reporter.add_processed(done.bytes - counted.replace(done.bytes));
         };
-        let OverflowProgress { records, ended, bytes } =
+        let OverflowProgress { records, ended, bytes, obstacle } =
             store.rebalancer().end_overflow(set, &count).await?;
         reporter.finish_pass();
+        self.obstacle.replace(obstacle);
         if ended == 0 {
             return Ok(Next::After(INTERVAL.max(store.runtime().now().since(began) * IDLE_FACTOR)));
         }
@@ -52,6 +56,7 @@ impl Worker for OverflowReturn {
             left = records - ended,
             "released data that this erasure set took while another was full"
         );
-        Ok(Next::Interval)
+        let is_leaving = store.registers().assignment_cache().known().is_leaving(set);
+        Ok(if is_leaving { Next::Now } else { Next::Interval })
     }
 }
